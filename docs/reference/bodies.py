@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from gtm.api import backup, changes, drills, publications, reads, switches, undoing
+from gtm.api import analysis, backup, changes, drills, publications, reads, switches, undoing
 
 _Schema = Mapping[str, object]
 BODIES: dict[tuple[str, str], type[msgspec.Struct]] = {
@@ -19,6 +19,7 @@ BODIES: dict[tuple[str, str], type[msgspec.Struct]] = {
     ("POST", "confirm"): changes.Confirmation,
     ("POST", "rollback"): undoing.Rollback,
     ("POST", "restore"): backup.Restore,
+    ("POST", "analyze"): analysis.Analyze,
     ("POST", "whatif"): reads.WhatIf,
     ("POST", "publications/{name}"): publications.PublishOnce,
     ("POST", "drills"): drills.Wanted,

@@ -27,6 +27,7 @@ from pydantic import BaseModel, JsonValue
 from pydantic.fields import FieldInfo
 from pydantic_core import PydanticUndefined
 
+from gtm.api import reported
 from gtm.drill.verdict import Report
 from gtm.manager.settings import ManagerSettings
 from gtm.model.document import KINDS
@@ -188,7 +189,10 @@ def documents() -> str:
     later = "\n".join(
         f"- `{group}`: {', '.join(sorted(kinds))}" for group, kinds in sorted(NOT_YET.items()) if kinds
     )
-    rules = "\n".join(f"- `{rule.__name__}`: {' '.join((rule.__doc__ or '').split())}" for rule in RULES)
+    rules, live = (
+        "\n".join(f"- `{rule.__name__}`: {' '.join((rule.__doc__ or '').split())}" for rule in each)
+        for each in (RULES, reported.RULES)
+    )
     return f"""# Documents
 
 Written by `make reference` from the models; change `gtm/model/document/` instead.
@@ -215,6 +219,10 @@ They are refused with an error, never ignored:
 Legal, but wrong or worth knowing:
 
 {rules}
+
+With `--live`, or without files, by what clusters report:
+
+{live}
 """
 
 

@@ -43,7 +43,9 @@ _TAGS = {
     "session": "Who asks, and this document.",
 }
 _TAGGED = {
-    **dict.fromkeys(("documents", "confirm", "audit", "backup", "restore", "rollback"), "documents"),
+    **dict.fromkeys(
+        ("documents", "analyze", "confirm", "audit", "backup", "restore", "rollback"), "documents"
+    ),
     **dict.fromkeys(("federations", "bundles"), "trust"),
     **dict.fromkeys(("session", "openapi.json"), "session"),
     **{name: name for name in ("overrides", "drills", "publications")},

@@ -27,7 +27,13 @@ TRUST_KINDS = frozenset(
 """Documents that say who belongs to the fleet, who is believed, who may call whom, which files gateways write
 and whom outside of all clusters they connect to."""
 _ASKING = frozenset(
-    {("POST", "whatif"), ("POST", "drills/forecast"), ("POST", "session"), ("DELETE", "session")}
+    {
+        ("POST", "whatif"),
+        ("POST", "analyze"),
+        ("POST", "drills/forecast"),
+        ("POST", "session"),
+        ("DELETE", "session"),
+    }
 )
 """Routes that change nothing for others, although their method says so."""
 _FOR_ADMINS = {

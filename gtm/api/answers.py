@@ -9,6 +9,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from gtm.api.analysis import Analysis
 from gtm.api.backup import Backup
 from gtm.api.flows import Flow
 from gtm.api.journal import Entry
@@ -294,6 +295,7 @@ ANSWERS: dict[tuple[str, str], object] = {
     ("GET", "backup"): Backup,
     ("POST", "restore"): Written,
     ("POST", "rollback"): Written,
+    ("POST", "analyze"): Analysis,
     ("GET", "doctor"): Examination,
     ("GET", "publications"): list[PublicationView],
     ("POST", "publications/{name}"): Proposal,

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """What a change of documents would do, told before it is made. Pure; never writes.
 
-Applying, undoing and restoring are judged by the same rules here.
+Applying, undoing, restoring and `gtm analyze` are judged by the same rules here.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+
+from immutables import Map
 
 from gtm.api.mutations import emptying, is_lacking
 from gtm.dns.zone_check import document_findings
@@ -52,20 +54,16 @@ def prepare(
     findings: Sequence[Finding] = (),
 ) -> Prepared:
     """Of writing these documents and deleting those; `findings` are told first."""
-    present = dict(world.documents)
-    merged = {key: document for key, document in present.items() if key not in deleted}
-    merged |= {document.key: document for document in documents}
+    present, merged = world.documents, laid_over(world, documents, deleted).documents
     stored, wanted = (
         [document for document in found.values() if not is_implied(document)] for found in (present, merged)
     )
     changes = [str(change) for change in diff.diff(stored, wanted)]
     same = sorted(document.key for document in documents if present.get(document.key) == document)
     changes += [f"restored {key}" for key in same if is_lacking(world, key)]
-    before = {str(finding) for finding in analyze.analyze(list(present.values()), world.created)}
-    before |= {str(finding) for finding in patch_findings(present.values(), world.created)}
-    after = analyze.analyze(list(merged.values()), world.created)
-    after += document_findings((found for found in documents if present.get(found.key) != found), after)
-    after += patch_findings(merged.values(), world.created)
+    before = {str(finding) for finding in findings_of(list(present.values()), world.created, new=())}
+    new = [found for found in documents if present.get(found.key) != found]
+    after = findings_of(list(merged.values()), world.created, new=new)
     errors = [str(finding) for finding in after if finding.severity is Severity.ERROR]
     errors += [
         f"{document.key}: spec.mode: observe takes a service out of DNS and gateways that may be served now"
@@ -78,6 +76,26 @@ def prepare(
         findings=[*findings, *after],
         refused=[*(error for error in errors if error not in before), *emptying(world, documents, deleted)],
     )
+
+
+def laid_over(world: World, documents: Iterable[Document], deleted: Collection[DocumentKey] = ()) -> World:
+    """The world with these documents written and those deleted."""
+    kept = {key: document for key, document in world.documents.items() if key not in deleted}
+    return world.evolve(documents=Map(kept | {document.key: document for document in documents}))
+
+
+def findings_of(
+    documents: Sequence[Document],
+    created: Mapping[DocumentKey, int],
+    *,
+    told: Sequence[Finding] = (),
+    new: Sequence[Document] | None = None,
+) -> list[Finding]:
+    """All that documents alone give to say, after what is `told` already. Zones are read whole, which takes
+    long: only those that are `new`; None = all."""
+    found = [*told, *analyze.analyze(documents, created)]
+    found += document_findings(documents if new is None else new, found)
+    return [*found, *patch_findings(documents, created)]
 
 
 def _is_observed(document: Document) -> bool:

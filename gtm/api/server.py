@@ -10,6 +10,7 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 from prometheus_client import CollectorRegistry, generate_latest
 
+from gtm.api.analysis import Analyst
 from gtm.api.answer import errors
 from gtm.api.backup import Backups, Restores
 from gtm.api.changes import Changes
@@ -93,6 +94,7 @@ def api_application(
     refresh = FederationChanges(manager, federator).refresh
     application.router.add_post("/api/v1/federations/{name}/refresh", refresh)
     application.router.add_post("/api/v1/whatif", reads.whatif)
+    application.router.add_post("/api/v1/analyze", Analyst(manager).analyze)
     application.router.add_post("/api/v1/documents", changes.apply)
     application.router.add_delete("/api/v1/documents", changes.delete)
     application.router.add_post("/api/v1/overrides", changes.override)

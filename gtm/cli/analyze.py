@@ -1,23 +1,37 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm analyze`: what is wrong or unwise in documents. Owns the forms of its report; asks no manager."""
+"""`gtm analyze`: what is wrong or unwise in documents. Owns the forms of its report, never a rule."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 from rich.console import Console
 
 from gtm import __version__
-from gtm.cli.documents import SEPARATOR, FilesOption, read_file
-from gtm.cli.output import EXIT_FAILED, Output, command, make_grid, show
-from gtm.cli.sarif import Placed, render_sarif, rule_of
-from gtm.dns.zone_check import document_findings
-from gtm.policy.analyze import analyze as find_faults
-from gtm.policy.finding import Severity
+from gtm.api.client import ApiClient
+from gtm.api.preparation import findings_of
+from gtm.cli.documents import SEPARATOR, read_file
+from gtm.cli.output import (
+    EXIT_FAILED,
+    ApiOption,
+    IdentityOption,
+    Output,
+    TokenOption,
+    api_client,
+    command,
+    make_grid,
+    show,
+)
+from gtm.cli.sarif import Placed, render_sarif
+from gtm.policy.analyze import RULES
+from gtm.policy.finding import Finding, Severity, described, rule_of
 from gtm.policy.load import load_text
-from gtm.xds.patches.findings import patch_findings
+
+LONGEST_S = 300.0
+"""How long a manager may take over the documents of a large fleet."""
 
 
 class Report(StrEnum):
@@ -32,26 +46,75 @@ class Report(StrEnum):
 ReportOption = Annotated[
     Report, typer.Option("--output", "-o", envvar="GTM_OUTPUT", help="How to print findings; sarif: 2.1.0.")
 ]
+FilesOption = Annotated[
+    list[Path] | None,
+    typer.Option("--file", "-f", metavar="FILE", help="YAML or JSON; '-' reads standard input."),
+]
+LiveOption = Annotated[
+    bool, typer.Option("--live", help="Judge the files as if they were applied to the fleet; asks a manager.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class _Judged:
+    """How many documents, by which rules, and what was found; lines are those of all files as one text."""
+
+    documents: int
+    rules: dict[str, str]
+    findings: list[Finding]
 
 
 @command
-async def analyze(file: FilesOption, output: ReportOption = Report.TABLE) -> None:
-    """Find what is wrong, and what is legal but unwise, in documents; asks no manager. Exit 1 on errors.
+async def analyze(
+    file: FilesOption = None,
+    live: LiveOption = False,
+    output: ReportOption = Report.TABLE,
+    api: ApiOption = None,
+    identity: IdentityOption = None,
+    token_file: TokenOption = None,
+) -> None:
+    """Find what is wrong, and what is legal but unwise, in files or in the fleet. Exit 1 on errors.
+
+    With files alone no manager is asked. Without files, or with --live, a manager judges the stored documents
+    with the files laid over them, and knows what clusters report: subsets without endpoints, ports nobody
+    serves, services nobody exports, and what gateways refuse. Nothing is written.
 
     Examples:
 
     gtm analyze -f all.yaml
 
     gtm analyze -f all.yaml -o sarif > gtm.sarif
+
+    gtm analyze --live -f canary.yaml
     """
-    parts = [read_file(path) for path in file]
-    loaded = load_text(SEPARATOR.join(parts))
-    documents = loaded.documents
-    findings = [*loaded.findings, *find_faults(documents)]
-    findings += [*document_findings(documents, findings), *patch_findings(documents)]
-    findings = [loaded.locate(each) for each in findings]
-    placed = [(name, replace(f, line=line)) for f in findings for name, line in [_place(file, parts, f.line)]]
-    failed = any(finding.severity is Severity.ERROR for finding in findings)
+    files = file or []
+    parts = [read_file(path) for path in files]
+    text = SEPARATOR.join(parts)
+    if files and not live:
+        judged = _judge(text)
+    else:
+        judged = await _ask(api_client(api, identity, token_file), text if files else None)
+    _report(judged, files, parts, output)
+    if any(finding.severity is Severity.ERROR for finding in judged.findings):
+        raise typer.Exit(EXIT_FAILED)
+
+
+def _judge(text: str) -> _Judged:
+    loaded = load_text(text)
+    findings = findings_of(loaded.documents, {}, told=loaded.findings)
+    return _Judged(len(loaded.documents), described(RULES), [loaded.locate(each) for each in findings])
+
+
+async def _ask(client: ApiClient, text: str | None) -> _Judged:
+    async with client:
+        return msgspec.convert(await client.post("analyze", {"text": text}, within_s=LONGEST_S), _Judged)
+
+
+def _report(judged: _Judged, files: list[Path], parts: list[str], output: Report) -> None:
+    findings = judged.findings
+    placed = [
+        (name, replace(f, line=line)) for f in findings for name, line in [_place(files, parts, f.line)]
+    ]
     value = [
         {
             "file": name,
@@ -68,14 +131,12 @@ async def analyze(file: FilesOption, output: ReportOption = Report.TABLE) -> Non
 
     def table(console: Console) -> None:
         console.print(make_grid(*((f"{name}: {f}" if name else str(f),) for name, f in placed)))
-        console.print(f"{len(documents)} documents, {len(findings)} findings")
+        console.print(f"{judged.documents} documents, {len(findings)} findings")
 
     if output is Report.SARIF:
-        show(render_sarif([Placed(*each) for each in placed], __version__), Output.JSON, table)
+        show(render_sarif([Placed(*each) for each in placed], judged.rules, __version__), Output.JSON, table)
     else:
         show(value, Output(output.value), table)
-    if failed:
-        raise typer.Exit(EXIT_FAILED)
 
 
 def _place(files: list[Path], parts: list[str], line: int | None) -> tuple[str, int | None]:

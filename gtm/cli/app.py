@@ -53,7 +53,7 @@ VERBS: Verbs = {
     "analyze": (
         "analyze",
         "analyze",
-        "Find what is wrong, and what is legal but unwise, in documents; asks no manager. Exit 1 on errors.",
+        "Find what is wrong, and what is legal but unwise, in files or in the fleet. Exit 1 on errors.",
     ),
     "confirm": ("documents", "confirm", "Accept a bulk deletion that gtm holds back."),
     "audit": (

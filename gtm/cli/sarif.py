@@ -1,17 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Findings as SARIF 2.1.0 (https://docs.oasis-open.org/sarif/sarif/v2.1.0/), for code scanning and editors.
 
-Owns that form and the names of rules in it. Never decides what is found, nor where.
+Owns that form. Never decides what is found, nor where.
 """
 
-import inspect
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
-from gtm.policy.analyze import RULES, rule_id
-from gtm.policy.finding import Finding, Severity
+from gtm.policy.finding import Finding, Severity, rule_of
 
 SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
 _LEVELS = {Severity.ERROR: "error", Severity.WARNING: "warning", Severity.INFO: "note"}
@@ -32,9 +30,9 @@ class Placed:
     finding: Finding
 
 
-def render_sarif(found: Sequence[Placed], version: str) -> dict[str, object]:
-    """One run with all rules, those that found nothing too."""
-    rules = {**_FORM, **{rule_id(rule): inspect.getdoc(rule) or "" for rule in RULES}}
+def render_sarif(found: Sequence[Placed], asked: Mapping[str, str], version: str) -> dict[str, object]:
+    """One run with all rules that were `asked`, those that found nothing too."""
+    rules = {**_FORM, **asked}
     index = {name: number for number, name in enumerate(rules)}
     driver = {
         "name": "gtm",
@@ -47,13 +45,6 @@ def render_sarif(found: Sequence[Placed], version: str) -> dict[str, object]:
         "results": [_result(each, index) for each in found],
     }
     return {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
-
-
-def rule_of(finding: Finding) -> str:
-    """The rule that found it; what reading a document told is one of its form."""
-    if finding.rule:
-        return finding.rule
-    return "document-refused" if finding.severity is Severity.ERROR else "field-not-honoured"
 
 
 def _rule(name: str, text: str) -> dict[str, object]:

@@ -43,7 +43,7 @@ from gtm.policy.delegation import put_together
 from gtm.policy.destination import treatments_unfit
 from gtm.policy.egress_gateways import straightened
 from gtm.policy.federation import domains_shared, federations_unfit
-from gtm.policy.finding import Finding, Severity
+from gtm.policy.finding import Finding, Severity, gravest_first, rule_id
 from gtm.policy.gateway_connections import gateway_connections_unfit
 from gtm.policy.gateway_findings import routes_unfit
 from gtm.policy.istio import unread
@@ -132,14 +132,7 @@ def analyze(documents: Sequence[Document], created: Mapping[DocumentKey, int] | 
         ),
         federations=[doc for doc in ordered if isinstance(doc, Federation)],
     )
-    found = [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
-    rank = {Severity.ERROR: 0, Severity.WARNING: 1, Severity.INFO: 2}
-    return sorted(found, key=lambda finding: (rank[finding.severity], finding.document, finding.path))
-
-
-def rule_id(rule: Callable[[Fleet], Iterator[Finding]]) -> str:
-    """A rule's name as reports have it: `hosts-claimed-twice`."""
-    return rule.__name__.replace("_", "-")
+    return gravest_first(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))
 
 
 def _tell(severity: Severity, document: Document | None, path: str, message: str, hint: str = "") -> Finding:

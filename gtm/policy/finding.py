@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What is to be said about a document. Owns the finding's form; never decides what is wrong."""
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -35,3 +36,26 @@ class Finding:
         hint = f" ({self.hint})" if self.hint else ""
         line = f" [line {self.line}]" if self.line is not None else ""
         return f"{self.severity}: {where}{self.message}{hint}{line}"
+
+
+def gravest_first(findings: Iterable[Finding]) -> list[Finding]:
+    """Errors, warnings, then the rest; each by document and path."""
+    rank = list(Severity).index
+    return sorted(findings, key=lambda finding: (rank(finding.severity), finding.document, finding.path))
+
+
+def rule_id(rule: Callable[..., object]) -> str:
+    """A rule's name as reports have it: `hosts-claimed-twice`."""
+    return rule.__name__.replace("_", "-")
+
+
+def described(rules: Iterable[Callable[..., object]]) -> dict[str, str]:
+    """What each rule asks, by its name."""
+    return {rule_id(rule): " ".join((rule.__doc__ or "").split()) for rule in rules}
+
+
+def rule_of(finding: Finding) -> str:
+    """The rule that found it; what reading a document told is one of its form."""
+    if finding.rule:
+        return finding.rule
+    return "document-refused" if finding.severity is Severity.ERROR else "field-not-honoured"

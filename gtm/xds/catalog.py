@@ -183,11 +183,21 @@ def _read_telemetry(world: World, policies: Iterable[ServicePolicy]) -> FleetTel
 def _missing(parts: ServiceParts) -> Iterator[str]:
     """What no cluster has of a service."""
     for part in parts.narrower:
-        if parts.exporters and part.unfit == parts.exporters:
-            if not part.port:
-                yield f"subset {part.subset} has no healthy endpoint in any cluster"
-            elif not part.subset:
-                yield f"no cluster's endpoints have port {part.port}"
+        if lack := _lack(part.subset, part.port, part.unfit, parts.exporters):
+            yield lack
+
+
+def lacking(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> str:
+    """That no exporter has this subset, or this port, as a sentence; '' = one has, or may have."""
+    return _lack(subset, port, _unfit(subset, port, reports), frozenset(reports))
+
+
+def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: frozenset[ClusterName]) -> str:
+    if not exporters or unfit != exporters or (subset and port):
+        return ""
+    if subset:
+        return f"subset {subset} has no healthy endpoint in any cluster"
+    return f"no cluster's endpoints have port {port}"
 
 
 def _exporters_changed(before: Catalog, sources: Sources) -> bool:

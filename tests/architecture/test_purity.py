@@ -22,7 +22,7 @@ IMPURE = {
     *("signal", "socket", "ssl", "subprocess", "tempfile", "threading", "time", "urllib"),
 }
 PURE = (
-    *("gtm.api.decisions", "gtm.api.flows"),
+    *("gtm.api.decisions", "gtm.api.flows", "gtm.api.reported"),
     *("gtm.model", "gtm.health", "gtm.routing", "gtm.policy"),
     *("gtm.store.keys", "gtm.store.codec", "gtm.store.fold", "gtm.store.draft", "gtm.store.dump"),
     *("gtm.dns.answer", "gtm.dns.client_map", "gtm.dns.clients", "gtm.dns.compiled", "gtm.dns.cookies"),

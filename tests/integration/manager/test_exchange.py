@@ -124,6 +124,7 @@ ASKED: list[tuple[str, str, object]] = [
     *((method, path, None) for method, path in ANSWERS if method == "GET"),
     ("POST", "whatif", {"drain": ["eu"]}),
     ("POST", "whatif", {"each": True}),
+    ("POST", "analyze", {"text": WITNESS}),
     ("POST", "documents", {"text": WITNESS, "dry_run": True}),
     ("DELETE", "documents", {"documents": [["Cluster", "", "eu"]], "dry_run": True}),
     ("POST", "overrides", DRAIN),

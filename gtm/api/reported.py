@@ -1,0 +1,235 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What is wrong with documents by what clusters report. Pure; owns those rules and how grave each find is.
+
+What counts as lacking is gtm.xds.catalog's, which leads gateways by it. What nobody has counted or tried yet
+is never an error. No change is refused for any of this: endpoints come and go.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from gtm.health.liveness import liveness
+from gtm.model.document import GlobalService
+from gtm.model.document.istio import SubsetTreatment, rules_for, treatment_of
+from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.plan import Liveness
+from gtm.model.report import ServiceReport
+from gtm.model.traffic import Destination
+from gtm.model.world import World
+from gtm.policy.finding import Finding, Severity, rule_id
+from gtm.policy.shadow import Seen
+from gtm.xds.catalog import lacking
+from gtm.xds.policies import read_policies
+from gtm.xds.resources.policy import ServicePolicy
+
+_NAMED = 3
+"""Routes, clusters or gateways that one finding names."""
+Way = tuple[str, Destination]
+"""A route as people know it, and one place where it sends traffic."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Service:
+    """A service as it would be, what clusters report of it, and the routes that lead to it."""
+
+    document: GlobalService
+    subsets: Sequence[SubsetTreatment]
+    reports: Mapping[ClusterName, ServiceReport]
+    ways: Sequence[Way]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reported:
+    """The world that agents and gateways go by, and the same with the documents that are judged."""
+
+    stored: World
+    wanted: World
+    services: Sequence[Service]
+    connected: bool
+
+
+def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[Finding]:
+    """Of the documents of `wanted`, by the reports of `stored`; `connected`: etcd answers."""
+    documents, (policies, _) = wanted.global_services(), read_policies(wanted)
+    observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
+    ways: dict[ServiceKey | None, list[Way]] = defaultdict(list)
+    for policy in policies:
+        for route, to in _ways(policy) if policy.service not in observed else ():
+            ways[to.service].append((route, to))
+    services = [
+        Service(
+            document=documents[policy.service],
+            subsets=policy.treatment.subsets,
+            reports=stored.services.get(policy.service, {}),
+            ways=ways[policy.service],
+        )
+        for policy in policies
+        if policy.service in documents  # of hosts outside all clusters nobody reports
+    ]
+    fleet = Reported(stored=stored, wanted=wanted, services=services, connected=connected)
+    return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
+
+
+def _ways(policy: ServicePolicy) -> Iterator[Way]:
+    """Where a service's routes send traffic; not copies, nor what an earlier match leaves nothing to."""
+    ports = (policy, *policy.others)
+    for port in ports:
+        route = f"a route for connections to {policy.service}:{port.port}"
+        yield from ((route, to) for rule in port.ways for to in rule.destinations if to.weight)
+    for group in policy.traffic if any(port.speaks == "http" for port in ports) else ():
+        seen = Seen()
+        for rule in group.rules:
+            if not all(map(seen.covers, rule.matches)):
+                route = f"route {rule.name} of {policy.service}"
+                yield from ((route, to) for to in rule.destinations if to.weight)
+            for match in rule.matches:
+                seen.add(match, rule.name)
+
+
+def _some(names: Sequence[str]) -> str:
+    each = list(dict.fromkeys(names))
+    return ", ".join(each[:_NAMED]) + (f" and {len(each) - _NAMED} more" if len(each) > _NAMED else "")
+
+
+def _lack(document: str, path: str, message: str, hint: str, routes: Sequence[str]) -> Finding:
+    """Something that nobody has: an error where `routes` send traffic there."""
+    return Finding(
+        severity=Severity.ERROR if routes else Severity.WARNING,
+        document=document,
+        path=path,
+        message=f"{message}; traffic is sent there by {_some(routes)}" if routes else message,
+        hint=hint,
+    )
+
+
+def services_unexported(fleet: Reported) -> Iterator[Finding]:
+    """Some cluster exports each service; an error where a route sends traffic there."""
+    for service in fleet.services:
+        if not service.reports:
+            message = f"no cluster exports {service.document.service}"
+            hint = "write a ServiceExport in a cluster, or add it to an agent's services.yaml"
+            yield _lack(str(service.document.key), "", message, hint, [route for route, _ in service.ways])
+
+
+def subsets_without_endpoints(fleet: Reported) -> Iterator[Finding]:
+    """Each subset has a healthy endpoint in some cluster; an error where a route sends traffic there. Agents
+    count a subset once it is applied: of a new one, or one with other labels, nothing is known."""
+    stored, rules = fleet.stored.global_services(), fleet.stored.destination_rules()
+    for service in fleet.services:
+        if not (service.reports and service.subsets):
+            continue
+        before = stored.get(service.document.service)
+        applied = {part.name: part.labels for part in treatment_of(before, rules).subsets} if before else {}
+        for subset in service.subsets:
+            yield from _subset(fleet, service, subset, applied=applied.get(subset.name) == subset.labels)
+
+
+def _subset(
+    fleet: Reported, service: Service, subset: SubsetTreatment, *, applied: bool
+) -> Iterator[Finding]:
+    counts = {
+        cluster: [part for part in report.localities if part.subset == subset.name]
+        for cluster, report in sorted(service.reports.items())
+    }
+    if applied and any(part.healthy for parts in counts.values() for part in parts):
+        return
+    key, (document, path) = service.document.service, _written_at(fleet, service, subset.name)
+    if applied and (lack := lacking(subset.name, 0, service.reports)):
+        labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
+        total = sum(part.total for parts in counts.values() for part in parts)
+        absent = f"start endpoints with the labels {labels}, or mend these" if labels else "start endpoints"
+        hint = f"0 of {total} are healthy: look at their readiness" if total else absent
+        routes = [route for route, to in service.ways if to.subset == subset.name]
+        yield _lack(document, path, f"{key}: {lack}", hint, routes)
+        return
+    why, hint = "agents don't count it by these labels yet", "apply it before routes to it, and ask again"
+    if applied:
+        why = f"it isn't counted in {_some([cluster for cluster, parts in counts.items() if not parts])}"
+        hint = "ask again in a moment; subsets of a service that is only observed are never counted"
+    message = f"{key}: whether subset {subset.name} has endpoints isn't known: {why}"
+    yield Finding(severity=Severity.INFO, document=document, path=path, message=message, hint=hint)
+
+
+def _written_at(fleet: Reported, service: Service, subset: str) -> tuple[str, str]:
+    """Document and path of the definition that counts."""
+    return next(
+        (str(rule.key), f"spec.subsets[{index}]")
+        for rule in rules_for(service.document, fleet.wanted.destination_rules())
+        for index, part in enumerate(rule.spec.subsets or ())
+        if part.name == subset
+    )
+
+
+def ports_unserved(fleet: Reported) -> Iterator[Finding]:
+    """Some cluster's endpoints have each port of a service; an error where a route sends traffic there. The
+    first port is served whatever number clusters give it."""
+    for service in fleet.services:
+        document = str(service.document.key)
+        for index, port in enumerate(service.document.spec.ports):
+            lack = lacking("", port.port, service.reports)
+            if not lack:
+                continue
+            served = sorted({each.port for report in service.reports.values() for each in report.ports})
+            path, hint = f"spec.ports[{index}].port", f"they have {', '.join(map(str, served))}"
+            if index:
+                routes = [route for route, to in service.ways if to.port.number == port.port]
+                yield _lack(document, path, lack, f"{hint}: export it, or remove it here", routes)
+            else:
+                message = f"{lack}, so their first one is used"
+                yield Finding(
+                    severity=Severity.INFO, document=document, path=path, message=message, hint=hint
+                )
+
+
+def gateways_refuse(fleet: Reported) -> Iterator[Finding]:
+    """No gateway refuses what it is sent. A refusal is told of the EnvoyFilter that answers for it, and is no
+    error where the files change that one."""
+    refusing: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for cluster, nodes in sorted(fleet.stored.gateways.items()):
+        for node, status in sorted(nodes.items()):
+            for nack in status.nacks if status.connected else ():
+                for name in nack.documents or ("",):
+                    refusing[name, nack.message].append(f"{node} of {cluster}")
+    changed = {
+        str(key) for key, each in fleet.wanted.documents.items() if fleet.stored.documents.get(key) != each
+    }
+    for (name, words), gateways in refusing.items():
+        severity, what, hint = Severity.ERROR, "is", "mend the document, or delete it"
+        if not name:
+            what, hint = "configuration is", "see `gtm xds config NODE --diff`"
+        elif name in changed:
+            severity, what, hint = (
+                Severity.INFO,
+                "as it is stored, it is",
+                "no gateway has tried this one yet",
+            )
+        yield Finding(
+            severity=severity,
+            document=name,
+            path="spec.configPatches" if name else "",
+            message=f"{what} refused by {_some(gateways)}: {words}",
+            hint=hint,
+        )
+
+
+def reports_old(fleet: Reported) -> Iterator[Finding]:
+    """What a silent agent reported last is judged, and so is what a manager without etcd knew last."""
+    exporters = {cluster for service in fleet.services for cluster in service.reports}
+    silent = [name for name in sorted(exporters) if liveness(fleet.stored, name) is not Liveness.FRESH]
+    if silent or not fleet.connected:
+        why = f"no agent speaks for {_some(silent)}" if fleet.connected else "this manager can't reach etcd"
+        message = f"{why}: what was known last is judged"
+        yield Finding(
+            severity=Severity.WARNING, document="", path="", message=message, hint="see `gtm status`"
+        )
+
+
+RULES: tuple[Callable[[Reported], Iterator[Finding]], ...] = (
+    services_unexported,
+    subsets_without_endpoints,
+    ports_unserved,
+    gateways_refuse,
+    reports_old,
+)
+"""Every rule, in the order of the reference."""

@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm analyze` against a manager: stored documents, files over them, and what clusters report."""
+
+from pathlib import Path
+
+import pytest
+
+from gtm.policy.load import load_documents
+from gtm.store import codec, keys
+from gtm.store.protocol import Put
+from tests.integration.manager.stage import ADDRESSES, WEB, open_stage, running
+from tests.support.command import Command
+from tests.unit.api.test_analysis import CANARY, SUBSETS, counted
+
+pytestmark = pytest.mark.integration
+
+RULE = "subsets-without-endpoints"
+
+
+async def test_a_viewer_learns_that_a_canary_would_reach_nobody_and_nothing_is_written(
+    tmp_path: Path,
+) -> None:
+    canary, subsets = tmp_path / "canary.yaml", tmp_path / "subsets.yaml"
+    canary.write_text(CANARY)
+    subsets.write_text(SUBSETS)
+    files = ("-f", str(canary), "-f", str(subsets))
+    async with open_stage(tmp_path) as stage:
+        puts = [Put(keys.document(each.key), codec.encode(each)) for each in load_documents(SUBSETS)[0]]
+        puts += [Put(keys.service_report(name, WEB), codec.encode(counted(v2=0))) for name in ADDRESSES]
+        await stage.store.commit((), puts)
+        node = stage.node("m1", dns=None)
+        gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.dns("d1").folder), COLUMNS="300")
+        async with running(node):
+            await stage.settled(node)
+            stored = await stage.ask(node, "documents")
+            ran = await gtm("analyze")
+            assert (ran.code, ran.err) == (0, "")
+            assert "warning: DestinationRule/shop/web: spec.subsets[1]: shop/web: subset v2 has no" in ran.out
+            ran = await gtm("analyze", "--live", *files, "-o", "json")
+            first = ran.json()[0]
+            assert (ran.code, first["rule"], first["file"], first["line"]) == (1, RULE, str(subsets), 9)
+            assert "route canary/0 of shop/web" in first["message"]
+            (run,) = (await gtm("analyze", "--live", *files, "-o", "sarif")).json()["runs"]
+            assert run["tool"]["driver"]["rules"][run["results"][0]["ruleIndex"]]["id"] == RULE
+            await stage.store.commit((), [Put(keys.service_report("us", WEB), codec.encode(counted(v2=1)))])
+            await stage.settled(node)
+            assert (await gtm("analyze", "--live", *files)).code == 0
+            assert await stage.ask(node, "documents") == stored
+        assert (await gtm("analyze")).code == 6
+        assert (await gtm("analyze", *files)).code == 0
