@@ -56,9 +56,11 @@ from gtm.policy.placement import ceilings_idle, minima_unmet, places_of, policie
 from gtm.policy.policies_missed import policies_missed
 from gtm.policy.ports import port_owners, ports_lost, unnamed_sides
 from gtm.policy.publication import rivals
+from gtm.policy.route_findings import routes_misleading
 from gtm.policy.security import securities_unfit
 from gtm.policy.telemetry_findings import telemetries_unfit
 from gtm.policy.traffic_findings import claims_unknown, directory_of, rules_unfit
+from gtm.policy.wildcard_findings import wildcards_denied
 from gtm.policy.zone_findings import (
     hosts_unanswered,
     names_unknown,
@@ -290,6 +292,7 @@ def traffic_rules_unfit(fleet: Fleet) -> Iterator[Finding]:
         yield _tell(*unknown)
     written = [*fleet.virtual_services, *fleet.gateway_routes]
     for other in (
+        *routes_misleading(fleet.virtual_services, directory),
         *routes_unfit(fleet.gateway_routes, directory, owners),
         *policies_missed(written, directory, known, fleet.policies, fleet.tokens),
     ):
@@ -310,6 +313,7 @@ def security_unfit(fleet: Fleet) -> Iterator[Finding]:
     """Security documents are for services that there are, work at gateways and don't lock everybody out."""
     for told in (
         *securities_unfit(fleet.services, fleet.policies, fleet.tokens),
+        *wildcards_denied(fleet.policies),
         *peers_unfit(fleet.services, fleet.peers, fleet.policies),
         *mutual_unmet(fleet.services, fleet.peers, fleet.rules),
         *policies_of_connections(fleet.services, fleet.policies, fleet.tokens),

@@ -131,10 +131,7 @@ def _ways(document: VirtualService, route: HttpRoutePart, path: str, directory: 
     for where, destination in copies:
         yield from _destination(document, destination, where, "nobody gets copies", directory)
     yield from _idle_faults(document, route.fault or FaultPart(), f"{path}.fault")
-    total = sum(each.weight for each in route.route)
-    if len(route.route) > 1 and total != 100:
-        message = f"weights sum to {total}; they count in proportion to each other"
-        yield Severity.WARNING, document, f"{path}.route", message, "make them 100"
+    yield from weights_uneven(document, [each.weight for each in route.route], path)
     tries = route.retries
     if tries is not None and tries.attempts is None:
         message = "has no attempts, which means that nothing is tried again, as in Istio"
@@ -147,6 +144,13 @@ def _ways(document: VirtualService, route: HttpRoutePart, path: str, directory: 
     ):
         message = "is above timeout, so nothing is ever tried again for being slow"
         yield Severity.WARNING, document, f"{path}.retries.perTryTimeout", message, ""
+
+
+def weights_uneven(document: VirtualService, weights: Sequence[int], path: str) -> Iterator[Told]:
+    """Weights of the route at `path` that aren't percents."""
+    if len(weights) > 1 and sum(weights) != 100:
+        message = f"weights sum to {sum(weights)}; they count in proportion to each other"
+        yield Severity.WARNING, document, f"{path}.route", message, "make them 100"
 
 
 def _idle_faults(document: VirtualService, part: FaultPart, path: str) -> Iterator[Told]:
