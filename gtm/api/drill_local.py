@@ -122,7 +122,9 @@ class LocalControl:
             "alarms": alarms_of(manager),
             "settled": manager.settled(),
             "digests": manager.digests(),
-            "gateways": views.gateway_views(manager.world, manager.assignment_digests()),
+            "gateways": views.gateway_views(
+                manager.world, manager.assignment_digests(), connected=manager.connected
+            ),
         }
         return msgspec.convert(value, type=Status)
 

@@ -84,7 +84,9 @@ class Reads:
                 "findings": manager.findings(),
                 "clusters": views.cluster_views(world, plan),
                 "witnesses": views.witness_views(world),
-                "gateways": views.gateway_views(world, manager.assignment_digests()),
+                "gateways": views.gateway_views(
+                    world, manager.assignment_digests(), connected=manager.connected
+                ),
                 "overrides": views.override_views(world),
                 "services": len(plan.services),
                 "held": dict(sorted(world.held.items())),
@@ -114,7 +116,8 @@ class Reads:
 
     async def gateways(self, request: web.Request) -> web.Response:
         """All gateways, one row each."""
-        rows = views.gateway_views(self._manager.world, self._manager.assignment_digests())
+        manager = self._manager
+        rows = views.gateway_views(manager.world, manager.assignment_digests(), connected=manager.connected)
         return json_response(*page(request, rows, lambda row: f"{row['cluster']} {row['gateway']}"))
 
     async def flows(self, request: web.Request) -> web.Response:

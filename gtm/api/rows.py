@@ -87,7 +87,10 @@ class GatewayRow(Struct):
     gateway: str
     """Its name there."""
     state: str
-    """`SYNCED`, `PENDING` (it is behind), `NACK` (it refuses something) or `DISCONNECTED`."""
+    """`SYNCED`, `PENDING` (it is behind), `NACK` (it refuses something), `DISCONNECTED`, or `UNKNOWN` (it
+    was in step when it was last heard of)."""
+    why: str
+    """Why it isn't `SYNCED` although its agent said so last; else empty."""
     applied: str
     """Digest of what it has applied."""
     wanted: str
@@ -95,7 +98,7 @@ class GatewayRow(Struct):
     assignment: str
     """Digest of what this manager offers its cluster's agent; empty = nothing."""
     since_s: float
-    """Unix time, by its agent's clock, since which it is in that state."""
+    """Unix time, by its agent's clock, since which it is in that state; 0 = not known."""
     remaining: dict[str, SideTraffic]
     """What it still holds open, by side; told only while its cluster is drained."""
     nacks: list[Refusal]

@@ -8,10 +8,11 @@ import msgspec
 from immutables import Map
 from msgspec import UNSET
 
+from gtm.health.liveness import liveness as liveness_of
 from gtm.model.fact import ServiceLedger
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
-from gtm.model.report import Nack, ServiceReport
+from gtm.model.report import GatewayStatus, Nack, ServiceReport
 from gtm.model.vote import Heartbeat, Vantage
 from gtm.model.world import World
 from gtm.policy.implied import is_implied
@@ -20,7 +21,9 @@ from gtm.routing.damping import SUPPRESS_ABOVE, decayed, reuse_at
 View = dict[str, Any]
 CLOCK_WRONG_S = 60.0
 UNSERVED_S = 30.0
-"""Without a manager for so long an agent's gateways may have missed something."""
+"""Without a manager for so long an agent needs a person."""
+MOVING_S = 3.0
+"""How long an agent may take from one manager to the next, as all do when their connections are old."""
 LONGEST_LEASE_S = 300.0
 """How old a heartbeat may be that still stands; what is further behind is its process's clock."""
 
@@ -227,23 +230,17 @@ def document_views(
     ]
 
 
-def gateway_views(world: World, assignments: Mapping[str, str]) -> list[View]:
-    """One row a gateway: applied against wanted, and every refusal with its reason. What an agent wants that
-    no manager serves is old, so its gateways are in step with nothing."""
-    unserved = {name for name, beat in world.heartbeats.items() if _unserved_s(beat) > UNSERVED_S}
+def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bool = True) -> list[View]:
+    """One row a gateway: applied against wanted, and every refusal with its reason. `connected`: etcd
+    answers."""
     return [
         {
             "cluster": cluster,
             "gateway": node,
-            "state": _gateway_state(
-                status.connected,
-                bool(status.nacks),
-                in_step=status.applied_digest == status.wanted_digest and cluster not in unserved,
-            ),
+            **_gateway_state(world, cluster, status, connected=connected),
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
             "assignment": assignments.get(cluster, ""),
-            "since_s": status.since_s,
             "remaining": {side: plain(found) for side, found in status.remaining.items()},
             "nacks": [
                 {
@@ -268,12 +265,23 @@ def _unserved_s(beat: Heartbeat) -> float:
     return 0.0 if beat.unserved_since_s is UNSET else beat.wall_time_s - beat.unserved_since_s
 
 
-def _gateway_state(connected: bool, refused: bool, *, in_step: bool) -> str:
-    if not connected:
-        return "DISCONNECTED"
-    if refused:
-        return "NACK"
-    return "SYNCED" if in_step else "PENDING"
+def _gateway_state(world: World, cluster: str, status: GatewayStatus, *, connected: bool) -> View:
+    """The state, since when, and why where the agent's word alone would be SYNCED: that word stays in etcd
+    when the agent is gone, and what an agent wants that no manager serves may be old."""
+    state, since_s, why = "SYNCED", status.since_s, ""
+    if not status.connected:
+        state = "DISCONNECTED"
+    elif status.nacks:
+        state = "NACK"
+    elif status.applied_digest != status.wanted_digest:
+        state = "PENDING"
+    elif not connected:
+        state, since_s, why = "UNKNOWN", 0.0, "this manager can't reach etcd"
+    elif liveness_of(world, cluster) is not Liveness.FRESH:
+        state, since_s, why = "UNKNOWN", 0.0, "its agent is silent"
+    elif (unserved_s := _unserved_s(beat := world.heartbeats[cluster])) > MOVING_S:
+        state, since_s, why = "PENDING", beat.wall_time_s - unserved_s, "no manager serves its agent"
+    return {"state": state, "since_s": since_s, "why": why}
 
 
 def alarms(

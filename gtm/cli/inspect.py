@@ -115,15 +115,15 @@ def _clusters_table(rows: list[Row], console: Console) -> None:
 
 
 def gateways_table(rows: list[Row]) -> Any:
-    table = make_table("gateway", "cluster", "state", "behind for", "refused because")
+    table = make_table("gateway", "cluster", "state", "behind for", "because")
     for row in rows:
         # By this machine's clock against the agent's.
         lag_s = max(0.0, time.time() - row["since_s"])
-        behind = "-" if row["state"] == "SYNCED" else f"{lag_s:.0f} s"
+        behind = "-" if row["state"] == "SYNCED" or not row["since_s"] else f"{lag_s:.0f} s"
         refused = "; ".join(
             f"{', '.join(nack['documents']) or nack['type']}: {nack['message']}" for nack in row["nacks"]
         )
-        table.add_row(row["gateway"], row["cluster"], row["state"], behind, refused or "-")
+        table.add_row(row["gateway"], row["cluster"], row["state"], behind, refused or row.get("why") or "-")
     return table
 
 

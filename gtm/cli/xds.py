@@ -58,7 +58,9 @@ async def status(
     identity: IdentityOption = None,
     token_file: TokenOption = None,
 ) -> None:
-    """Show every gateway: SYNCED, PENDING, NACK and why, or DISCONNECTED. Exit 1 unless all are SYNCED.
+    """Show every gateway: SYNCED, PENDING, NACK, DISCONNECTED or UNKNOWN. Exit 1 unless all are SYNCED.
+
+    UNKNOWN is one that was in step when its agent fell silent, or when the manager lost etcd.
 
     Example: gtm xds status
     """

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gtm.federation.grpc_tls import grpc_channel_credentials
 from gtm.model.report import GatewayStatus, Nack
 from gtm.store import codec, keys
-from gtm.store.protocol import Put
+from gtm.store.protocol import Delete, Put
 from gtm.xds.resource import CLUSTER, LISTENER
 from tests.integration.agent.stage import GATEWAY
 from tests.integration.agent.stage import stage as agent_stage
@@ -77,6 +77,9 @@ async def test_status_fails_while_a_gateway_is_behind_refuses_or_is_gone_and_say
             assert (of_us, refused) == (["gw-0", "us", state], because)
             assert 90 <= int(behind_for.removesuffix(" s")) <= time.time() - since_s + 1
         assert (await status_with(stage, node, us=synced)).code == 0
+        await stage.store.commit((), [Delete(keys.heartbeat("us"))])
+        ran = await status_with(stage, node, us=synced)
+        assert (ran.code, cells(ran)[1]) == (1, ["gw-0", "us", "UNKNOWN", "-", "its agent is silent"])
 
 
 async def test_what_a_gateway_left_unanswered_or_refused_is_the_difference(tmp_path: Path) -> None:

@@ -213,7 +213,9 @@ def test_a_wrong_clock_and_an_identity_that_is_kept_are_told(world: World) -> No
     assert alarm.endswith("the former one counts: bundle.pem: expired")
 
 
-@pytest.mark.parametrize(("since_s", "state"), [(NOW - 5, "SYNCED"), (NOW - 40, "PENDING")])
+@pytest.mark.parametrize(
+    ("since_s", "state"), [(NOW - 1, "SYNCED"), (NOW - 5, "PENDING"), (NOW - 40, "PENDING")]
+)
 def test_gateways_of_an_agent_without_manager_are_in_step_with_nothing(
     world: World, since_s: float, state: str
 ) -> None:
@@ -223,7 +225,18 @@ def test_gateways_of_an_agent_without_manager_are_in_step_with_nothing(
         heartbeats=world.heartbeats.set("eu", beat), gateways=Map({"eu": Map({"gw": status})})
     )
     (row,) = views.gateway_views(cut_off, {})
-    assert row["state"] == state
+    assert (row["state"], row["since_s"]) == (state, since_s if state == "PENDING" else 0)
     assert [alarm.startswith("eu: for 40 s no manager") for alarm in _alarms(cut_off)] == (
-        [True] if state == "PENDING" else []
+        [True] if NOW - since_s > views.UNSERVED_S else []
     )
+
+
+def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
+    status = GatewayStatus(connected=True, applied_digest="a", wanted_digest="a")
+    told = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
+    frozen = told.evolve(cluster_ledgers=Map({"eu": ClusterLedger(silent=Silence(at=1.0))}))
+    rows = [*views.gateway_views(frozen, {}), *views.gateway_views(told, {}, connected=False)]
+    assert [(row["state"], row["why"]) for row in rows] == [
+        ("UNKNOWN", "its agent is silent"),
+        ("UNKNOWN", "this manager can't reach etcd"),
+    ]

@@ -4,7 +4,7 @@
 import { h } from "/dashboard/dom.js";
 import { duration, table, tag } from "/dashboard/words.js";
 
-const STATES = { NACK: ["bad", "refuses"], DISCONNECTED: ["bad", "not connected"], PENDING: ["held", "taking over"], SYNCED: ["good", "in step"] };
+const STATES = { NACK: ["bad", "refuses"], DISCONNECTED: ["bad", "not connected"], UNKNOWN: ["held", "not heard of"], PENDING: ["held", "taking over"], SYNCED: ["good", "in step"] };
 const ORDER = Object.keys(STATES);
 
 // Enough to tell two apart; the whole is there for who needs it.
