@@ -21,6 +21,8 @@ class Limit:
 
     Counted are requests that all of `when` fits and none of `unless` fits as a whole. `each` names headers
     (or ADDRESS): requests that differ in them are counted apart; those without the header count as one.
+    Each counts as `cost` requests. Limits with one `account` count together; they differ in nothing but
+    `name`, `when` and `cost`.
     """
 
     name: str
@@ -30,6 +32,8 @@ class Limit:
     when: tuple[Field, ...] = ()
     unless: tuple[tuple[Field, ...], ...] = ()
     each: tuple[str, ...] = ()
+    cost: int = 1
+    account: str = ""
     sides: frozenset[Side] = frozenset({"egress", "public"})
 
 

@@ -72,6 +72,7 @@ class _Charge:
     """One quota that requests of a service are charged to, and under which conditions."""
 
     name: str
+    account: str
     quota: QuotaPart
     dimensions: dict[str, _Known]
     cost: int
@@ -177,6 +178,7 @@ def _charges(
             if quota is not None:
                 yield _Charge(
                     name=f"{name}-{instance.metadata.name}-{given_by.metadata.name}",
+                    account=f"{given_by.key} {handler.key} {instance.key}",
                     quota=quota,
                     dimensions={
                         key: _known(parse_value(text), service) for key, text in dimensions(instance).items()
@@ -201,8 +203,10 @@ def _limits(charge: _Charge) -> Iterator[Limit]:
         yield Limit(
             name=f"{charge.name}-{number}",
             requests=part.max_amount,
-            per_s=window * charge.cost,
-            burst=max(part.max_amount // charge.cost, 1),
+            per_s=window,
+            burst=part.max_amount,
+            cost=charge.cost,
+            account=f"{charge.account} {number}",
             when=(*charge.when, *own),
             unless=tuple(unless),
             each=each,

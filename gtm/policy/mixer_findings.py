@@ -107,9 +107,10 @@ def _binding(binding: QuotaSpecBinding, services: Sequence[GlobalService], mixer
 
 def _written(limit: Limit, index: int) -> str:
     """The limit as `rateLimits` has it, without its conditions."""
-    parts = [f"name: quota-{index}", f"requests: {limit.requests}", f"per: {render_duration(limit.per_s)}"]
-    if limit.burst != limit.requests:
-        parts.append(f"burst: {limit.burst}")
+    per_s, burst = limit.per_s * limit.cost, max(limit.burst // limit.cost, 1)
+    parts = [f"name: quota-{index}", f"requests: {limit.requests}", f"per: {render_duration(per_s)}"]
+    if burst != limit.requests:
+        parts.append(f"burst: {burst}")
     if limit.each:
         parts.append(
             "eachClient: {address: true}"

@@ -18,6 +18,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
 from gtm.model.limits import ADDRESS, Limit, ServiceLimits, Side
+from gtm.model.traffic import Field
 from gtm.xds.resources import rules
 from gtm.xds.resources.wrap import boolean, pack, seconds, uint32
 
@@ -41,6 +42,7 @@ def restrict(host: parts.VirtualHost, limits: ServiceLimits, side: Side) -> None
     found = [limit for limit in limits.limits if side in limit.sides]
     if not found:
         return
+    accounts = {limit.account or limit.name: limit for limit in found}
     always = percent_pb2.FractionalPercent(numerator=100)
     config = local_rate_limit_pb2.LocalRateLimit(
         stat_prefix=_COUNTERS,
@@ -56,8 +58,8 @@ def restrict(host: parts.VirtualHost, limits: ServiceLimits, side: Side) -> None
             )
             for name, value in limits.headers
         ],
-        rate_limits=[parts.RateLimit(actions=list(_actions(limit))) for limit in found],
-        descriptors=[descriptor for limit in found for descriptor in _descriptors(limit)],
+        rate_limits=[_charged(limit) for limit in found],
+        descriptors=[descriptor for limit in accounts.values() for descriptor in _descriptors(limit)],
         max_dynamic_descriptors=uint32(CLIENTS_COUNTED),
         # gRPC callers are told RESOURCE_EXHAUSTED, not UNAVAILABLE, which many try again at once.
         rate_limited_as_resource_exhausted=True,
@@ -71,19 +73,23 @@ def _bucket(most: int, requests: int, per_s: float) -> token_bucket_pb2.TokenBuc
     )
 
 
+def _charged(limit: Limit) -> parts.RateLimit:
+    found = parts.RateLimit(actions=list(_actions(limit)))
+    if limit.cost != 1:
+        found.hits_addend.number.value = limit.cost
+    return found
+
+
 def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
     """What of a request makes its descriptor; one that doesn't fit a condition has none: it isn't counted."""
-    yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=limit.name))
-    conditions = [*([(limit.when, True)] if limit.when else []), *((each, False) for each in limit.unless)]
-    for number, (fields, wanted) in enumerate(conditions):
-        yield _Action(
-            header_value_match=_Action.HeaderValueMatch(
-                descriptor_key=f"condition-{number}",
-                descriptor_value="met",
-                expect_match=boolean(wanted),
-                headers=[rules.header(field) for field in fields],
-            )
-        )
+    # The same entry with and without `when`, so that limits of one account come to one bucket.
+    account = limit.account or limit.name
+    if limit.when:
+        yield _condition("limit", account, limit.when, wanted=True)
+    else:
+        yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=account))
+    for number, fields in enumerate(limit.unless):
+        yield _condition(f"condition-{number}", "met", fields, wanted=False)
     for name in limit.each:
         if name == ADDRESS:
             # Who has an IPv6 address has a whole /64.
@@ -99,11 +105,21 @@ def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
             )
 
 
+def _condition(key: str, value: str, fields: tuple[Field, ...], *, wanted: bool) -> parts.RateLimit.Action:
+    return _Action(
+        header_value_match=_Action.HeaderValueMatch(
+            descriptor_key=key,
+            descriptor_value=value,
+            expect_match=boolean(wanted),
+            headers=[rules.header(field) for field in fields],
+        )
+    )
+
+
 def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescriptor]:
     """One for each set of headers that a request may have; a value left open is any, each by itself."""
-    count = len(limit.unless) + bool(limit.when)
-    fixed = [_Entry(key="limit", value=limit.name)]
-    fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(count)]
+    fixed = [_Entry(key="limit", value=limit.account or limit.name)]
+    fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.unless))]
     optional = [name for name in limit.each if name != ADDRESS]
     for absent in (set(each) for size in range(len(optional) + 1) for each in combinations(optional, size)):
         told = [name or "masked_remote_address" for name in limit.each if name not in absent]

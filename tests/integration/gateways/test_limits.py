@@ -2,6 +2,7 @@
 """Limits at a real gateway: requests above them are counted, whoever sends them, wherever they enter."""
 
 import asyncio
+import json
 from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -12,8 +13,9 @@ import pytest
 
 from gtm.model.document import GlobalService
 from gtm.policy.load import load_documents
-from tests.integration.gateways.mesh import Mesh, ask, running_mesh
-from tests.support.bookinfo import QUOTAS, SERVICE
+from tests.integration.gateways.mesh import Mesh, apply, ask, running_mesh
+from tests.support.bookinfo import OLDER, QUOTAS, SERVICE
+from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import LabPki
 
@@ -143,6 +145,55 @@ async def test_a_teams_old_quotas_limit_as_written(mesh: Mesh, session: aiohttp.
     async with aiohttp.ClientSession(connector=connector) as other:
         assert await served(other) == [200] * 6 + [429] * 2
     assert [(await ask(session, site))[0] for _ in range(8)] == [200] * 8
+
+
+def quota(amount: int, duration: str, charges: dict[str, int]) -> str:
+    """Mixer's documents for all services, with what requests cost by their path; '' = every request."""
+    rules = [
+        {
+            "match": [{"clause": {"request.path": {"exact": path}}}] if path else [],
+            "quotas": [{"charge": charge, "quota": "requestcount"}],
+        }
+        for path, charge in charges.items()
+    ]
+    return (
+        OLDER.replace("maxAmount: 500", f"maxAmount: {amount}")
+        .replace("validDuration: 1s", f"validDuration: {duration}")
+        .replace("[{quotas: [{charge: 2, quota: requestcount}]}]", json.dumps(rules))
+    )
+
+
+@pytest.mark.parametrize("each_client", [True, False])
+async def test_requests_take_their_charges_out_of_one_amount(
+    mesh: Mesh, session: aiohttp.ClientSession, each_client: bool
+) -> None:
+    for charges, paths, wanted in (
+        ({"": 3}, "aaaa", [200, 200, 200, 429]),
+        ({"/a": 4, "/b": 1}, "aaabbbc", [200, 200, 429, 200, 200, 429, 200]),
+        ({"/a": 7, "": 1}, "abbb", [200, 200, 200, 429]),
+        ({"/a": 11, "/b": 10}, "abb", [429, 200, 429]),
+    ):
+        text = quota(10, "3600s", charges)
+        if not each_client:
+            text = text.replace('request.headers["x-forwarded-for"]', "destination.service.name")
+        eu = await apply(mesh, text)
+        assert [(await ask(session, eu, path=f"/{path}"))[0] for path in paths] == wanted, charges
+
+
+async def test_an_amount_is_back_after_its_duration(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+    eu, now = await apply(mesh, quota(60, "1.5s", {"": 60})), asyncio.get_running_loop().time
+    first_asked = now()
+    assert (await ask(session, eu))[0] == 200
+    first_answered = now()
+
+    async def served() -> bool:
+        asked = now()
+        status = (await ask(session, eu))[0]
+        assert status == 200 or (status == 429 and asked - first_answered < 1.6), "it is back no later"
+        return status == 200
+
+    await eventually(served, "the amount is back")
+    assert now() - first_asked > 1.4, "and no sooner"
 
 
 ENVOY_FILTER = """apiVersion: networking.istio.io/v1alpha3

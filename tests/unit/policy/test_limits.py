@@ -44,9 +44,11 @@ def limited(text: str) -> tuple[Limit, ...]:
     return quota_limits(load_service(), read_mixer(load_documents(text)[0]))
 
 
-def test_an_amount_is_divided_by_what_a_request_costs() -> None:
+def test_what_to_write_instead_divides_an_amount_by_what_a_request_costs() -> None:
     (limit,) = limited(OLDER)
-    assert (limit.requests, limit.per_s, limit.burst, limit.each) == (4, 7200.0, 2, ("x-forwarded-for",))
+    assert (limit.requests, limit.per_s, limit.burst, limit.cost) == (4, 3600.0, 4, 2)
+    hints = [each.hint for each in analyze([*load_documents(OLDER)[0], load_service()])]
+    assert any("requests: 4, per: 2h, burst: 2, eachClient: {header: x-forwarded-for}" in h for h in hints)
 
 
 @pytest.mark.parametrize("left_out", [HANDLER, INSTANCE, RULE, SPEC])
