@@ -340,20 +340,42 @@ def _reaching_far(document: Policy, services: Sequence[GlobalService]) -> Iterat
 
 
 def _unreachable(policy: AuthorizationPolicy) -> Iterator[Told]:
-    """Rules that only identities of workloads fit: at an ingress callers are gateways, elsewhere nobody."""
+    """Whatever names workloads, or all but some: at an ingress callers are gateways, elsewhere nobody."""
+    named, excepted = {
+        "ALLOW": ("lets nobody in", "keeps nobody out"),
+        "DENY": ("keeps nobody out", "spares nobody"),
+    }.get(policy.action, ("counts nobody", "spares nobody"))
+    hint = "name <trust domain>/gtm/gateway/<cluster> in principals, or ask for a token (requestPrincipals)"
     for index, rule in enumerate(policy.spec.rules):
-        sources = [part.source for part in rule.source]
-        if sources and all(_is_workload(part) for part in sources):
-            effect = {"ALLOW": "lets nobody in", "DENY": "keeps nobody out"}.get(
-                policy.action, "counts nobody"
-            )
-            message = f"at an ingress a caller is its cluster's gateway, in no namespace: this {effect}"
-            yield policy, f"spec.rules[{index}].from", message, "name <trust domain>/gtm/gateway/<cluster>"
+        for path, key, values, wanted in _callers(rule):
+            if found := [value for value in values if _is_workload(key, value)]:
+                message = (
+                    "at an ingress a caller is its cluster's gateway, in no namespace, and clients have no "
+                    f"identity: {found[0]} {named if wanted else excepted} but those a Federation lists"
+                )
+                yield policy, f"spec.rules[{index}].{path}", message, hint
 
 
-def _is_workload(part: SourcePart) -> bool:
-    principals = bool(part.principals) and all("/ns/" in each for each in part.principals)
-    return bool(part.namespaces or part.service_accounts) or principals
+def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bool]]:
+    """Lists that may name callers: the path, the key as `when` has it, the values, and whether they are meant
+    or all others."""
+    for number, part in enumerate(each.source for each in rule.source):
+        path = f"from[{number}].source"
+        yield f"{path}.namespaces", "source.namespace", part.namespaces, True
+        yield f"{path}.notNamespaces", "source.namespace", part.not_namespaces, False
+        yield f"{path}.principals", "source.principal", part.principals, True
+        yield f"{path}.notPrincipals", "source.principal", part.not_principals, False
+        yield f"{path}.serviceAccounts", "source.serviceAccount", part.service_accounts, True
+        yield f"{path}.notServiceAccounts", "source.serviceAccount", part.not_service_accounts, False
+    for number, when in enumerate(rule.when):
+        yield f"when[{number}].values", when.key, when.values, True
+        yield f"when[{number}].notValues", when.key, when.not_values, False
+
+
+def _is_workload(key: str, value: str) -> bool:
+    if key == "source.principal":
+        return "/ns/" in value or "/sa/" in value
+    return key in {"source.namespace", "source.serviceAccount"}
 
 
 def _never(

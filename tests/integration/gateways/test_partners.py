@@ -17,6 +17,7 @@ from gtm.model.document.federation import caller_host
 from gtm.xds.resources.names import SUBSET_HEADER
 from tests.integration.gateways.mesh import Mesh, Site, ask, running_mesh
 from tests.integration.gateways.test_identity import client_context, issue, through_ingress, two_names
+from tests.integration.gateways.test_security import access
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import policy_document, route, service_document
 from tests.support.pki import LabPki, cluster_trust_domain
@@ -150,6 +151,43 @@ async def test_only_the_listed_identity_passes_and_only_under_its_own_name(
     ) as response:
         assert response.status == 403
     assert not eu.backends["shop/secret"][0].requests
+
+
+async def test_policies_tell_workloads_apart_that_call_with_certificates_of_their_own(
+    session: aiohttp.ClientSession, pki: LabPki, tmp_path: Path
+) -> None:
+    ids = {
+        "till": f"spiffe://{US}/ns/pay/sa/till",
+        "clerk": f"spiffe://{US}/ns/payroll/sa/clerk",
+        "gateway": US_GATEWAY,
+    }
+    callers = {name: two_names(pki.clusters["us"], [uri], tmp_path / name) for name, uri in ids.items()}
+    listed = us_at_eu(inbound=[{"callers": list(ids.values()), "services": ["shop/web"]}])
+    async with owner(tmp_path / "eu", pki, "eu") as mesh:
+
+        async def status(name: str) -> int | None:
+            return await through_ingress(session, mesh.sites["eu"], callers[name], sni=caller_host(US))
+
+        async def until_let_in(wanted: set[str], rule: str) -> None:
+            async def so() -> bool:
+                return [await status(name) for name in ids] == [200 if n in wanted else 403 for n in ids]
+
+            await mesh.settle()
+            await eventually(so, f"{rule} lets in {wanted} alone")
+
+        for rule, fits in (
+            ("from: [{source: {namespaces: [pay]}}]", {"till"}),
+            ("from: [{source: {namespaces: ['pay*']}}]", {"till", "clerk"}),
+            ("from: [{source: {notNamespaces: [pay]}}]", {"clerk", "gateway"}),
+            ("when: [{key: source.namespace, values: [payroll]}]", {"clerk"}),
+            (f"from: [{{source: {{principals: [{US}/ns/pay/sa/till]}}}}]", {"till"}),
+            ("from: [{source: {serviceAccounts: [payroll/clerk]}}]", {"clerk"}),
+            ("from: [{source: {principals: [cluster.local/ns/pay/sa/till]}}]", set()),
+        ):
+            for action, wanted in (("ALLOW", fits), ("DENY", ids.keys() - fits)):
+                policies = (listed, access(f"[{{{rule}}}]", action))
+                mesh.publish(policies=policies, partners={US: pki.bundles()[US]})
+                await until_let_in(wanted, f"{action} {rule}")
 
 
 async def test_f23_removal_counts_at_once_on_open_connections_and_ends_them(

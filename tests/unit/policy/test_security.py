@@ -159,21 +159,6 @@ def told(*texts: str) -> list[str]:
         ("AuthorizationPolicy", "{}", "spec.rules: has no rule, so nobody gets in but whom"),
         (
             "AuthorizationPolicy",
-            "{rules: [{from: [{source: {namespaces: [a]}}]}]}",
-            "spec.rules[0].from: at an ingress a caller is its cluster's gateway, in no namespace: this lets",
-        ),
-        (
-            "AuthorizationPolicy",
-            "{action: DENY, rules: [{from: [{source: {namespaces: [a]}}]}]}",
-            "spec.rules[0].from: at an ingress a caller is its cluster's gateway, in no namespace: this k",
-        ),
-        (
-            "AuthorizationPolicy",
-            "{rules: [{from: [{source: {principals: [cluster.local/ns/a/sa/b]}}]}]}",
-            "spec.rules[0].from: at an ingress a caller is its cluster's gateway",
-        ),
-        (
-            "AuthorizationPolicy",
             "{rules: [{to: [{operation: {ports: ['81']}}]}]}",
             "spec.rules[0]: never fits for shop/web",
         ),
@@ -191,6 +176,31 @@ def told(*texts: str) -> list[str]:
 )
 def test_what_locks_out_or_does_nothing_is_told(kind: str, spec: str, message: str) -> None:
     assert any(found.startswith(message) for found in told(text(kind, spec)))
+
+
+@pytest.mark.parametrize(
+    ("rule", "path"),
+    [
+        ("from: [{source: {namespaces: [a]}}]", "from[0].source.namespaces"),
+        ("from: [{source: {notNamespaces: [a]}}]", "from[0].source.notNamespaces"),
+        ("from: [{source: {principals: [cluster.local/ns/a/sa/b]}}]", "from[0].source.principals"),
+        ("from: [{source: {principals: [a/gtm/gateway/a, '*/sa/b']}}]", "from[0].source.principals"),
+        ("from: [{source: {notPrincipals: ['cluster.local/ns/a/*']}}]", "from[0].source.notPrincipals"),
+        ("from: [{source: {serviceAccounts: [a/b]}}]", "from[0].source.serviceAccounts"),
+        ("from: [{source: {notServiceAccounts: [a/b]}}]", "from[0].source.notServiceAccounts"),
+        ("from: [{source: {ipBlocks: ['::/0']}}, {source: {namespaces: [a]}}]", "from[1].source.namespaces"),
+        ("when: [{key: source.namespace, values: [a]}]", "when[0].values"),
+        ("when: [{key: source.principal, notValues: [cluster.local/ns/a/sa/b]}]", "when[0].notValues"),
+    ],
+)
+def test_whatever_names_workloads_is_told_with_what_comes_of_it(rule: str, path: str) -> None:
+    effects = (
+        ("keeps nobody out", "spares nobody") if ".not" in path else ("lets nobody in", "keeps nobody out")
+    )
+    for action, effect in zip(("ALLOW", "DENY"), effects, strict=True):
+        (found,) = told(text("AuthorizationPolicy", f"{{action: {action}, rules: [{{{rule}}}]}}"))
+        assert found.startswith(f"spec.rules[0].{path}: at an ingress a caller is its cluster's gateway")
+        assert effect in found
 
 
 @pytest.mark.parametrize(("namespace", "is_told"), [("shop", True), ("istio-system", False), ("edge", False)])
