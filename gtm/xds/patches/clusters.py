@@ -29,7 +29,7 @@ def amend_cluster(resource: Resource, subject: Subject, patches: Iterable[Patch]
         if patch.operation == "REMOVE":
             tally.refuse(patch, where, "it is a service's; delete the GlobalService, or a subset's rule")
             continue
-        change = partial(merge_value, patch=patch)
+        change = partial(_merge, patch=patch)
         changed = attempt(message, patch, where, tally, change=change, fault=partial(cluster_fault, before))
         if changed is not message:
             acting.append(patch)
@@ -38,6 +38,14 @@ def amend_cluster(resource: Resource, subject: Subject, patches: Iterable[Patch]
         return resource
     mark(message.metadata, acting)
     return make_resource(CLUSTER, resource.name, message)
+
+
+def _merge(into: cluster_pb2.Cluster, patch: Patch) -> str:
+    # A message doesn't keep a plain `false`, and without this one no `dns_refresh_rate` would ever count.
+    written = patch.config.patch.value or {}
+    if any(written.get(name) is False for name in ("respect_dns_ttl", "respectDnsTtl")):
+        into.respect_dns_ttl = False
+    return merge_value(into, patch)
 
 
 def _is_for(patch: Patch, name: str, subject: Subject) -> bool:

@@ -1,16 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Hosts outside all clusters, reached through an egress side, with the rules that people write for them."""
 
+import asyncio
+import contextlib
+import socket
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import aiohttp
+import dns.message
+import dns.rdatatype
+import dns.rrset
 import pytest
 
 from gtm.federation.ceremony import init_trust_domain
 from tests.integration.gateways.mesh import Mesh, apply, ask, running_mesh
-from tests.support.envoy import Backend
+from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import LabPki, Leaf, forge
 from tests.support.ports import free_port
@@ -184,3 +190,71 @@ async def test_callers_reach_hosts_outside_by_name_and_port_as_rules_say(
     assert max(lookups.values()) >= 3, "a name is looked up as often as a patch says"
     for each in (plain, canary, secure, line, db):
         await each.close()
+
+
+MOVING = """
+apiVersion: networking.istio.io/v1
+kind: ServiceEntry
+metadata: {{namespace: shop, name: moving}}
+spec:
+  hosts: [brief.example.org, lasting.example.org, eager.example.org]
+  ports: [{{number: 80, name: http, protocol: HTTP, targetPort: {port}}}]
+  resolution: DNS
+---
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {{namespace: istio-system, name: names}}
+spec:
+  configPatches:
+  - applyTo: CLUSTER
+    patch:
+      operation: MERGE
+      value:
+        dns_refresh_rate: 3600s
+        typed_dns_resolver_config:
+          name: envoy.network.dns_resolver.cares
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig
+            resolvers: [{{socket_address: {{address: 127.0.0.1, port_value: {resolver}}}}}]
+            dns_resolver_options: {{no_default_search_domain: true}}
+  - applyTo: CLUSTER
+    match: {{cluster: {{service: eager.example.org}}}}
+    patch: {{operation: MERGE, value: {{dns_refresh_rate: 0.1s, respect_dns_ttl: false}}}}
+"""
+
+
+async def test_a_host_that_moves_is_followed_when_its_record_ends_or_as_often_as_a_patch_says(
+    inside: Mesh, session: aiohttp.ClientSession
+) -> None:
+    async def reached() -> list[object]:
+        hosts = (f"{name}.example.org" for name in ("brief", "eager", "lasting"))
+        return [(await ask(session, inside.sites["eu"], host=host))[2].get("backend") for host in hosts]
+
+    async def until_reached(*wanted: str) -> None:
+        async def so() -> bool:
+            return await reached() == list(wanted)
+
+        await eventually(so, f"{wanted} answer")
+
+    def resolve() -> None:
+        data, sender = resolver.recvfrom(4096)
+        answer = dns.message.make_response(dns.message.from_wire(data))
+        (asked,) = answer.question
+        if asked.rdtype == dns.rdatatype.A:
+            ttl_s = 1 if asked.name[0].lower() == b"brief" else 3600
+            answer.answer.append(dns.rrset.from_text(asked.name, ttl_s, "IN", "A", there.address))
+        resolver.sendto(answer.to_wire(), sender)
+
+    async with contextlib.AsyncExitStack() as stack:
+        there = old = await Backend("old").start("127.0.61.71")
+        stack.push_async_callback(old.close)
+        new = await Backend("new").start("127.0.61.72", old.port)
+        stack.push_async_callback(new.close)
+        resolver = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        resolver.bind(("127.0.0.1", 0))
+        asyncio.get_running_loop().add_reader(resolver, resolve)
+        stack.callback(asyncio.get_running_loop().remove_reader, resolver)
+        await apply(inside, MOVING.format(port=old.port, resolver=resolver.getsockname()[1]))
+        await until_reached("old", "old", "old")
+        there = new
+        await until_reached("new", "new", "old")
