@@ -4,6 +4,7 @@
 import re
 from pathlib import Path
 
+import aiohttp
 import pytest
 import yaml
 
@@ -23,6 +24,22 @@ spec:
   routing: {strategy: failover, order: [us, eu, ap]}
   dns: {ttl: {min: 1s, max: 2s}}
 """
+SCRIPT = """\
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {namespace: shop, name: script}
+spec:
+  configPatches:
+  - applyTo: HTTP_FILTER
+    match: {context: SIDECAR_OUTBOUND}
+    patch:
+      operation: ADD
+      value:
+        name: envoy.filters.http.lua
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+          inlineCode: "function envoy_on_response(handle) handle:headers():add('x-lua', 'yes') end"
+"""
 
 
 async def test_what_get_prints_can_be_applied_again(lab: World) -> None:
@@ -32,6 +49,36 @@ async def test_what_get_prints_can_be_applied_again(lab: World) -> None:
         assert (again.code, again.err) == (0, ""), again.out
     one = await lab.gtm("get", "globalservice", "shop/web", "-o", "yaml")
     assert yaml.safe_load(one.out)["metadata"]["name"] == "web"
+
+
+async def test_what_gateways_refuse_is_shown_with_its_document_until_that_is_mended(lab: World) -> None:
+    name, gateway = "EnvoyFilter/shop/script", lab.topology.cluster("eu").gateways[0]
+
+    async def scripted() -> bool:
+        url, headers = f"http://{gateway.address}:{gateway.egress}/", {"host": "web.shop.global"}
+        async with aiohttp.ClientSession() as session, session.get(url, headers=headers) as answer:
+            assert answer.status == 200
+            return "x-lua" in answer.headers
+
+    async def telling() -> list[bool]:
+        found = [await lab.gtm(*words) for words in (["xds", "status"], ["get", "EnvoyFilter"])]
+        return ["script load error" in " ".join((ran.out + ran.err).split()) for ran in found]
+
+    applied = await lab.gtm("apply", "-f", "-", stdin=SCRIPT.replace(' end"', '"'))
+    assert applied.code == 0, applied.err
+    try:
+        shown = await eventually(lambda: alarmed(lab, f"{gateway.name} of eu refuses"), "the alarm")
+        assert name in shown
+        assert "script load error" in shown
+        assert await telling() == [True, True]
+        assert not await scripted()
+        assert (await lab.gtm("apply", "-f", "-", stdin=SCRIPT)).code == 0
+        await eventually(scripted, "the mended script runs")
+        await eventually(lambda: quiet(lab), "no alarm")
+        assert await telling() == [False, False]
+    finally:
+        deleted = await lab.gtm("delete", "EnvoyFilter", "shop/script", "--reason", "no longer needed")
+    assert deleted.code == 0, deleted.err
 
 
 async def test_a_new_service_is_answered_and_served_and_goes_again(lab: World, tmp_path: Path) -> None:

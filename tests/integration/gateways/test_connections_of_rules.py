@@ -2,18 +2,23 @@
 """What a DestinationRule does to a gateway's connections to endpoints, by the sockets and by what answers."""
 
 import asyncio
+import contextlib
 import socket
 from pathlib import Path
+from typing import Self
 
 import aiohttp
 import grpc
 import pytest
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.events import PingReceived, RequestReceived
 
 from tests.integration.gateways.mesh import Mesh, Site, ask
 from tests.integration.gateways.streams import GrpcBackend
 from tests.integration.gateways.test_destination import rule
-from tests.support.envoy import Backend
-from tests.support.gateway_world import route
+from tests.support.envoy import Backend, eventually
+from tests.support.gateway_world import route, service_document
 from tests.support.waiting import until_answered
 
 pytestmark = pytest.mark.integration
@@ -107,3 +112,61 @@ async def test_idle_connections_are_probed_as_a_rule_says(mesh: Mesh, session: a
         assert (await ask(session, eu, method="POST"))[0] == 200
     found = [when for backend in eu.backends["shop/web"] for when in keepalives(backend)]
     assert {400 < when <= 500 for when in found} == {True}, found
+
+
+class Pinged:
+    """An endpoint of HTTP/2 that answers pings, unless it is `mute`, and no request. It always reads, so TCP
+    finds nothing wrong with it."""
+
+    def __init__(self) -> None:
+        self.name, self.address, self.port = "pinged", "", 0
+        self.requests, self.pings, self.mute = 0, 0, False
+        self.dropped = asyncio.Event()
+
+    async def start(self, address: str) -> Self:
+        """Listen at any port."""
+        self._server = await asyncio.start_server(self._serve, address, 0)
+        self.address, self.port = self._server.sockets[0].getsockname()
+        return self
+
+    async def close(self) -> None:
+        """Listen no more."""
+        self._server.close()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connection = H2Connection(H2Configuration(client_side=False))
+        connection.initiate_connection()
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            while data := await reader.read(1 << 16):
+                for event in connection.receive_data(data):
+                    self.requests += isinstance(event, RequestReceived)
+                    self.pings += isinstance(event, PingReceived)
+                if not self.mute:
+                    writer.write(connection.data_to_send())
+        self.dropped.set()
+
+
+@pytest.mark.parametrize("caller", ["eu", "us"])
+async def test_endpoints_are_pinged_and_one_that_stops_answering_is_dropped(
+    mesh: Mesh, session: aiohttp.ClientSession, caller: str
+) -> None:
+    eu, now = mesh.sites["eu"], asyncio.get_running_loop().time
+    for plain in eu.backends["shop/web"]:
+        await plain.close()
+    backend = await Pinged().start(eu.address)
+    eu.backends["shop/web"] = [backend]
+    mesh.publish(
+        services=(service_document("shop/web", protocol="HTTP2", request=None),),
+        policies=rule("{connectionPool: {http: {http2KeepAlive: {interval: 100ms, timeout: 3s}}}}"),
+        routes={"shop/web": (route("eu", {"eu": 100}), route("us", {"eu": 100}))},
+    )
+    await mesh.settle()
+    began = now()
+    asked = asyncio.create_task(ask(session, mesh.sites[caller], method="POST"))
+    await eventually(lambda: backend.pings >= 6, "six pings", deadline_s=10)
+    assert now() - began >= 0.5
+    assert (backend.requests, asked.done(), backend.dropped.is_set()) == (1, False, False)
+    backend.mute, began = True, now()
+    assert (await asked)[0] == 503
+    assert now() - began >= 1.5, "an answer has the time-out, not the interval"
+    await eventually(backend.dropped.is_set, "the connection ends")

@@ -140,6 +140,9 @@ async def test_every_condition_lets_in_and_keeps_out_at_the_public_side(
             assert await status(session, eu, **outside) == 403, rules
     for rules in (
         "[]",
+        "[{to: [{operation: {hosts: [other.example.com, '*.example.org']}}]}]",
+        "[{to: [{operation: {notHosts: [web.example.com]}}]}]",
+        "[{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}]",
         "[{to: [{operation: {ports: ['81']}}]}]",
         "[{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]",
         "[{when: [{key: 'request.headers[host]', notValues: [WEB.example.com]}]}]",
@@ -222,9 +225,11 @@ async def test_tokens_are_checked_and_what_they_claim_decides(
         return {"headers": {"authorization": f"Bearer {token}"}}
 
     assert await status(session, eu) == 200, "no token is no bad token"
-    for request in (bearer(fine), {"headers": {"x-token": fine}}, {"path": f"/?token={fine}"}):
-        assert await status(session, eu, **request) == 200
-    assert await status(session, eu, headers={"cookie": f"token={fine}"}) == 200
+    for token, wanted in ((fine, 200), (bad.token(aud="web"), 401)):
+        for request in (bearer(token), {"headers": {"x-token": token}}, {"path": f"/?token={token}"}):
+            assert await status(session, eu, **request) == wanted
+        assert await status(session, eu, headers={"cookie": f"token={token}"}) == wanted
+        assert await status(session, eu, path=f"/?access_token={token}") == 200, "nobody looks there"
     stranger = good.token(aud="web", iss="https://other.test")
     for token in (bad.token(aud="web"), good.token(aud="web", exp=1), stranger, "nonsense"):
         assert await status(session, eu, **bearer(token)) == 401

@@ -2,6 +2,7 @@
 """What real gateways tell of requests: lines, spans and metrics, as documents say."""
 
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -141,6 +142,41 @@ async def test_standard_output_is_written_whatever_it_is(mesh: Mesh) -> None:
     text, found = sorted(said.lines(), key=lambda line: line.startswith("{"))
     assert json.loads(found)["cluster"] == "us"
     assert 'service="shop/web" source_cluster="eu" cluster="us"' in text
+
+
+async def test_lines_of_text_tell_locality_cluster_and_reason(mesh: Mesh, tmp_path: Path) -> None:
+    eu, log = mesh.sites["eu"], tmp_path / "access.text"
+    assert eu.envoy is not None
+    said = eu.envoy.said
+    form = {"text": "%UPSTREAM_METADATA(gtm:reason)% %UPSTREAM_METADATA(gtm:fallback)%"}
+    own = providers(own={"envoyFileAccessLog": {"path": str(log), "logFormat": form}})
+    both = "{match: {mode: CLIENT}, providers: [{name: stdout-text}, {name: own}]}"
+    await hold(mesh, CLIENTS, own, telemetry(f"{{accessLogging: [{both}]}}"))
+    await fresh(eu, method="POST", **PUBLIC)
+    gone = mesh.sites["us"].envoy
+    assert gone is not None
+    await gone.kill()
+    (seen,) = await fresh(eu, **PUBLIC)
+    await eventually(lambda: len(said.lines()) == 2 == len(log.read_text().splitlines()), "two lines in both")
+    found = [dict(re.findall(r'(\w+)="([^"]*)"', line)) for line in said.lines()]
+    names = ("client_locality", "cluster", "region", "reason", "fallback")
+    assert [[line[name] for name in names] for line in found] == [
+        ["home", "us", "us-region", "weighted", "-"],
+        ["home", "eu", "eu-region", "fallback", "1"],
+    ]
+    assert found[1]["zone"] == {"eu/shop/web/0": "a", "eu/shop/web/1": "b"}[str(seen["backend"])]
+    assert log.read_text().splitlines() == ["weighted -", "fallback 1"]
+
+
+async def test_a_service_whose_log_is_off_has_no_lines(mesh: Mesh) -> None:
+    eu = mesh.sites["eu"]
+    assert eu.envoy is not None
+    said, fleet = eu.envoy.said, telemetry("{accessLogging: [{providers: [{name: envoy}]}]}")
+    for path, disabled in (("/before", "false"), ("/off", "true"), ("/after", "false")):
+        await hold(mesh, fleet, telemetry(f"{{accessLogging: [{{disabled: {disabled}}}]}}", "shop"))
+        await fresh(eu, path=path)
+    await eventually(lambda: "/after" in "".join(said.lines()), "the last line")
+    assert [json.loads(line)["path"] for line in said.lines()] == ["/before", "/after"]
 
 
 async def test_a_service_is_switched_off_and_on_without_touching_a_listener(
