@@ -110,7 +110,7 @@ def witnesses(fleet: Fleet) -> Iterator[Told]:
     active, everyone = fleet.active(), electorate(fleet.world)
     if len(active) < 2:
         return
-    mute = sorted(each.name for each in everyone.registered if each.name not in everyone.rounds)
+    mute = sorted(everyone.registered.keys() - everyone.rounds.keys())
     remedy = "have witnesses at two more sites, in two more regions"
     if mute:
         remedy = f"{', '.join(mute)} can't vote now: start them, or mend their links; else {remedy}"
@@ -119,7 +119,7 @@ def witnesses(fleet: Fleet) -> Iterator[Told]:
         yield f"nobody would notice the loss of {name}: too few witnesses elsewhere can vote", remedy
     regions = sorted({cluster.spec.locality.region for cluster in active.values()})
     for region in regions if len(regions) > 1 else ():
-        inside = {each.name for each in everyone.registered if each.region == region}
+        inside = everyone.regions.get(region, frozenset())
         left = replace(
             everyone,
             silent=everyone.silent | inside,

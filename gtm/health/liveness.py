@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from gtm.model.document import Witness
 from gtm.model.fact import ClusterLedger, LedgerWrite, Silence
 from gtm.model.plan import Liveness
 from gtm.model.vote import Heartbeat
@@ -165,7 +164,7 @@ def agreed_wall_time(world: World, agreement_s: float = 10.0) -> float | None:
 
     None unless that group is more than half of all declared planners (the Witness documents).
     """
-    declared = [doc.metadata.name for doc in world.documents.values() if isinstance(doc, Witness)]
+    declared = world.planners()
     times = sorted(
         beat.wall_time_s
         for name in declared

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import chain, islice, zip_longest
 
 from gtm.model.document import Cluster
 from gtm.model.fact import Silence
@@ -27,12 +28,13 @@ ROUNDS_AFTER_SILENCE = 2
 class Electorate:
     """The witnesses of one world.
 
-    `registered` leaves out those at LOST sites. `rounds` holds the last completed round of those who may vote
-    now: heartbeat present, not silent, and another site reached in that very round.
+    `registered`, by name, leaves out those at LOST sites; `regions` has their names by region. `rounds` holds
+    the last completed round of those who may vote now: heartbeat present, not silent, and another site
+    reached in that very round.
     """
 
-    registered: tuple[RegisteredWitness, ...]
-    regions: frozenset[str]
+    registered: Mapping[str, RegisteredWitness]
+    regions: Mapping[str, frozenset[str]]
     silent: frozenset[str]
     rounds: Mapping[str, int]
 
@@ -69,8 +71,15 @@ def electorate(world: World) -> Electorate:
         and beat.round > 0
         and beat.connected_round == beat.round
     }
-    regions = frozenset(witness.region for witness in registered)
-    return Electorate(registered=registered, regions=regions, silent=silent, rounds=rounds)
+    regions: dict[str, list[str]] = {}
+    for witness in registered:
+        regions.setdefault(witness.region, []).append(witness.name)
+    return Electorate(
+        registered={witness.name: witness for witness in registered},
+        regions={region: frozenset(names) for region, names in regions.items()},
+        silent=silent,
+        rounds=rounds,
+    )
 
 
 def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
@@ -86,19 +95,13 @@ def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
 
 def probers(everyone: Electorate, cluster: str, site: str) -> tuple[RegisteredWitness, ...]:
     """Who probes a cluster: all witnesses away from its site; at most 15, by rendezvous hash over regions."""
-    away = [witness for witness in everyone.registered if witness.site != site]
-    if len(away) <= COUNTED_AT_MOST:
-        return tuple(away)
-    queues: dict[str, list[RegisteredWitness]] = {}
-    for witness in sorted(away, key=lambda w: (_affinity(w.name, cluster), w.name)):
-        queues.setdefault(witness.region, []).append(witness)
-    chosen: list[RegisteredWitness] = []
-    depth = 0
-    regions = sorted(queues, key=lambda region: (_affinity(region, cluster), region))
-    while len(chosen) < COUNTED_AT_MOST:
-        chosen += [queues[region][depth] for region in regions if depth < len(queues[region])]
-        depth += 1
-    return tuple(sorted(chosen[:COUNTED_AT_MOST], key=lambda w: w.name))
+    known = everyone.registered
+    queues = [
+        (name for name in _ranked(everyone.regions[region], cluster) if known[name].site != site)
+        for region in _ranked(frozenset(everyone.regions), cluster)
+    ]
+    in_turn = filter(None, chain.from_iterable(zip_longest(*queues)))
+    return tuple(known[name] for name in sorted(islice(in_turn, COUNTED_AT_MOST)))
 
 
 def probed_by(world: World, witness: str) -> tuple[str, ...]:
@@ -166,6 +169,11 @@ def _begun_after(silence: Silence | None, witness: str, completed: int) -> bool:
     return completed >= base + ROUNDS_AFTER_SILENCE
 
 
-@lru_cache(maxsize=1 << 16)
+@lru_cache(maxsize=1 << 15)
+def _ranked(members: frozenset[str], cluster: str) -> tuple[str, ...]:
+    """In the order in which they fall to a cluster. Who comes or goes has only its own region ranked anew."""
+    return tuple(sorted(members, key=lambda member: (_affinity(member, cluster), member)))
+
+
 def _affinity(member: str, cluster: str) -> bytes:
     return blake2b(f"{member}\0{cluster}".encode(), digest_size=8).digest()

@@ -7,14 +7,12 @@ Pure, and a courtesy only: who is first by compare-and-swap is right, whoever's 
 
 from hashlib import blake2b
 
-from gtm.model.document import Witness
 from gtm.model.world import World
 
 
 def planners_there(world: World) -> frozenset[str]:
     """Declared managers and DNS nodes that have a heartbeat now."""
-    declared = (doc.metadata.name for doc in world.documents.values() if isinstance(doc, Witness))
-    return frozenset(name for name in declared if name in world.heartbeats)
+    return frozenset(name for name in world.planners() if name in world.heartbeats)
 
 
 def is_first(name: str, key: str, there: frozenset[str]) -> bool:

@@ -5,7 +5,7 @@ Never takes effect by itself: a plan reads the ledger, not these proposals. A wi
 that the subject is back, never because voters fell silent.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from immutables import Map
@@ -45,15 +45,22 @@ def cluster_writes(
 ) -> tuple[LedgerWrite, ...]:
     """One write for each active cluster whose ledger should say something else.
 
-    A cluster that nobody at all accuses needs no count.
+    A cluster that nobody accuses who may vote needs no count: a witness that is cut off accuses all.
     """
     found = accused_by if accused_by is not None else accusations(world)
-    accused = frozenset[str]().union(*(clusters for _, clusters in found.values()))
-    asked = [view for view in fleet.values() if view.active and (view.name in accused or _has_record(view))]
-    if not asked:
+    accusing = {witness: clusters for witness, (_, clusters) in found.items() if clusters}
+    if not accusing and not any(map(_has_record, fleet.values())):
         return ()
     everyone = electorate(world)
-    writes = [_cluster_write(world, fleet, view, everyone) for view in asked]
+    accusers: dict[str, set[str]] = {}
+    for witness in accusing.keys() & everyone.rounds.keys():
+        for cluster in accusing[witness]:
+            accusers.setdefault(cluster, set()).add(witness)
+    writes = [
+        _cluster_write(world, fleet, view, everyone, accusers.get(view.name, ()))
+        for view in fleet.values()
+        if view.active and (view.name in accusers or _has_record(view))
+    ]
     return tuple(write for write in writes if write is not None)
 
 
@@ -110,7 +117,11 @@ class _Inquiry:
 
 
 def _cluster_write(
-    world: World, fleet: Mapping[str, ClusterView], view: ClusterView, everyone: Electorate
+    world: World,
+    fleet: Mapping[str, ClusterView],
+    view: ClusterView,
+    everyone: Electorate,
+    accusers: Collection[str],
 ) -> LedgerWrite | None:
     inquiry = _Inquiry(
         world=world,
@@ -128,7 +139,7 @@ def _cluster_write(
         view.ledger,
         sides=_sides(inquiry, tallies),
         gateways=_gateways(inquiry),
-        links=_links(inquiry, fleet),
+        links=_links(inquiry, fleet, accusers),
         lost=_lost(inquiry, tallies),
     )
     if record == view.ledger:
@@ -173,13 +184,15 @@ def _judge(
     return after
 
 
-def _links(inquiry: _Inquiry, fleet: Mapping[str, ClusterView]) -> dict[str, Withdrawal]:
+def _links(
+    inquiry: _Inquiry, fleet: Mapping[str, ClusterView], accusers: Collection[str]
+) -> dict[str, Withdrawal]:
     """Sources that can't reach any ingress, by each source's own agent's valid vote."""
     view = inquiry.view
     names = offered(inquiry.profile.gateways, Side.INGRESS)
     after = dict(view.ledger.links)
     changed = 0
-    for source in sorted(after.keys() | fleet.keys()):
+    for source in sorted({*after, *accusers}):
         sees = inquiry.sight(source, names, Side.INGRESS) if source in inquiry.everyone.rounds else None
         declared = source in fleet and fleet[source].active and source != view.name
         if source in after and (sees or not declared or not names):

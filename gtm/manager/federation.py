@@ -8,12 +8,14 @@ a trust domain of ours, and takes a bundle away only when its Federation is gone
 import asyncio
 import secrets
 import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 import structlog
-from prometheus_client import CollectorRegistry, Counter, Gauge
+from prometheus_client import CollectorRegistry, Counter
+from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.federation import standing
 from gtm.federation.bundle import Bundle, parse_bundle, render_bundle
@@ -66,7 +68,7 @@ class BundleRefresh:
         self._store, self._follower, self._control = store, follower, control_domain
         self._election = election
         self._watches: dict[str, _Watch] = {}
-        self._metrics = _Metrics(registry)
+        self._metrics = _Metrics(registry, self.standings)
         self._slots = asyncio.Semaphore(_AT_ONCE)
 
     def standings(self) -> list[Standing]:
@@ -105,7 +107,6 @@ class BundleRefresh:
                     elected = None
                 with contained("federations_not_looked_at"):
                     self._look(group)
-                    self._metrics.show(self.standings())
                 await asyncio.sleep(LOOK_EVERY_S)
 
     async def refresh(self, name: str) -> Standing | None:
@@ -257,43 +258,40 @@ def _endpoint(document: Federation) -> Endpoint | None:
 
 
 class _Metrics:
-    """Ages and ends of all bundles; every manager has them, elected or not."""
+    """Ages and ends of all bundles at the moment of being asked; every manager has them, elected or not."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
-        self._age = Gauge(
-            "gtm_federation_bundle_age_seconds",
-            "Plan time since another owner's bundle was last confirmed",
-            ["trust_domain"],
-            registry=registry,
-        )
-        self._ends = Gauge(
-            "gtm_bundle_expires_seconds",
-            "Unix time at which the first and the last authority of a trust domain expire",
-            ["trust_domain", "authority"],
-            registry=registry,
-        )
-        self._alarm = Gauge(
-            "gtm_bundle_alarm",
-            "1 while a trust domain's bundle needs a person, with the state that `gtm federation show` gives",
-            ["trust_domain", "state"],
-            registry=registry,
-        )
+    def __init__(self, registry: CollectorRegistry, read: Callable[[], list[Standing]]) -> None:
+        self._read = read
         self.failures = Counter(
             "gtm_federation_fetch_failures",
             "Fetches of another owner's bundle that failed or brought nothing better",
             ["trust_domain"],
             registry=registry,
         )
+        registry.register(self)
 
-    def show(self, found: list[Standing]) -> None:
-        self._age.clear()
-        self._ends.clear()
-        self._alarm.clear()
-        for each in found:
+    def collect(self) -> Iterator[Metric]:
+        age = GaugeMetricFamily(
+            "gtm_federation_bundle_age_seconds",
+            "Plan time since another owner's bundle was last confirmed",
+            labels=["trust_domain"],
+        )
+        ends = GaugeMetricFamily(
+            "gtm_bundle_expires_seconds",
+            "Unix time at which the first and the last authority of a trust domain expire",
+            labels=["trust_domain", "authority"],
+        )
+        alarm = GaugeMetricFamily(
+            "gtm_bundle_alarm",
+            "1 while a trust domain's bundle needs a person, with the state that `gtm federation show` gives",
+            labels=["trust_domain", "state"],
+        )
+        for each in self._read():
             if each.alarm:
-                self._alarm.labels(each.trust_domain, each.state).set(1)
+                alarm.add_metric([each.trust_domain, each.state.value], 1)
             if each.age_s is not None:
-                self._age.labels(each.trust_domain).set(each.age_s)
+                age.add_metric([each.trust_domain], each.age_s)
             for name, end in (("first", each.first_end), ("last", each.last_end)):
                 if end is not None:
-                    self._ends.labels(each.trust_domain, name).set(end.timestamp())
+                    ends.add_metric([each.trust_domain, name], end.timestamp())
+        yield from (age, ends, alarm)

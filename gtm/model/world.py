@@ -97,7 +97,7 @@ class World:
     revisions: Map[str, int] = field(default_factory=Map)
     rejected: Map[str, str] = field(default_factory=Map)
     held: Map[str, int] = field(default_factory=Map)
-    _by_kind: dict[type[Document], list[Any]] = field(
+    _by_kind: dict[type[Document | RegisteredWitness], list[Any]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
     """Documents by kind, sorted, as they were asked for; worlds with the same documents have it in common."""
@@ -171,8 +171,17 @@ class World:
         """The region table: the first by name, where there are several."""
         return next(iter(self._of(RegionTable)), None)
 
+    def planners(self) -> list[str]:
+        """Names of the declared managers and DNS nodes, sorted."""
+        return [doc.metadata.name for doc in self._of(Witness)]
+
     def witnesses(self) -> dict[str, RegisteredWitness]:
         """All registered witnesses by name, sorted; an agent's witness has its cluster's name."""
+        if RegisteredWitness not in self._by_kind:
+            self._by_kind[RegisteredWitness] = self._register()
+        return {witness.name: witness for witness in self._by_kind[RegisteredWitness]}
+
+    def _register(self) -> list[RegisteredWitness]:
         found = {
             name: RegisteredWitness(name=name, site=doc.site, region=doc.spec.locality.region)
             for name, doc in self.clusters().items()
@@ -182,7 +191,7 @@ class World:
             found[doc.metadata.name] = RegisteredWitness(
                 name=doc.metadata.name, site=doc.spec.site, region=doc.spec.region, ready=doc.spec.ready
             )
-        return dict(sorted(found.items()))
+        return [found[name] for name in sorted(found)]
 
     def _of(self, kind: type[Kind]) -> list[Kind]:
         found = self._by_kind.get(kind)

@@ -152,20 +152,26 @@ class WitnessLoop:
         # Who isn't registered (or doesn't know it yet) has nothing to forget.
         registered = self._name in self._world().witnesses()
         tallies = {} if registered else dict(self._tallies)
+        sides: dict[str, list[SideTarget]] = defaultdict(list)
+        for side in targets.sides:
+            sides[side.cluster].append(side)
         for cluster in targets.clusters:
             before = self._tallies.get(cluster, Tally())
-            offered = {(side.gateway, side.side) for side in targets.sides if side.cluster == cluster}
+            offered = {(side.gateway, side.side) for side in sides[cluster]}
             if not offered:
                 tallies[cluster] = before
                 continue
             tally = take_round(
                 before, offered, results.get(cluster, {}), self._round, self._settings.thresholds
             )
-            self._log_turns(cluster, before, tally, outcomes)
+            own = {side: outcomes[side] for side in sides[cluster] if side in outcomes}
+            self._log_turns(cluster, before, tally, own)
             tallies[cluster] = tally
         self._tallies = tallies
 
-    def _log_turns(self, cluster: str, old: Tally, new: Tally, outcomes: Mapping[Target, Outcome]) -> None:
+    def _log_turns(
+        self, cluster: str, old: Tally, new: Tally, outcomes: Mapping[SideTarget, Outcome]
+    ) -> None:
         for (gateway, side), state in new.states.items():
             before = old.states.get((gateway, side))
             if before is not None and before.up == state.up:
@@ -173,9 +179,7 @@ class WitnessLoop:
             reasons = {
                 outcome.reason
                 for target, outcome in outcomes.items()
-                if isinstance(target, SideTarget)
-                and (target.cluster, target.gateway, target.side) == (cluster, gateway, side)
-                and not outcome.ok
+                if (target.gateway, target.side) == (gateway, side) and not outcome.ok
             }
             _log.info(
                 "gateway_sight",

@@ -198,6 +198,15 @@ def test_above_fifteen_witnesses_fifteen_probe_each_cluster_evenly_over_regions(
     assert len({probers(everyone, f"c{i:02}", f"c{i:02}") for i in range(40)}) > 30
 
 
+def test_who_probes_a_cluster_is_the_same_in_every_release() -> None:
+    """Agents of one release probe what managers of another count."""
+    everyone = electorate(world({f"c{i:02}": f"r{i % 4}" for i in range(40)}, m=("c00", "r9")))
+    assert (
+        " ".join(w.name for w in probers(everyone, "c00", "c00"))
+        == "c02 c04 c05 c07 c09 c12 c14 c15 c19 c20 c26 c29 c30 c31 c36"
+    )
+
+
 def test_below_sixteen_witnesses_everybody_probes_all_other_sites() -> None:
     now = world(SIX_TWO_TWO)
     assert probed_by(now, "u0") == tuple(sorted(SIX_TWO_TWO.keys() - {"u0"}))
