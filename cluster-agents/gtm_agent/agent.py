@@ -19,7 +19,7 @@ from gtm.federation.identity import Identity
 from gtm.federation.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
 from gtm.federation.watch import IdentityMetrics, watch_identity
 from gtm.model.errors import ConfigError
-from gtm.model.ids import Position, ServiceKey
+from gtm.model.ids import ServiceKey
 from gtm.settings.options import etcd_options, witness_times
 from gtm.settings.parts import EtcdSettings
 from gtm.store.etcd import EtcdStore
@@ -156,7 +156,6 @@ class Agent:
             identify=self._identify,
             on_status=self._on_status,
             registry=registry,
-            serving=lambda _: Position(0, 0),  # an Envoy holds none
             beside=(reports.register, inspection.register),
             name=f"agent/{cluster}",
         )

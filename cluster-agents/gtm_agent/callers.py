@@ -12,7 +12,6 @@ from contextlib import suppress
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.model.ids import Position
 from gtm.xds.board import SnapshotBoard
 from gtm.xds.callers import Places, for_callers
 from gtm.xds.resource import XdsSnapshot
@@ -40,9 +39,7 @@ class Callers:
         self._server = XdsServer(
             self._board,
             identify=lambda _peer, _node: _VIEW,
-            on_status=lambda _view, _node, _status: None,
             registry=CollectorRegistry(),  # its metrics have the names of those for gateways
-            serving=lambda _: Position(0, 0),  # they hold none
         )
         Gauge("gtm_agent_callers", "gRPC clients that follow this agent", registry=registry).set_function(
             lambda: self._board.watching

@@ -65,7 +65,6 @@ from gtm.witness.loop import WitnessLoop
 from gtm.xds.admission import AdmissionRate
 from gtm.xds.board import SnapshotBoard
 from gtm.xds.server import XdsServer
-from gtm.xds.status import ClientStatus
 from gtm.xds.wire import NodeInfo, PeerIdentity
 
 _log = structlog.get_logger()
@@ -302,7 +301,6 @@ class App:
         server = XdsServer(
             self._board,
             identify=self._identify_agent,
-            on_status=_ignore_status,
             registry=self._registry,
             serving=self._serving_position,
             name=f"manager/{self.name}",
@@ -323,9 +321,9 @@ class App:
                 return assignment_view(role[1])
         raise PermissionError(f"{node.id}: no agent of {self._trust_domain} (shown: {peer.spiffe_ids})")
 
-    def _serving_position(self, held: Position | None) -> Position | None:
-        """Where in history assignments stand; None while that is behind what the agent holds."""
-        position = self._assignments.position if self._assignments else None
+    def _serving_position(self, view: str, held: Position | None) -> Position | None:
+        """Where in history an assignment stands; None while that is behind what the agent holds."""
+        position = self._assignments.position(view) if self._assignments else None
         return position if position is not None and (held is None or position >= held) else None
 
     async def _start_http(self, stack: AsyncExitStack) -> None:
@@ -385,10 +383,6 @@ async def serve_until_signalled(settings: ManagerSettings) -> None:
     """A whole process, from its first identity to a signal."""
     await fetch_identities(settings)
     await App(settings).run()
-
-
-def _ignore_status(_view: str, _node: str, _status: ClientStatus) -> None:
-    """Agents report through etcd what their gateways hold; their own streams add nothing."""
 
 
 def _endpoint_context(part: BundleEndpointSettings) -> ssl.SSLContext:

@@ -27,7 +27,7 @@ from gtm.xds.resources.names import MARKER
 from gtm.xds.snapshot import Assembly, Edition, assemble, bereft, check_snapshot, next_edition
 
 _log = structlog.get_logger()
-SLICE_S = 0.01
+SLICE_S = 0.002
 """How long building may keep what is built from those who wait for it."""
 OTHERS_AFTER_S = 0.2
 """When assignments are built whose agents are with other managers. They may come here at any time."""
@@ -89,13 +89,15 @@ class AssignmentOutput:
         """Whether every assignment is built from the latest cycle."""
         return not self._waiting and not self._building
 
-    @property
-    def position(self) -> Position | None:
-        """No assignment on the board is older than this; None before the first cycle."""
-        if self._cycle is None:
-            return None
-        behind = (self._built[name] for name in (*self._waiting, *self._building) if name in self._built)
-        return min(behind, default=self._cycle.world.position)
+    def position(self, view: str) -> Position | None:
+        """What the board has for a view is no older than this; None = it has nothing yet.
+
+        By cluster, so that an agent that comes from another manager waits for nobody else's assignment.
+        """
+        cluster = view.removeprefix(assignment_view(""))
+        if self._cycle is None or cluster in self._waiting or cluster in self._building:
+            return self._built.get(cluster)
+        return self._cycle.world.position
 
     @property
     def served(self) -> bool:

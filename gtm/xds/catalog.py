@@ -15,6 +15,7 @@ from gtm.model.document import Cluster, Document
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import ServiceReport
+from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
 from gtm.policy.telemetry import fleet_telemetry, read_providers
@@ -32,6 +33,8 @@ from gtm.xds.resources.partners import Partner, read_partners, validators
 from gtm.xds.resources.policy import ServicePolicy
 from gtm.xds.resources.routes import VirtualHosts
 from gtm.xds.resources.tcp import Entrances, entrances
+
+Reports = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -52,6 +55,7 @@ class ServiceParts:
     """One service, as it stands in every assignment. `name` is its key as text; `peers` are the exporters
     whose identity can be proved, sorted; `egress` leads to them all, `local` to own endpoints alone;
     `entrances` are for connections that aren't HTTP, one a port; `narrower` are subsets and further ports.
+    `entered` is all that may hold for its clients.
     `patches` are in all of these already, `tally` says what came of them."""
 
     name: str
@@ -61,6 +65,7 @@ class ServiceParts:
     egress: Resource
     local: Resource
     hosts: VirtualHosts
+    entered: tuple[ServiceSecurity, ...]
     entrances: tuple[Entrances, ...] = ()
     narrower: tuple[NarrowerParts, ...] = ()
     patches: tuple[Patch, ...] = ()
@@ -99,26 +104,31 @@ class Sources:
     created: Map[DocumentKey, int]
     bundles: Map[str, str]
     trust: Mapping[str, str]
-    services: Map[ServiceKey, Map[ClusterName, ServiceReport]]
     gateways: int
 
 
-def read_catalog(world: World, before: Catalog | None = None, territory: Territory | None = None) -> Catalog:
+def read_catalog(
+    world: World,
+    before: Catalog | None = None,
+    seen: Reports | None = None,
+    territory: Territory | None = None,
+) -> Catalog:
     """The catalog at this world; `before` itself where nothing that it holds has changed.
 
-    `territory`: what a client map with a file comes to.
+    `seen`: reports that `before` is known to hold for. `territory`: what a client map with a file comes to.
     """
     sources = Sources(
         documents=world.documents,
         created=world.created,
         bundles=world.bundles,
         trust={domain: anchors_text(text) for domain, text in world.trust.items()},
-        services=world.services,
         gateways=count_gateways(world),
     )
     written = before is not None and _is_written(before, sources, territory)
+    changed: set[ServiceKey] = set()
     if before is not None and written:
-        if before.sources.services is sources.services or not _exporters_changed(before, sources):
+        changed = set(_exported_otherwise(before, seen or {}, world.services))
+        if not changed:
             return before
         anchors, findings, clients = before.anchors, before.findings, before.clients
         patches = before.shared.patches
@@ -141,7 +151,9 @@ def read_catalog(world: World, before: Catalog | None = None, territory: Territo
     if before is not None and before.callers != callers:
         known = {key: parts for key, parts in known.items() if parts.policy.only_http}
     services = {
-        policy.service: _parts(policy, patches, world, anchors, known.get(policy.service))
+        policy.service: known[policy.service]
+        if written and policy.service not in changed
+        else _parts(policy, patches, world, anchors, known.get(policy.service))
         for policy in policies
     }
     shared = before.shared if before and written else share(patches, policies)
@@ -200,19 +212,18 @@ def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: froz
     return f"no cluster's endpoints have port {port}"
 
 
-def _exporters_changed(before: Catalog, sources: Sources) -> bool:
-    """Whether any known service is exported by others than before."""
+def _exported_otherwise(before: Catalog, seen: Reports, now: Reports) -> Iterator[ServiceKey]:
+    """Known services that are exported by others than before, or with other subsets or ports."""
     for key, parts in before.services.items():
-        reports = sources.services.get(key)
-        if reports is before.sources.services.get(key):
+        reports = now.get(key)
+        if reports is not None and reports is seen.get(key):
             continue
-        if parts.exporters != frozenset(reports or ()):
-            return True
-        if any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower):
-            return True
-        if parts.policy.numbered != _has_several(parts.policy, reports or {}):
-            return True
-    return False
+        if (
+            parts.exporters != frozenset(reports or ())
+            or any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower)
+            or parts.policy.numbered != _has_several(parts.policy, reports or {})
+        ):
+            yield key
 
 
 def _unfit(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> frozenset[ClusterName]:
@@ -267,6 +278,7 @@ def _parts(
         egress=clusters.egress(policy, peers),
         local=local,
         hosts=hosts,
+        entered=policy.at_entrances,
         entrances=tuple(entrances(each, anchors.gateways) for each in (policy, *policy.others)),
         narrower=tuple(
             NarrowerParts(

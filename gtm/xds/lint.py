@@ -16,17 +16,27 @@ from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import address_pb2, health_check_pb2
 from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
-from envoy.config.route.v3 import route_components_pb2, route_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import (
     http_connection_manager_pb2 as hcm_pb2,
 )
 from envoy.extensions.transport_sockets.tls.v3 import secret_pb2, tls_pb2
 from google.protobuf import any_pb2
 
-from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Resource, XdsSnapshot
+from gtm.xds.resource import (
+    ASSIGNMENT,
+    CLUSTER,
+    ENDPOINT,
+    LISTENER,
+    ROUTE,
+    SECRET,
+    Resource,
+    XdsSnapshot,
+    differing,
+)
 from gtm.xds.resources.clusters import PEER_LABEL
 from gtm.xds.resources.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import AGENT_SECRETS, LOCAL_ZONE, is_local_cluster
+from gtm.xds.tables import read_hosts
 
 MAX_PRIORITY = 128
 _LEVELS = tuple(range(1, MAX_PRIORITY + 1))
@@ -41,13 +51,11 @@ def check_snapshot(snapshot: XdsSnapshot, sound: XdsSnapshot | None = None) -> l
     lack the endpoints of the own cluster. What is the same in `sound`, an assignment of the same kind that
     had none, and leads to nothing that differs, isn't read again.
     """
-    complete = not snapshot.of(ASSIGNMENT)
-    secrets = set(snapshot.of(SECRET)) | (set() if complete else AGENT_SECRETS)
     doubtful = _doubtful(snapshot, sound or XdsSnapshot())
     return [
-        *_clusters(snapshot, secrets, doubtful[CLUSTER], complete=complete),
+        *_clusters(snapshot, doubtful[CLUSTER]),
         *_assignments(snapshot, doubtful[ENDPOINT]),
-        *_listeners(snapshot, secrets),
+        *(() if sound is not None and _listens_alike(snapshot, sound) else _listeners(snapshot)),
         *_routes(snapshot, doubtful[ROUTE]),
         *_secrets(doubtful[SECRET]),
     ]
@@ -57,17 +65,33 @@ Named = Mapping[str, Resource]
 Groups = Sequence["_Group"]
 
 
+def _is_complete(snapshot: XdsSnapshot) -> bool:
+    return not snapshot.of(ASSIGNMENT)
+
+
+def _secret_names(snapshot: XdsSnapshot) -> set[str]:
+    return {*snapshot.of(SECRET), *(() if _is_complete(snapshot) else AGENT_SECRETS)}
+
+
+def _gone(before: Named, now: Named) -> Collection[str]:
+    return () if now is before else before.keys() - now.keys()
+
+
+def _listens_alike(snapshot: XdsSnapshot, sound: XdsSnapshot) -> bool:
+    """Whether listeners are the same, and all is there still that they may ask for."""
+    return (
+        snapshot.of(LISTENER) == sound.of(LISTENER)
+        and snapshot.of(ROUTE).keys() == sound.of(ROUTE).keys()
+        and not _gone(sound.of(SECRET), snapshot.of(SECRET))
+    )
+
+
 def _doubtful(snapshot: XdsSnapshot, sound: XdsSnapshot) -> dict[str, Named]:
     """Resources by type that differ from the sound ones, or that lead to something that does."""
     kinds = (SECRET, CLUSTER, ENDPOINT, ROUTE)
     now, before = ({kind: one.of(kind) for kind in kinds} for one in (snapshot, sound))
-    gone = {kind: before[kind].keys() - now[kind].keys() for kind in kinds}
-    found: dict[str, Named] = {
-        kind: {}
-        if now[kind] is before[kind]
-        else {name: one for name, one in now[kind].items() if before[kind].get(name) is not one}
-        for kind in kinds
-    }
+    gone = {kind: _gone(before[kind], now[kind]) for kind in kinds}
+    found: dict[str, Named] = {kind: differing(before[kind], now[kind]) for kind in kinds}
 
     def and_also(kind: str, others: Collection[str]) -> None:
         found[kind] = {**found[kind], **{name: now[kind][name] for name in others if name in now[kind]}}
@@ -79,10 +103,10 @@ def _doubtful(snapshot: XdsSnapshot, sound: XdsSnapshot) -> dict[str, Named]:
     return found
 
 
-def _clusters(
-    snapshot: XdsSnapshot, secrets: Collection[str], doubtful: Named, *, complete: bool
-) -> Iterator[str]:
-    assigned = snapshot.of(ENDPOINT)
+def _clusters(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
+    if not doubtful:
+        return
+    assigned, secrets, complete = snapshot.of(ENDPOINT), _secret_names(snapshot), _is_complete(snapshot)
     for name, resource in doubtful.items():
         traits = _read_traits(resource.body)
         if traits.is_assigned and name not in assigned and (complete or not is_local_cluster(name)):
@@ -309,8 +333,8 @@ def _fits(name: str, groups: Groups, traits: _Traits) -> Iterator[str]:
         yield f"EnvoyCluster {name}: may not eject every endpoint, so failing ones keep their traffic"
 
 
-def _listeners(snapshot: XdsSnapshot, secrets: Collection[str]) -> Iterator[str]:
-    wanted = set()
+def _listeners(snapshot: XdsSnapshot) -> Iterator[str]:
+    wanted, secrets = set(), _secret_names(snapshot)
     for name, resource in snapshot.of(LISTENER).items():
         for way in listener_pb2.Listener.FromString(resource.body).filter_chains:
             for secret in _tls_secrets(way.transport_socket.typed_config):
@@ -327,15 +351,15 @@ def _listeners(snapshot: XdsSnapshot, secrets: Collection[str]) -> Iterator[str]
 
 
 def _routes(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
+    there = snapshot.of(CLUSTER).keys()
     for name, resource in doubtful.items():
-        message = route_pb2.RouteConfiguration.FromString(resource.body)
-        domains = Counter(domain for host in message.virtual_hosts for domain in host.domains)
-        for domain, count in domains.items():
+        hosts = read_hosts(resource)
+        for domain, count in Counter(chain.from_iterable(host.listed for host in hosts)).items():
             if count > 1:
                 yield f"route configuration {name}: the authority {domain} stands {count} times"
-        for host in message.virtual_hosts:
-            for cluster in clusters_of(host):
-                if cluster not in snapshot.of(CLUSTER):
+        for host in hosts:
+            if not there >= host.clusters:
+                for cluster in sorted(host.clusters - there):
                     yield f"route configuration {name}: {host.name} leads to {cluster}, which isn't there"
 
 
@@ -347,21 +371,19 @@ def _secrets(doubtful: Named) -> Iterator[str]:
             yield f"secret {name}: validates nothing and would close every connection"
 
 
-def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
-    """Names of the EnvoyClusters that a virtual host's routes lead to, each once, sorted."""
-    found = set()
-    for route in host.routes:
-        action = route.route
-        found |= {action.cluster, *(part.name for part in action.weighted_clusters.clusters)}
-        found |= {mirror.cluster for mirror in action.request_mirror_policies}
-    return sorted(found - {""})
+def _tls_secrets(config: any_pb2.Any) -> tuple[str, ...]:
+    return _named_in(config.SerializeToString())
 
 
-def _tls_secrets(config: any_pb2.Any) -> Iterator[str]:
+@lru_cache(maxsize=1 << 12)
+def _named_in(packed: bytes) -> tuple[str, ...]:
+    """Secrets of one transport socket; that of a peer stands in all its services' EnvoyClusters."""
+    found: list[str] = []
     for kind in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
         context = kind()
-        if config.Unpack(context):
+        if any_pb2.Any.FromString(packed).Unpack(context):
             common = context.common_tls_context
-            yield from (part.name for part in common.tls_certificate_sds_secret_configs)
+            found += [part.name for part in common.tls_certificate_sds_secret_configs]
             if common.HasField("validation_context_sds_secret_config"):
-                yield common.validation_context_sds_secret_config.name
+                found.append(common.validation_context_sds_secret_config.name)
+    return tuple(found)

@@ -7,6 +7,8 @@ Versions are hashes of deterministic serialisation, so replicas and restarts agr
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
+from operator import attrgetter
 from typing import Any
 
 from gtm.model.ids import Position
@@ -121,12 +123,8 @@ class XdsSnapshot:
 
     def digest(self) -> str:
         """Hash over all resources that gateways need; independent of position."""
-        return digest_of(
-            resource
-            for type_url in sorted(self.resources)
-            if type_url not in {ASSIGNMENT, IMPORT}
-            for resource in self.resources[type_url].values()
-        )
+        needed = (named for url, named in self.resources.items() if url not in {ASSIGNMENT, IMPORT})
+        return digest_of(chain.from_iterable(named.values() for named in needed))
 
 
 def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnapshot:
@@ -140,7 +138,18 @@ def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnaps
     return XdsSnapshot(position=position, resources=by_type)
 
 
+def differing(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> dict[str, Resource]:
+    """Those of `now` that are new, or of another version than before."""
+    if now is before:
+        return {}
+    return {
+        name: one
+        for name, one in now.items()
+        if (was := before.get(name)) is not one and (was is None or was.version != one.version)
+    }
+
+
 def digest_of(resources: Iterable[Resource]) -> str:
     """Hash of types, names and versions, independent of order: a sum, so that thousands cost little."""
-    total = sum(resource.fingerprint for resource in resources)
+    total = sum(map(attrgetter("fingerprint"), resources))
     return f"{total % _DIGEST_RANGE:0{_DIGEST_BYTES * 2}x}"

@@ -65,7 +65,7 @@ class XdsServer:
     reason.
 
     `on_status(view, node_id, status)` is called for every change of what a client acknowledged or refused,
-    and when it comes and goes. `serving(position a client holds)` is the position it would be served at;
+    and when it comes and goes. `serving(view, position a client holds)` is where it would be served;
     while it is None its stream waits; it is asked again at every publication. `max_connection_age_s` spreads
     clients over replicas again (gRPC makes it up to a tenth longer or shorter for each). `admission` bounds
     how many streams are taken on at once. `patience_s` is how long a client may leave a response unanswered
@@ -78,9 +78,9 @@ class XdsServer:
         board: SnapshotBoard,
         *,
         identify: Callable[[PeerIdentity, NodeInfo], str],
-        on_status: Callable[[str, str, ClientStatus], None],
+        on_status: Callable[[str, str, ClientStatus], None] | None = None,
         registry: CollectorRegistry,
-        serving: Callable[[Position | None], Position | None],
+        serving: Callable[[str, Position | None], Position | None] = lambda _view, _held: Position(0, 0),
         max_connection_age_s: float | None = None,
         admission: AdmissionRate | None = None,
         patience_s: float = PATIENCE_S,
@@ -184,8 +184,7 @@ class XdsServer:
         streams = self._streams.setdefault((view, node.id), {})
 
         def report() -> None:
-            speakers = _speakers(streams)
-            if stream in speakers:
+            if self._on_status is not None and stream in (speakers := _speakers(streams)):
                 self._on_status(view, node.id, join(one.status for one in speakers))
 
         def refused(refusal: Refusal, type_url: str) -> None:
@@ -202,7 +201,7 @@ class XdsServer:
             name=f"{secrets.token_hex(3)}-{next(self._numbers)}",
             node=node,
             only=only,
-            serving=lambda: self._serving(node.position),
+            serving=lambda: self._serving(view, node.position),
             on_status=report,
             on_refusal=refused,
             on_sent=self._metrics.sent,
@@ -223,7 +222,7 @@ class XdsServer:
             self._metrics.streams.labels(variant.value).dec()
             spoke = stream in _speakers(streams)
             del streams[stream]
-            if spoke:
+            if spoke and self._on_status is not None:
                 left = [one.status for one in _speakers(streams)]
                 self._on_status(view, node.id, join(left or [replace(stream.status, connected=False)]))
             if not streams and self._streams.get((view, node.id)) is streams:

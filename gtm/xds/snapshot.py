@@ -16,7 +16,7 @@ from google.protobuf import wrappers_pb2
 from gtm.model.ids import ClusterName, Position, ServiceKey
 from gtm.model.plan import Liveness, RoutingPlan, SourceKind
 from gtm.model.world import World
-from gtm.xds.catalog import Catalog, read_catalog
+from gtm.xds.catalog import Catalog, Reports, read_catalog
 from gtm.xds.draining import drained
 from gtm.xds.imports import Imports, next_imports
 from gtm.xds.lint import check_snapshot
@@ -62,6 +62,7 @@ class Edition:
     """
 
     catalog: Catalog
+    reports: Reports
     plan: RoutingPlan
     doors: Doors
     ways: Mapping[ServiceKey, Ways]
@@ -90,11 +91,14 @@ def next_edition(
 
     `territory`: what a client map with a file comes to.
     """
-    doors = read_doors(plan)
-    catalog = read_catalog(world, before.catalog if before else None, territory)
+    doors = before.doors if before and before.plan.clusters == plan.clusters else read_doors(plan)
+    catalog = read_catalog(
+        world, before.catalog if before else None, before.reports if before else {}, territory
+    )
     doors = before.doors if before and before.doors == doors else doors
     return Edition(
         catalog=catalog,
+        reports=world.services,
         plan=plan,
         doors=doors,
         ways=_ways(catalog, plan, doors, before),
@@ -197,7 +201,7 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
     exported = [parts for parts in services if cluster in parts.exporters]
     hosts = [parts.hosts for parts in services]
     secured = [each.security for parts in services for each in (parts.policy, *parts.policy.others)]
-    entered = [held for parts in services for held in parts.policy.at_entrances]
+    entered = [held for parts in services for held in parts.entered]
     told = catalog.telemetry
     envoy_clusters = [
         *security.key_clusters([*secured, *entered]),

@@ -75,7 +75,6 @@ class Stream:
         self._asked_at_s: dict[str, float] = {}
         self._state = StreamState(variant=variant, dialect=node.dialect)
         self._sent = 0
-        self._status = ClientStatus(connected=True)
         self._reported: StreamState | None = None
 
     @property
@@ -86,7 +85,8 @@ class Stream:
     @property
     def status(self) -> ClientStatus:
         """What this stream's client is known to hold."""
-        return self._status
+        view, _ = self._board.view(self._watch.view_name)
+        return status_of(self._state, view, connected=True)
 
     async def run(self, first: Any) -> None:
         """Serve until the client half-closes or goes away; `first` is the request already read.
@@ -208,8 +208,8 @@ class Stream:
     async def _accept(self) -> bool:
         """Begin to serve, once there is something fit to be served; the client learns it by the metadata."""
         view, _ = self._board.view(self._watch.view_name)
-        position = self._serving()
-        if view is None or position is None:
+        position = self._serving() if view is not None else None
+        if position is None:
             return False
         self._board.accept(self._watch)
         await self._context.send_initial_metadata(((SERVING_KEY, str(position)),))
@@ -240,7 +240,5 @@ class Stream:
         self._written_at_s[response.nonce] = time.monotonic()
 
     def _report(self) -> None:
-        view, _ = self._board.view(self._watch.view_name)
         self._reported = self._state
-        self._status = status_of(self._state, view, connected=True)
         self._on_status()

@@ -7,18 +7,24 @@ only once in a configuration, else Envoy refuses all of it.
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 
-from envoy.config.route.v3 import route_pb2
+from envoy.config.route.v3 import route_components_pb2, route_pb2
 
-from gtm.xds.lint import clusters_of
 from gtm.xds.resource import ROUTE, Resource, make_resource
+
+_KEPT_BYTES = 1 << 14
+"""Of a larger virtual host nothing is kept: few are, and each of their changes would stay in memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """One virtual host: its serialised form, its authorities and the EnvoyClusters it leads to."""
+    """One virtual host: its serialised form, its authorities (as `listed`, and each once) and the
+    EnvoyClusters it leads to."""
 
+    name: str
     body: bytes
+    listed: tuple[str, ...]
     domains: frozenset[str]
     clusters: frozenset[str]
 
@@ -46,16 +52,46 @@ class Composition:
 
 def read_table(resource: Resource) -> Table:
     """Take a route configuration apart."""
-    message = route_pb2.RouteConfiguration.FromString(resource.body)
-    hosts = {
-        host.name: Host(
-            body=host.SerializeToString(deterministic=True),
-            domains=frozenset(host.domains),
-            clusters=frozenset(clusters_of(host)),
-        )
-        for host in message.virtual_hosts
-    }
-    return Table(resource=resource, hosts=hosts)
+    return Table(resource=resource, hosts={host.name: host for host in read_hosts(resource)})
+
+
+def read_hosts(resource: Resource) -> list[Host]:
+    """The virtual hosts of a route configuration, in its order.
+
+    The same ones stand in the configurations of all clusters and gateways, and in the next version of each:
+    one that was read lately isn't read again.
+    """
+    return [
+        host
+        for part in resource.parts
+        for host in (_kept_part if len(part) <= _KEPT_BYTES else _read_part)(part)
+    ]
+
+
+def _read_part(part: bytes) -> tuple[Host, ...]:
+    message = route_pb2.RouteConfiguration.FromString(part)
+    bodies = (host.SerializeToString(deterministic=True) for host in message.virtual_hosts)
+    return tuple((_kept_host if len(body) <= _KEPT_BYTES else _read_host)(body) for body in bodies)
+
+
+def _read_host(body: bytes) -> Host:
+    host = route_components_pb2.VirtualHost.FromString(body)
+    listed, clusters = tuple(host.domains), frozenset(clusters_of(host))
+    return Host(name=host.name, body=body, listed=listed, domains=frozenset(listed), clusters=clusters)
+
+
+_kept_part = lru_cache(maxsize=1 << 14)(_read_part)
+_kept_host = lru_cache(maxsize=1 << 14)(_read_host)
+
+
+def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
+    """Names of the EnvoyClusters that a virtual host's routes lead to, each once, sorted."""
+    found = set()
+    for route in host.routes:
+        action = route.route
+        found |= {action.cluster, *(part.name for part in action.weighted_clusters.clusters)}
+        found |= {mirror.cluster for mirror in action.request_mirror_policies}
+    return sorted(found - {""})
 
 
 def write_table(target: Table, hosts: Mapping[str, Host]) -> Table:

@@ -12,7 +12,7 @@ from functools import cached_property
 from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, digest_of
+from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, differing, digest_of
 
 _HISTORY = 32
 NEVER = -1
@@ -93,8 +93,4 @@ def _next_type(previous: TypeView, snapshot: XdsSnapshot, type_url: str) -> Type
 def _changed_names(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> frozenset[str]:
     if old is new:
         return frozenset()
-    changed = {
-        name for name, resource in new.items() if name not in old or old[name].version != resource.version
-    }
-    changed.update(name for name in old if name not in new)
-    return frozenset(changed)
+    return frozenset({*differing(old, new), *(old.keys() - new.keys())})

@@ -86,6 +86,20 @@ def _with_health(world: World, healthy: int) -> World:
     return world.evolve(services=world.services.set(key, reports.set(name, report)))
 
 
+def _without_export(world: World) -> World:
+    key = min(world.services)
+    reports = world.services[key]
+    return world.evolve(services=world.services.set(key, reports.delete(min(reports))))
+
+
+def _with_host(world: World) -> World:
+    document = world.global_services()[min(world.services)]
+    spec = document.spec.model_copy(update={"hosts": (*document.spec.hosts, "further.example.com")})
+    return world.evolve(
+        documents=world.documents.set(document.key, document.model_copy(update={"spec": spec}))
+    )
+
+
 def _without_reports(world: World, cluster: str) -> World:
     services = world.services
     for key, reports in world.services.items():
@@ -144,6 +158,10 @@ def main() -> None:
     builder.build("one service, one cluster unwell", _with_health(world, 0))
     first_ms, merged_ms = merge(cluster, known, builder.assemblies[cluster])
     builder.build("and well again", world)
+    builder.build("one service, one export ends", _without_export(world))
+    builder.build("and begins again", world)
+    builder.build("one service has a further host", _with_host(world))
+    builder.build("and no longer", world)
     builder.build("all of one cluster unwell", _without_reports(world, sorted(world.profiles)[0]))
     print(f"memory: {_memory_mib():.0f} MiB")
     print(f"an agent merges all in {first_ms:.0f} ms, one changed service in {merged_ms:.1f} ms")

@@ -14,7 +14,7 @@ are asked in closed loops, with a pause of 2 ms after each answer.
 One manager and one DNS node are ended first, too: they would make the same plan at the same moment, on the
 same processors, where a fleet gives each a machine of its own. With --all they stay.
 
-With --crowd there are so many services and clusters more, see tests.benchmarks.latency_crowd. Changes begin
+With --crowd there are so many services and clusters more, see tests.benchmarks.crowd. Changes begin
 once gateways have taken up the whole fleet: what changes before that waits behind it.
 
 "out" rests on the report alone. "back" rests on a fact too, which a planner first records in etcd; ramps are
@@ -56,7 +56,7 @@ from gtm.store.etcd import EtcdStore
 from gtm.store.etcd_channel import EtcdOptions, TlsFiles
 from gtm.store.protocol import Compare, Delete, Put
 from gtm.telemetry.log import configure_logging
-from tests.benchmarks.latency_crowd import Crowd
+from tests.benchmarks.crowd import Crowd
 from tests.support.waiting import until_answered
 
 BUDGET_MS, AIM_MS = 200.0, 20.0

@@ -123,7 +123,6 @@ async def measure(chosen: argparse.Namespace) -> dict[str, float]:
         identify=lambda _peer, _node: VIEW,
         on_status=held.take,
         registry=registry,
-        serving=lambda _held: Position(1, 1),
     )
     rest = [cluster(f"s{n}") for n in range(services)] + [endpoints(f"s{n}", 80) for n in range(1, services)]
 

@@ -19,13 +19,13 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf.message import Message
 
 from gtm.policy.envoy_value import parts_of
-from gtm.xds.lint import clusters_of
 from gtm.xds.resources import names
 from gtm.xds.resources.limits import LIMIT_FILTER
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.peers import CALLERS_FILTER
 from gtm.xds.resources.rules import CORS_FILTER, FAULT_FILTER
 from gtm.xds.resources.tcp import OWN_FILTER
+from gtm.xds.tables import clusters_of
 
 HEALTH_FILTER = "envoy.filters.http.health_check"
 ROUTER = "envoy.filters.http.router"

@@ -27,11 +27,8 @@ class Anchors:
     federated: Mapping[str, str] = field(default_factory=dict)
     domains: Mapping[ClusterName, str] = field(default_factory=dict)
     findings: tuple[str, ...] = ()
-
-    @property
-    def gateways(self) -> tuple[str, ...]:
-        """SPIFFE IDs of all clusters' gateways."""
-        return tuple(names.gateway_id(domain, name) for name, domain in self.domains.items())
+    gateways: tuple[str, ...] = ()
+    """SPIFFE IDs of all clusters' gateways."""
 
 
 def read_anchors(world: World) -> Anchors:
@@ -70,7 +67,8 @@ def read_anchors(world: World) -> Anchors:
         f"trust domain {domain}: its bundle trusts nobody" for domain in sorted(set(best) - set(pem))
     ]
     domains = {name: doc.spec.trust_domain for name, doc in documents.items() if doc.spec.trust_domain in pem}
-    return Anchors(pem=pem, federated=federated, domains=domains, findings=tuple(findings))
+    gateways = tuple(names.gateway_id(domain, name) for name, domain in domains.items())
+    return Anchors(pem=pem, federated=federated, domains=domains, findings=tuple(findings), gateways=gateways)
 
 
 def _foreign(trust: Mapping[str, str]) -> frozenset[str]:

@@ -5,7 +5,7 @@ The numbers are measured, with their reasons beside them. Never holds an endpoin
 """
 
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 from envoy.config.cluster.v3 import circuit_breaker_pb2, cluster_pb2, outlier_detection_pb2
@@ -52,12 +52,19 @@ def egress(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = ""
     protocols = ("h2",) if _speaks_http2(policy, subset) else ()
     host = "" if policy.speaks == "http" else names.tcp_host(policy.service, policy.port, subset)
     cluster.transport_socket.CopyFrom(transport.to_nobody())
-    for peer in peers:
-        _match(cluster, f"{PEER_LABEL}-{peer}", peer, transport.to_peer(peer, protocols, host))
+    cluster.MergeFromString(b"".join([_to_peer(peer, protocols, host) for peer in peers]))
     tls = _tls(policy, subset)
     own = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
     _match(cluster, own, names.LOCAL_ZONE, transport.to_endpoint(tls, _protocols(policy, subset)))
     return make_resource(CLUSTER, name, cluster)
+
+
+@lru_cache(maxsize=1 << 12)
+def _to_peer(peer: ClusterName, protocols: tuple[str, ...], host: str) -> bytes:
+    """A serialised EnvoyCluster with nothing but the way to one peer, which most services have in common."""
+    cluster = cluster_pb2.Cluster()
+    _match(cluster, f"{PEER_LABEL}-{peer}", peer, transport.to_peer(peer, protocols, host))
+    return bytes(cluster.SerializeToString())
 
 
 def local(policy: ServicePolicy, subset: str = "") -> Resource:
@@ -109,16 +116,17 @@ def selection_of(body: bytes) -> Selection:
     )
 
 
-def _base(name: str, policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
+@cache
+def _untreated(*, fail_open: bool) -> bytes:
+    """What every EnvoyCluster begins as, serialised."""
     cluster = cluster_pb2.Cluster(
-        name=name,
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=from_stream()),
         # Covers the TLS handshake too, so two round trips to the other side of the world must fit in. It is
         # the only guard against a frozen peer on new connections.
         connect_timeout=seconds(1.0),
         common_lb_config=cluster_pb2.Cluster.CommonLbConfig(
-            healthy_panic_threshold=percent_pb2.Percent(value=_PANIC_FAIL_OPEN if policy.fail_open else 0.0),
+            healthy_panic_threshold=percent_pb2.Percent(value=_PANIC_FAIL_OPEN if fail_open else 0.0),
             locality_weighted_lb_config=cluster_pb2.Cluster.CommonLbConfig.LocalityWeightedLbConfig(),
             # Health and weight take effect at once; the default merges them for a second.
             update_merge_window=seconds(0),
@@ -127,6 +135,12 @@ def _base(name: str, policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
         outlier_detection=outlier_detection(),
         ignore_health_on_host_removal=True,
     )
+    return bytes(cluster.SerializeToString())
+
+
+def _base(name: str, policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
+    cluster = cluster_pb2.Cluster.FromString(_untreated(fail_open=policy.fail_open))
+    cluster.name = name
     rule = policy.endpoints(subset)
     if policy.outside is not None:
         outside.patience(cluster)

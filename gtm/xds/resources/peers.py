@@ -6,6 +6,7 @@ too, so that a cluster that was removed gets no further answer. In the listener 
 connections that stand, and with them the requests that go on and on."""
 
 from collections.abc import Iterable
+from functools import lru_cache
 
 from envoy.config.rbac.v3 import rbac_pb2 as action_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
@@ -14,6 +15,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
     http_connection_manager_pb2 as hcm_pb2,
 )
 from envoy.extensions.matching.common_inputs.ssl.v3 import ssl_inputs_pb2
+from google.protobuf import any_pb2
 from google.protobuf.message import Message
 from xds.core.v3 import extension_pb2
 from xds.type.matcher.v3 import matcher_pb2
@@ -26,13 +28,23 @@ PARTNERS_FILTER = "gtm.partners"
 
 def check(callers: Iterable[str]) -> hcm_pb2.HttpFilter:
     """The filter of an ingress that lets in these SPIFFE IDs alone."""
-    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=pack(rbac_pb2.RBAC(**exactly(callers))))
+    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=_for_listener(tuple(callers)))
 
 
 def admit(routes: route_pb2.RouteConfiguration, callers: Iterable[str]) -> None:
     """Tell that filter the same from the routes, which reach connections that stand."""
-    rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**exactly(callers)))
-    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(pack(rules))
+    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(_for_routes(tuple(callers)))
+
+
+# Every cluster's ingress names all others: made for each anew, that would grow with the square of the fleet.
+@lru_cache(maxsize=2)
+def _for_listener(callers: tuple[str, ...]) -> any_pb2.Any:
+    return pack(rbac_pb2.RBAC(**exactly(callers)))
+
+
+@lru_cache(maxsize=2)
+def _for_routes(callers: tuple[str, ...]) -> any_pb2.Any:
+    return pack(rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**exactly(callers))))
 
 
 def check_partners() -> hcm_pb2.HttpFilter:

@@ -148,7 +148,15 @@ class ServicePolicy:
     def for_clients(self, key: ServiceKey | None = None, change: Change = UNCHANGED) -> ServiceSecurity:
         """What holds at public sides; for those whom a rule leads to another service that one's policies.
         `change` is what becomes of their requests on the way."""
+        if not self.is_guarded:
+            return self.security
         return change.before(self._held(key)).joined(self.entrance).for_clients()
+
+    @property
+    def is_guarded(self) -> bool:
+        """Whether any policy holds for its clients, here or where rules lead them."""
+        own = (self.security, self.entrance)
+        return bool(self.elsewhere) or any(each.restricts or each.tokens for each in own)
 
     def _held(self, key: ServiceKey | None) -> ServiceSecurity:
         rest = self.security if key == self.service else ServiceSecurity()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Route configurations: one virtual host a service, named after it. Owns retries, time-outs and loop guard.
+"""Route configurations: one virtual host a service, named after it. Owns their order and the loop guard.
 
 A request crosses clusters at most once: ingress virtual hosts lead to own endpoints only. Shares and
 priorities aren't routing's business but the load assignment's.
@@ -10,13 +10,10 @@ from dataclasses import dataclass
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
-from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
-from envoy.extensions.retry.priority.previous_priorities.v3 import previous_priorities_config_pb2
-from envoy.type.matcher.v3 import regex_pb2, string_pb2
 
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.telemetry import Way
-from gtm.model.traffic import Destination, Field, Match, PortChoice, Retry, Rule, Text
+from gtm.model.traffic import Destination, Field, Match, PortChoice, Rule, Text
 from gtm.xds.resource import ROUTE, Resource, resource_of
 from gtm.xds.resources import (
     changed,
@@ -26,6 +23,7 @@ from gtm.xds.resources import (
     observe,
     peers,
     ports,
+    retries,
     rules,
     security,
     treatment,
@@ -40,21 +38,14 @@ from gtm.xds.resources.names import (
     UNSERVED_HEADER,
     ListenerName,
 )
-from gtm.xds.resources.policy import ServicePolicy, Waits
-from gtm.xds.resources.wrap import boolean, pack, seconds, uint32
+from gtm.xds.resources.policy import ServicePolicy
+from gtm.xds.resources.wrap import boolean
 
-IDEMPOTENT = ("DELETE", "GET", "HEAD", "OPTIONS", "PUT", "TRACE")
-"""Methods that may be sent twice (RFC 9110, 9.2.2)."""
-
-_ALWAYS_SAFE = "connect-failure,refused-stream,reset-before-request"
-_SAFE = f"{_ALWAYS_SAFE},retriable-headers"
-_FULL = f"{_SAFE},reset,retriable-status-codes"
 _LOOP = 508
 _NOT_FOUND = 404
 _MISDIRECTED = 421
 _PLAIN = Rule(name="")
 """What holds where nobody wrote a rule: everything goes to the service itself."""
-_Try = tuple[str, list[route_components_pb2.HeaderMatcher], route_components_pb2.RetryPolicy | None]
 
 _Append = base_pb2.HeaderValueOption
 
@@ -159,7 +150,7 @@ def _for_clients(
     host.name = name
     held = policy.for_clients()
     security.protect(host, held)
-    for key, way, change in _ways(host):
+    for key, way, change in _ways(host) if policy.is_guarded else ():
         if (there := policy.for_clients(key, change)) != held:
             security.protect_way(way, there, held, change)
     rules.withhold_copies(host, policy.may_copy)
@@ -254,6 +245,8 @@ def _bare_configuration(name: str) -> route_pb2.RouteConfiguration:
 
 def _hash(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
     """Let routes hash what load balancers go by where they lead."""
+    if not policy.hashes and all(policy.hash_on(subset) is None for subset in ("", *policy.subsets)):
+        return
     for route in host.routes:
         ways = [each.name for each in route.route.weighted_clusters.clusters] or [route.route.cluster]
         for wanted in (one for way in ways if way for one in treatment.hash_policies(policy.hash_at(way))):
@@ -344,21 +337,11 @@ def _ruled(
             refusal.match.runtime_fraction.CopyFrom(rules.part_of_requests(gone, total))
         yield refusal
     if there or not rule.destinations:
-        waits = policy.waits_at(there or here)
-        for name, methods, retry in _tries(waits, rule, match):
-            way = route_components_pb2.Route(
-                name=name, route=rules.forward(rule, there or here, policy.service)
-            )
-            timeout = rule.timeout_s if rule.timeout_s is not None else waits.request_s
-            way.route.timeout.CopyFrom(seconds(timeout))
-            way.route.idle_timeout.CopyFrom(seconds(waits.idle_s))
-            if retry is not None:
-                way.route.retry_policy.CopyFrom(retry)
-                if rule.retry is None or rule.retry.per_try_s is None:
-                    # Who is slow isn't frozen: a try goes on beside the next, and the first answer counts.
-                    way.route.hedge_policy.hedge_on_per_try_timeout = retry.HasField("per_try_timeout")
+        onward = rules.forward(rule, there or here, policy.service)
+        for way in retries.outward(policy.waits_at(there or here), rule, match):
+            way.route.MergeFrom(onward)
             rules.tell_next(way, rule, there or here, policy.service)
-            yield _finish(way, rule, match, [*methods, *only])
+            yield _finish(way, rule, match, [*way.match.headers, *only])
 
 
 def _finish(
@@ -372,40 +355,6 @@ def _finish(
     rules.change_headers(route, rule.request, rule.response)
     rules.per_route(rule, route)
     return route
-
-
-def _tries(waits: Waits, rule: Rule, match: Match) -> Iterator[_Try]:
-    """Tries by method: its name, what the method must be, and how often what is tried again."""
-    wish = rule.retry
-    if wish is not None and not wish.attempts:
-        yield "", [], None
-        return
-    count = wish.attempts if wish is not None else 3
-    own = wish.per_try_s if wish is not None else None
-    if wish is not None and (wish.conditions or wish.codes):
-        always = {"retriable-headers", *wish.conditions, *(["retriable-status-codes"] if wish.codes else [])}
-        policy_of_all = _retry(",".join(sorted(always)), own, count, spread=True, codes=wish.codes)
-        yield "", [], _paced(policy_of_all, wish)
-        return
-    per_try = own if own is not None else waits.try_s(rule.timeout_s)
-    methods = {field.text.value for field in match.headers if _is_exact_method(field)}
-    full, safe = (",".join([each, *(wish.further if wish is not None else ())]) for each in (_FULL, _SAFE))
-    if not methods or methods & set(IDEMPOTENT):
-        yield "idempotent", [_methods()], _paced(_retry(full, per_try, count, spread=True), wish)
-    if not methods & set(IDEMPOTENT):
-        # No time-out per try: it couldn't be followed by a retry and would only cut slow answers off.
-        yield "other", [], _paced(_retry(safe, own, count, spread=True), wish)
-
-
-def _is_exact_method(field: Field) -> bool:
-    return field.name == ":method" and field.text.kind == "exact" and not field.invert
-
-
-def _paced(policy: route_components_pb2.RetryPolicy, wish: Retry | None) -> route_components_pb2.RetryPolicy:
-    if wish is not None and wish.backoff_s is not None:
-        policy.retry_back_off.base_interval.CopyFrom(seconds(wish.backoff_s))
-        policy.retry_back_off.max_interval.CopyFrom(seconds(wish.backoff_s * 10))
-    return policy
 
 
 def _inward(policy: ServicePolicy) -> route_components_pb2.VirtualHost:
@@ -429,15 +378,12 @@ def _inward(policy: ServicePolicy) -> route_components_pb2.VirtualHost:
 def _local(
     policy: ServicePolicy, subset: str, matchers: list[route_components_pb2.HeaderMatcher], longest: float
 ) -> route_components_pb2.Route:
+    action = retries.inward(longest, policy.waits.idle_s)
+    action.cluster = policy.local_cluster(subset)
     return route_components_pb2.Route(
         name=f"local/{subset}" if subset else "local",
         match=route_components_pb2.RouteMatch(prefix="/", headers=matchers),
-        route=route_components_pb2.RouteAction(
-            cluster=policy.local_cluster(subset),
-            timeout=seconds(longest),
-            idle_timeout=seconds(policy.waits.idle_s),
-            retry_policy=_retry(_ALWAYS_SAFE, None, 2, spread=False),
-        ),
+        route=action,
     )
 
 
@@ -456,45 +402,3 @@ def loop_guard() -> route_components_pb2.Route:
     present = rules.header(Field(SOURCE_HEADER, Text("present")))
     route.match.CopyFrom(route_components_pb2.RouteMatch(prefix="/", headers=[present]))
     return route
-
-
-def _methods() -> route_components_pb2.HeaderMatcher:
-    return route_components_pb2.HeaderMatcher(
-        name=":method",
-        string_match=string_pb2.StringMatcher(safe_regex=regex_pb2.RegexMatcher(regex="|".join(IDEMPOTENT))),
-    )
-
-
-def _retry(
-    conditions: str,
-    per_try_s: float | None,
-    count: int,
-    *,
-    spread: bool,
-    codes: tuple[int, ...] = (502, 503, 504),
-) -> route_components_pb2.RetryPolicy:
-    policy = route_components_pb2.RetryPolicy(
-        retry_on=conditions,
-        num_retries=uint32(count),
-        retry_back_off=route_components_pb2.RetryPolicy.RetryBackOff(
-            base_interval=seconds(0.005), max_interval=seconds(0.05)
-        ),
-        retry_host_predicate=[
-            route_components_pb2.RetryPolicy.RetryHostPredicate(
-                name="envoy.retry_host_predicates.previous_hosts",
-                typed_config=pack(previous_hosts_pb2.PreviousHostsPredicate()),
-            )
-        ],
-        host_selection_retry_max_attempts=5,
-    )
-    if per_try_s is not None:
-        policy.per_try_timeout.CopyFrom(seconds(per_try_s))
-    if spread:
-        policy.retry_priority.name = "envoy.retry_priorities.previous_priorities"
-        policy.retry_priority.typed_config.CopyFrom(
-            pack(previous_priorities_config_pb2.PreviousPrioritiesConfig(update_frequency=1))
-        )
-        policy.retriable_headers.add(name=UNSERVED_HEADER, present_match=True)
-    if "retriable-status-codes" in conditions:
-        policy.retriable_status_codes.extend(codes)
-    return policy

@@ -8,6 +8,7 @@ one service drains another's connections; an ingress finds services by one chain
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from envoy.config.core.v3 import backoff_pb2, base_pb2, substitution_format_string_pb2
@@ -171,7 +172,8 @@ def _guarded(policy: ServicePolicy, subset: str, callers: Collection[str]) -> Fi
     return _from_gateways(host, callers, [*checks, _inward(policy, subset)])
 
 
-def arriving(callers: Collection[str]) -> bytes:
+@lru_cache(maxsize=2)
+def arriving(callers: tuple[str, ...]) -> bytes:
     """How other clusters' gateways reach any service's own endpoints: the server name is the EnvoyCluster's.
 
     Only services that this cluster exports have one, any other name closes the connection.

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.federation.grpc_tls import grpc_server_credentials
 from gtm.model.errors import StaleWrite
-from gtm.model.ids import Position, ServiceKey
+from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
@@ -53,9 +53,7 @@ class SmallManager:
         self._server = XdsServer(
             self._board,
             identify=lambda _peer, _node: "eu",
-            on_status=lambda *_: None,
             registry=registry,
-            serving=lambda _held: Position(0, 0),
         )
         self._pki = pki
         self._tasks: set[asyncio.Task[None]] = set()

@@ -20,7 +20,7 @@ from prometheus_client import CollectorRegistry
 from gtm.federation.grpc_tls import grpc_server_credentials
 from gtm.federation.identity import IdentityFiles
 from gtm.model.document import GlobalService
-from gtm.model.ids import Position, ServiceKey
+from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.plan import Route
 from gtm.model.report import Gateway, GatewayPorts
@@ -91,7 +91,6 @@ class Site:
             identify=self._identify,
             on_status=self._on_status,
             registry=CollectorRegistry(),
-            serving=lambda _held: Position(0, 0),
         )
 
     async def start_server(self, port: int = 0) -> None:

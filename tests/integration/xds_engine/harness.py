@@ -68,7 +68,7 @@ class Harness:
             raise PermissionError(self.refuse)
         return VIEW
 
-    def serving(self, held: Position | None) -> Position | None:
+    def serving(self, _view: str, held: Position | None) -> Position | None:
         """What is served, if `ready` agrees at the time of the question."""
         return self.position if self.ready(held) else None
 

@@ -274,7 +274,6 @@ async def test_over_mutual_tls_the_manager_knows_the_agent(tmp_path: Path) -> No
         identify=identify,
         on_status=lambda *_: None,
         registry=CollectorRegistry(),
-        serving=lambda _held: Position(0, 0),
     )
     port = await server.start("127.0.0.1:0", grpc_server_credentials(pki.manager()))
     board.publish(VIEW, assignment(1, a="1"))

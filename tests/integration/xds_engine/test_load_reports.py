@@ -21,7 +21,6 @@ from prometheus_client import CollectorRegistry
 from gtm.dns.geo_file import GeographyFile
 from gtm.manager.client_places import ClientPlaces
 from gtm.model.document import ClientMap
-from gtm.model.ids import Position
 from gtm.model.report import SideTraffic
 from gtm.xds.board import SnapshotBoard
 from gtm.xds.load_reports import GatewayLoad, LoadReportService, render_sink
@@ -76,7 +75,6 @@ async def agent(counted: Counted) -> AsyncIterator[int]:
         identify=identify,
         on_status=lambda *_: None,
         registry=registry,
-        serving=lambda _held: Position(0, 0),
         beside=(loads.register,),
     )
     port = await server.start("127.0.0.1:0", None)

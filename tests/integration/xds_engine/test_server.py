@@ -327,7 +327,6 @@ async def test_an_address_in_use_is_an_os_error() -> None:
             identify=lambda _peer, _node: VIEW,
             on_status=lambda *_: None,
             registry=CollectorRegistry(),
-            serving=lambda _held: Position(0, 0),
         )
         with pytest.raises(OSError, match="can't listen"):
             await server.start(f"127.0.0.1:{taken.getsockname()[1]}", None)

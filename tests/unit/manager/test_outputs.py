@@ -2,6 +2,7 @@
 """What a cycle becomes: an assignment a cluster, and zones; one bad document never costs the others."""
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -23,6 +24,7 @@ from tests.support.waiting import all_threads_taken, until
 
 CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
 PLANNERS = {"m1": ("eu", "eu"), "m2": ("us", "us"), "m3": ("ap", "ap")}
+EU = assignment_view("eu")
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +67,7 @@ async def test_every_declared_cluster_gets_what_is_built_for_it(world: World) ->
     world = world.evolve(documents=world.documents.set(leaving.key, leaving))
     cycle = _cycle(world)
     async with _output() as (output, board):
-        assert output.position is None
+        assert output.position(EU) is None
         output.publish(cycle)
         assert not output.settled
         await _settled(output)
@@ -74,7 +76,7 @@ async def test_every_declared_cluster_gets_what_is_built_for_it(world: World) ->
             built = build_snapshot(world, cycle.plan, cluster)
             assert board.get(assignment_view(cluster)) == built
             assert output.digests[cluster] == built.digest()
-        assert output.position == world.position
+        assert output.position(EU) == world.position
 
 
 async def test_assignments_stand_in_line_behind_nobodys_work(world: World) -> None:
@@ -107,7 +109,9 @@ async def test_nothing_is_built_again_for_time_alone(world: World) -> None:
         output.publish(_cycle(later, first))
         assert output.settled
         assert board.get(assignment_view("eu")) is built
-        assert output.position == later.position, "what stands is as new as the cycle that left it standing"
+        assert output.position(EU) == later.position, (
+            "what stands is as new as the cycle that left it standing"
+        )
 
 
 async def test_while_something_waits_to_be_built_the_board_is_as_old_as_that(world: World) -> None:
@@ -117,9 +121,30 @@ async def test_while_something_waits_to_be_built_the_board_is_as_old_as_that(wor
         await _settled(output)
         documents = world.documents.set(*_item(cluster_document("sa", "sa")))
         output.publish(_cycle(world.evolve(documents=documents, position=Position(1, 10**6)), first))
-        assert output.position == world.position
+        assert output.position(EU) == world.position
         await _settled(output)
-        assert output.position == Position(1, 10**6)
+        assert output.position(EU) == Position(1, 10**6)
+
+
+async def test_an_agent_that_comes_waits_for_no_other_clusters_assignment(world: World) -> None:
+    later, others_may = Position(1, 10**6), threading.Event()
+
+    def slow(edition: Edition, cluster: str, before: Assembly | None) -> tuple[Assembly, tuple[str, ...]]:
+        if before is not None and cluster != "eu":
+            others_may.wait()
+        return build_assignment(edition, cluster, before)
+
+    async with _output(slow) as (output, board):
+        first = _cycle(world)
+        output.publish(first)
+        await _settled(output)
+        board.watch(EU)
+        output.publish(_cycle(world.evolve(documents=Map(world.documents.items()), position=later), first))
+        try:
+            await until(lambda: output.position(EU) == later)
+            assert output.position(assignment_view("us")) == world.position
+        finally:
+            others_may.set()
 
 
 async def test_whose_requests_must_go_elsewhere_is_served_first(world: World) -> None:

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from gtm.model.document import ClientMap, Document, EnvoyFilter
 from gtm.policy.envoy_filter import OPERATIONS
-from gtm.xds.lint import clusters_of
 from gtm.xds.patches.guard import ROUTER
 from gtm.xds.patches.patch import OWN_FILTERS
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, XdsSnapshot
+from gtm.xds.tables import clusters_of
 from tests.support.effort import tries
 from tests.support.gateway_world import Fleet
 from tests.unit.xds_resources.patched import (

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A large fleet around the lab of `latency`: clusters that beat and report, with one door for all gateways.
+"""A large made-up fleet in a real etcd: clusters that beat and report, each gateway at an address of its own.
 
 Managers, DNS nodes, agents and gateways have all of it to plan, to probe, to answer for and to route to. Its
 reports change all the while, so planners always have something to solve. No service of it runs.
@@ -11,8 +11,9 @@ import random
 import ssl
 import time
 from asyncio import StreamReader, StreamWriter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
+from ipaddress import IPv4Address, ip_network
 from pathlib import Path
 
 import msgspec
@@ -29,8 +30,8 @@ from gtm.store.dump import records_of
 from gtm.store.protocol import Put, Store
 from tests.benchmarks.routing_worlds import Size, large_world
 
-DOOR = "127.0.77.1"
-"""Where all gateways of the crowd answer witnesses, at the ports that the made-up world says."""
+DOORS = ip_network("127.77.0.0/16")
+"""Where gateways of the crowd answer witnesses, at the ports that the made-up world says."""
 AT_ONCE = 100
 BEAT_EVERY_S = 5.0
 CHANGES_PER_S = 2.0
@@ -39,17 +40,18 @@ CHANGES_PER_S = 2.0
 class Crowd:
     """So many services in so many clusters. Its hearts have to beat before it is written and ever after."""
 
-    def __init__(self, services: int, clusters: int) -> None:
-        self._names = [f"c{index:03}" for index in range(clusters)]
-        world = large_world(Size(services=services, clusters=clusters))
-        self._records = {key: _answered(record) for key, record in records_of(world)}
+    def __init__(self, size: Size) -> None:
+        self.world = large_world(size)
+        self._names = sorted(self.world.profiles)
+        doors = DOORS.hosts()
+        self._records = {key: _answered(record, doors) for key, record in records_of(self.world)}
         self._contexts: dict[str, ssl.SSLContext] = {}
 
     @classmethod
     def parse(cls, text: str) -> "Crowd":
         """Of `1000x97`."""
         services, _, clusters = text.partition("x")
-        return cls(int(services), int(clusters))
+        return cls(Size(services=int(services), clusters=int(clusters)))
 
     async def beat(self, store: Store) -> None:
         """Until cancelled."""
@@ -76,11 +78,11 @@ class Crowd:
             self._contexts[gateway_server_name(name)] = context
         inward = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         inward.sni_callback = self._become
-        ports = {(at.ports.ingress, at.ports.public) for at in self._profiles() for at in at.gateways}
         servers = [
-            await asyncio.start_server(_ready, DOOR, port, ssl=context)
-            for pair in ports
-            for port, context in zip(pair, (inward, None), strict=True)
+            await asyncio.start_server(_ready, gateway.addresses[0], port, ssl=context)
+            for profile in self._profiles()
+            for gateway in profile.gateways
+            for port, context in ((gateway.ports.ingress, inward), (gateway.ports.public, None))
         ]
         try:
             yield
@@ -112,10 +114,12 @@ class Crowd:
             await asyncio.sleep(1 / CHANGES_PER_S)
 
 
-def _answered(record: Record) -> Record:
+def _answered(record: Record, doors: Iterator[IPv4Address]) -> Record:
     """Services with a host that the lab's DNS nodes answer for, gateways where somebody answers."""
     if isinstance(record, ClusterProfile):
-        there = tuple(msgspec.structs.replace(each, addresses=(DOOR,)) for each in record.gateways)
+        there = tuple(
+            msgspec.structs.replace(each, addresses=(str(next(doors)),)) for each in record.gateways
+        )
         return msgspec.structs.replace(record, gateways=there)
     if not isinstance(record, GlobalService):
         return record
