@@ -216,6 +216,7 @@ class Agent:
             LoopLag(self._registry).run(),
             self._observer.run(),
             self._relay.run_cache(),
+            self._relay.public_keys.run(self._relay.keys_changed),
             self._edge.run(),
             self._balancers.run(),
             self._self_probe.run(),

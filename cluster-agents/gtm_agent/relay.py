@@ -8,7 +8,6 @@ fault with isn't given to a gateway: the last sound assignment stays, with the e
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from pathlib import Path
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
@@ -23,6 +22,7 @@ from gtm.xds.lint import check_snapshot
 from gtm.xds.local import Filled, GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for_gateway, ports_taken
 from gtm.xds.resource import XdsSnapshot
 from gtm_agent.cache import AssignmentCache
+from gtm_agent.public_keys import Pair, PublicKeys
 from gtm_agent.replicas import GatewayReplicas
 from gtm_agent.settings import GatewaySettings
 
@@ -66,6 +66,7 @@ class Relay:
             "gtm_relay_merge_seconds", "Duration of a merge for all own gateways", registry=registry
         )
         self._errors = Counter("gtm_relay_errors", "Merges or savings that failed", registry=registry)
+        self.public_keys = PublicKeys(gateways, self._errors.inc)
         Gauge(
             "gtm_relay_faults", "Faults for which the newest assignment is held back", registry=registry
         ).set_function(lambda: len(self._faults))
@@ -135,7 +136,7 @@ class Relay:
         found = {}
         for gateway in self._gateways:
             try:
-                keys = read_keys(self._identity, gateway)
+                keys = read_keys(self._identity, self.public_keys.of(gateway.name))
             except ConfigError as error:
                 self._errors.inc()
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
@@ -202,25 +203,15 @@ def _bound(gateway: GatewaySettings) -> LocalGateway:
     )
 
 
-def read_keys(identity: IdentityFiles, gateway: GatewaySettings) -> GatewayKeys:
-    """The key pairs of one gateway as they are on disk now. Raises ConfigError."""
+def read_keys(identity: IdentityFiles, public: Pair | None = None) -> GatewayKeys:
+    """The key pairs of one gateway, its identity as it is on disk now. Raises ConfigError."""
     own = identity.current()
-    public = [
-        _read(path) for path in (gateway.public_certificate, gateway.public_key) if gateway.public and path
-    ]
     return GatewayKeys(
         certificate_chain=own.chain_pem,
         private_key=own.key_pem,
         public_certificate_chain=public[0] if public else None,
         public_private_key=public[1] if public else None,
     )
-
-
-def _read(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise ConfigError([f"{path}: {error.strerror}"]) from error
 
 
 class _Current:

@@ -108,7 +108,7 @@ async def test_merging_only_what_changed_is_as_merging_all(
     made.assignment = parts.assignment
     held: dict[ServiceKey, tuple[LocalEndpoint, ...]] = {}
     local = LocalGateway(name="eu-1", address="127.0.0.1", egress=1, ingress=2, public=3)
-    keys = read_keys(parts.identity, EU)
+    keys = read_keys(parts.identity)
     for step in steps:
         made.set_services(step)
         await turn()
@@ -220,7 +220,7 @@ class Stage:
         self.published: list[XdsSnapshot] = []
         self.turns = 0
         self.desk = GatewayDesk("eu-1", self.published.append, self._turn)
-        self._keys = read_keys(parts.identity, EU)
+        self._keys = read_keys(parts.identity)
         self.target = self.target_of(parts.assignment)
 
     def target_of(self, assignment: XdsSnapshot) -> XdsSnapshot:
