@@ -320,7 +320,7 @@ class Agent:
             reporter.say_bundle(self._identities.cluster.current().bundle)
         reporter.say_services(self._observer.judgements)
         self._reporter = reporter
-        reporter.say_gateways()
+        reporter.say_gateways(self._relay.version())
         self._load.open(publisher, asyncio.get_running_loop().time())
         publisher.open()
         _log.info("reporting", services=len(self._observer.judgements), region=self._relay.region)
@@ -336,6 +336,7 @@ class Agent:
 
     def _take_assignment(self, assignment: XdsSnapshot) -> None:
         self._relay.take_assignment(assignment)
+        self._gateways_changed()  # also where it changes nothing for them
         self._callers.take(assignment)
         if self._importer:
             self._importer.take(assignment)
@@ -394,7 +395,7 @@ class Agent:
     def _tell_gateways(self) -> None:
         self._telling = False
         if self._reporter:
-            self._reporter.say_gateways()
+            self._reporter.say_gateways(self._relay.version())
 
     def _cluster_identity_changed(self, identity: Identity) -> None:
         if self._reporter:

@@ -20,7 +20,8 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.xds.client import AssignmentClient
 from gtm.xds.lint import check_snapshot
 from gtm.xds.local import Filled, GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for_gateway, ports_taken
-from gtm.xds.resource import XdsSnapshot
+from gtm.xds.resource import ASSIGNMENT, XdsSnapshot
+from gtm.xds.resources.names import MARKER
 from gtm_agent.cache import AssignmentCache
 from gtm_agent.public_keys import Pair, PublicKeys
 from gtm_agent.replicas import GatewayReplicas
@@ -77,6 +78,10 @@ class Relay:
     def held(self) -> Position | None:
         """The position of the assignment in force."""
         return self.assignment.position if self.assignment else None
+
+    def version(self) -> str:
+        """That of the assignment in force, the same from every manager; '' = there is none."""
+        return self.assignment.of(ASSIGNMENT)[MARKER].version if self.assignment else ""
 
     def take_assignment(self, assignment: XdsSnapshot) -> None:
         """A whole assignment from a manager."""

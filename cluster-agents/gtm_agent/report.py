@@ -7,6 +7,8 @@ reaches the store is gtm_agent.publish's business.
 
 from collections.abc import Callable, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from gtm.federation.bundle import Bundle, render_bundle
 from gtm.model.errors import RecordError
 from gtm.model.ids import ServiceKey, Side
@@ -102,10 +104,10 @@ class Reporter:
             self._publisher.drop(keys.endpoints(self._cluster, key, str(number)))
         self._shards[key] = len(shards)
 
-    def say_gateways(self) -> None:
-        """What the gateways hold, and the services whose gateways changed."""
+    def say_gateways(self, assignment: str = "") -> None:
+        """What the gateways hold, by which assignment, and the services whose gateways changed."""
         for name, desk in self._desks.items():
-            status, told = desk.status, self._statuses.get(name)
+            status, told = replace(desk.status, assignment=assignment), self._statuses.get(name)
             # By which digests it holds what it should, or is about to, is for people to see.
             hurry = told is None or (status.connected, status.nacks) != (told.connected, told.nacks)
             self._statuses[name] = status

@@ -237,7 +237,7 @@ def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bo
         {
             "cluster": cluster,
             "gateway": node,
-            **_gateway_state(world, cluster, status, connected=connected),
+            **_gateway_state(world, cluster, status, assignments.get(cluster, ""), connected=connected),
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
             "assignment": assignments.get(cluster, ""),
@@ -265,7 +265,9 @@ def _unserved_s(beat: Heartbeat) -> float:
     return 0.0 if beat.unserved_since_s is UNSET else beat.wall_time_s - beat.unserved_since_s
 
 
-def _gateway_state(world: World, cluster: str, status: GatewayStatus, *, connected: bool) -> View:
+def _gateway_state(
+    world: World, cluster: str, status: GatewayStatus, offered: str, *, connected: bool
+) -> View:
     """The state, since when, and why where the agent's word alone would be SYNCED: that word stays in etcd
     when the agent is gone, and what an agent wants that no manager serves may be old."""
     state, since_s, why = "SYNCED", status.since_s, ""
@@ -281,6 +283,8 @@ def _gateway_state(world: World, cluster: str, status: GatewayStatus, *, connect
         state, since_s, why = "UNKNOWN", 0.0, "its agent is silent"
     elif (unserved_s := _unserved_s(beat := world.heartbeats[cluster])) > MOVING_S:
         state, since_s, why = "PENDING", beat.wall_time_s - unserved_s, "no manager serves its agent"
+    elif offered and status.assignment not in {"", offered}:
+        state, since_s, why = "PENDING", 0.0, "its agent holds another assignment than this manager offers"
     return {"state": state, "since_s": since_s, "why": why}
 
 

@@ -202,7 +202,8 @@ class SideTraffic(msgspec.Struct, frozen=True, kw_only=True):
 class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`clusters/<c>/gateways/<node>`: what one gateway has applied. `since_s` is the agent's wall time
     since which it is gone, refuses, is behind, or holds all it should, whichever it is. `remaining` is what
-    still comes, by side, and told only while its cluster is drained."""
+    still comes, by side, and told only while its cluster is drained. `assignment` is the version of the one
+    that its agent holds; empty = not told."""
 
     connected: bool
     applied_digest: str = ""
@@ -211,3 +212,4 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     nacks: tuple[Nack, ...] = ()
     since_s: float = 0.0
     remaining: dict[str, SideTraffic] = {}
+    assignment: str = ""

@@ -12,9 +12,13 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
+from gtm.api.views import gateway_views
 from gtm.model.report import ServiceReport
 from gtm.model.vote import Heartbeat
 from gtm.routing.compute import compute_plan
+from gtm.xds.resource import ASSIGNMENT
+from gtm.xds.resources.names import MARKER
+from gtm.xds.snapshot import build_snapshot
 from tests.integration.agent.stage import GATEWAY, METRICS, WEB, SmallManager, Stage, stage
 from tests.support.command import Command
 from tests.support.envoy import eventually
@@ -122,6 +126,18 @@ async def test_without_a_manager_an_agent_says_since_when(eu: Stage) -> None:
         await manager.serve_nobody()
         await eu.until(unserved, "served by none")
         assert manager.world.heartbeats["eu"].unserved_since_s >= began - 0.001
+
+
+async def test_gateways_are_in_step_only_with_the_assignment_that_their_agent_holds(eu: Stage) -> None:
+    async with eu.manager() as manager, eu.agent(), eu.envoy():
+
+        def states() -> list[str]:
+            world = manager.world
+            own = build_snapshot(world, compute_plan(world)[0], "eu").of(ASSIGNMENT)[MARKER].version
+            return [row["state"] for each in (own, "newer") for row in gateway_views(world, {"eu": each})]
+
+        await eu.until(lambda: is_served(manager.report(), 2), "served and healthy")
+        await eu.until(lambda: states() == ["SYNCED", "PENDING"], "in step with its own alone")
 
 
 async def test_a_restarted_agent_moves_nothing(eu: Stage) -> None:
