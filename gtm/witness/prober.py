@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keeps one probe per target and runs all of them at once. Owns TLS contexts; never counts results."""
+"""Keeps one probe per target and runs them side by side. Owns TLS contexts; never counts results."""
 
 import asyncio
 import ssl
@@ -23,6 +23,9 @@ Target = SideTarget | PeerTarget
 Probe = ReadyConnection | PublicProbe | PortProbe
 
 PEER_SERVER_NAME = "witness.gtm.internal"
+APART_S = 0.002
+"""Between the starts of two probes. Hundreds at once would wait for each other's handshakes: that wait would
+pass for a round trip, or for a failure, and keep plans and assignments from the event loop."""
 
 
 class Prober:
@@ -38,11 +41,14 @@ class Prober:
         self._probes: dict[Target, Probe] = {}
 
     async def probe(self, targets: Iterable[Target]) -> Mapping[Target, Outcome]:
-        """One probe of each target that can be verified; takes at most the time-out."""
+        """One probe of each target that can be verified; each has the whole time-out from its own start."""
         self._retain(targets)
-        probes = dict(self._probes)
-        outcomes = await asyncio.gather(*(probe.probe(self._timeout_s) for probe in probes.values()))
-        return dict(zip(probes, outcomes, strict=True))
+        begun: dict[Target, asyncio.Task[Outcome]] = {}
+        async with asyncio.TaskGroup() as group:
+            for target, probe in list(self._probes.items()):
+                begun[target] = group.create_task(probe.probe(self._timeout_s))
+                await asyncio.sleep(APART_S)
+        return {target: task.result() for target, task in begun.items()}
 
     def close(self) -> None:
         """Drop all connections."""
