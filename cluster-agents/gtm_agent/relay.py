@@ -7,6 +7,7 @@ fault with isn't given to a gateway: the last sound assignment stays, with the e
 """
 
 import asyncio
+import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 import structlog
@@ -32,6 +33,8 @@ _log = structlog.get_logger()
 MANAGER_NAME = "manager.gtm.internal"
 SAVED_AFTER_S = 0.5
 """From an assignment's arrival until it is written to disk: gateways come first, and others may follow."""
+SAVING_SHARE = 0.02
+"""The most of a processor that goes into that: a large assignment is written less often."""
 SHOWN = 5
 """Faults of one assignment that are logged."""
 
@@ -182,19 +185,23 @@ class Relay:
                 await self._unsaved.wait()
                 await asyncio.sleep(SAVED_AFTER_S)
                 self._unsaved.clear()
-                await asyncio.to_thread(self._save)
+                spent_s = await asyncio.to_thread(self._save)
+                await asyncio.sleep(spent_s / SAVING_SHARE)
         finally:
             if self._unsaved.is_set():
                 self._save()
 
-    def _save(self) -> None:
+    def _save(self) -> float:
+        """Returns the processor's seconds that it took."""
         if self.assignment is None:
-            return
+            return 0.0
+        began_s = time.thread_time()
         try:
             self._cache.save(self.assignment, self.region)
         except OSError as error:
             self._errors.inc()
             _log.error("assignment_not_saved", reason=str(error))
+        return time.thread_time() - began_s
 
 
 def _bound(gateway: GatewaySettings) -> LocalGateway:

@@ -44,7 +44,9 @@ class GatewayReplicas:
     @property
     def serving(self) -> Serving:
         """What all of them serve as far as known: a client may land at any."""
-        each = [desk.serving for desk in self._desks.values()]
+        each = {desk.serving for desk in self._desks.values()}
+        if len(each) == 1:
+            return each.pop()
         return Serving(
             ingress=frozenset.intersection(*(one.ingress for one in each)),
             public=frozenset.intersection(*(one.public for one in each)),

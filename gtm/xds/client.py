@@ -255,7 +255,7 @@ class AssignmentClient:
             return error
         self._held = snapshot
         self._assignments.labels("taken").inc()
-        _log.info("assignment taken", position=str(snapshot.position), digest=snapshot.digest())
+        _log.info("assignment taken", position=str(snapshot.position), digest=whole.digest())
         return None
 
     def _note(self, *, connected: bool, target: str = "") -> None:

@@ -31,7 +31,7 @@ def fit(snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
     return XdsSnapshot(position=snapshot.position, resources={**snapshot.resources, LISTENER: fitted})
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=1 << 8)
 def _fitted(resource: Resource, known: frozenset[str]) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
     lacking = False

@@ -32,6 +32,7 @@ from gtm.xds.resource import (
     Resource,
     XdsSnapshot,
     differing,
+    gone,
 )
 from gtm.xds.resources.clusters import PEER_LABEL
 from gtm.xds.resources.endpoints import SOCKET_MATCH
@@ -73,16 +74,12 @@ def _secret_names(snapshot: XdsSnapshot) -> set[str]:
     return {*snapshot.of(SECRET), *(() if _is_complete(snapshot) else AGENT_SECRETS)}
 
 
-def _gone(before: Named, now: Named) -> Collection[str]:
-    return () if now is before else before.keys() - now.keys()
-
-
 def _listens_alike(snapshot: XdsSnapshot, sound: XdsSnapshot) -> bool:
     """Whether listeners are the same, and all is there still that they may ask for."""
     return (
         snapshot.of(LISTENER) == sound.of(LISTENER)
         and snapshot.of(ROUTE).keys() == sound.of(ROUTE).keys()
-        and not _gone(sound.of(SECRET), snapshot.of(SECRET))
+        and not gone(sound.of(SECRET), snapshot.of(SECRET))
     )
 
 
@@ -90,15 +87,15 @@ def _doubtful(snapshot: XdsSnapshot, sound: XdsSnapshot) -> dict[str, Named]:
     """Resources by type that differ from the sound ones, or that lead to something that does."""
     kinds = (SECRET, CLUSTER, ENDPOINT, ROUTE)
     now, before = ({kind: one.of(kind) for kind in kinds} for one in (snapshot, sound))
-    gone = {kind: _gone(before[kind], now[kind]) for kind in kinds}
+    left = {kind: gone(before[kind], now[kind]) for kind in kinds}
     found: dict[str, Named] = {kind: differing(before[kind], now[kind]) for kind in kinds}
 
     def and_also(kind: str, others: Collection[str]) -> None:
         found[kind] = {**found[kind], **{name: now[kind][name] for name in others if name in now[kind]}}
 
-    and_also(ENDPOINT, [*found[CLUSTER], *gone[CLUSTER]])
-    and_also(CLUSTER, now[CLUSTER] if gone[SECRET] else gone[ENDPOINT])
-    if gone[CLUSTER]:
+    and_also(ENDPOINT, [*found[CLUSTER], *left[CLUSTER]])
+    and_also(CLUSTER, now[CLUSTER] if left[SECRET] else left[ENDPOINT])
+    if left[CLUSTER]:
         found[ROUTE] = now[ROUTE]
     return found
 

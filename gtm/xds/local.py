@@ -8,6 +8,7 @@ share or the order of priorities.
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
@@ -231,7 +232,7 @@ def _bind(
     assignment: XdsSnapshot, gateway: LocalGateway, *, public_tls: bool
 ) -> list[tuple[Resource, Resource]]:
     """Listeners that this gateway offers, each with its routes."""
-    sides = []
+    sides: list[tuple[Resource, Resource]] = []
     ports = {
         ListenerName.EGRESS: gateway.egress,
         ListenerName.INGRESS: gateway.ingress,
@@ -239,19 +240,23 @@ def _bind(
     }
     for name, port in ports.items():
         resource, routes = assignment.of(LISTENER).get(name), assignment.of(ROUTE).get(name)
-        if not port or resource is None or routes is None:
-            continue
-        listener = listener_pb2.Listener.FromString(resource.body)
-        listener.address.CopyFrom(socket_address(gateway.address, port))
-        if name is ListenerName.PUBLIC and not public_tls:
-            for chain in listener.filter_chains:
-                chain.ClearField("transport_socket")
-        elif name is ListenerName.PUBLIC and gateway.http3:
-            quic = http3.over_quic(listener)
-            sides.append((make_resource(LISTENER, http3.LISTENER_NAME, quic), routes))
-            http3.advertise(listener, port)
-        sides.append((make_resource(LISTENER, name, listener), routes))
+        if port and resource is not None and routes is not None:
+            sides += [(one, routes) for one in _side(resource, gateway, port, public_tls=public_tls)]
     return sides
+
+
+@lru_cache(maxsize=1 << 8)
+def _side(resource: Resource, gateway: LocalGateway, port: int, *, public_tls: bool) -> tuple[Resource, ...]:
+    """The listeners of one side; a change of endpoints leaves them as they are."""
+    listener, beside = listener_pb2.Listener.FromString(resource.body), []
+    listener.address.CopyFrom(socket_address(gateway.address, port))
+    if resource.name == ListenerName.PUBLIC and not public_tls:
+        for chain in listener.filter_chains:
+            chain.ClearField("transport_socket")
+    elif resource.name == ListenerName.PUBLIC and gateway.http3:
+        beside.append(make_resource(LISTENER, http3.LISTENER_NAME, http3.over_quic(listener)))
+        http3.advertise(listener, port)
+    return (*beside, make_resource(LISTENER, resource.name, listener))
 
 
 def _others(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:

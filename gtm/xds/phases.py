@@ -19,7 +19,7 @@ Pure: one function and one state value a gateway; time is passed in, in seconds 
 service never holds up another. Never knows streams or nonces.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
@@ -33,9 +33,10 @@ from gtm.xds.resource import (
     SECRET,
     Resource,
     XdsSnapshot,
+    gone,
 )
 from gtm.xds.resources.closing import as_held, is_closing
-from gtm.xds.resources.names import ListenerName, is_service
+from gtm.xds.resources.names import ListenerName
 from gtm.xds.tables import Host, Table, compose, read_table, write_table
 
 WITHDRAWAL_HOLD_S = 60.0
@@ -165,18 +166,20 @@ def _as_held(state: PhaseState, target: XdsSnapshot, begun: Collection[str]) -> 
 def services_served(state: PhaseState, acknowledged: Acknowledged) -> Served:
     """Services whose virtual host stands in acknowledged routes and whose EnvoyCluster was acknowledged."""
     return Served(
-        ingress=frozenset(_served(state, acknowledged, Side.INGRESS)),
-        public=frozenset(_served(state, acknowledged, Side.PUBLIC)),
+        ingress=_served(state, acknowledged, Side.INGRESS), public=_served(state, acknowledged, Side.PUBLIC)
     )
 
 
-def _served(state: PhaseState, acknowledged: Acknowledged, side: Side) -> Iterator[ServiceKey]:
+def _served(state: PhaseState, acknowledged: Acknowledged, side: Side) -> frozenset[ServiceKey]:
     routes = state.routes.get(side.value)
     if routes is None or routes.held is None or side.value not in acknowledged.get(LISTENER, {}):
-        return
-    for name, host in routes.held.hosts.items():
-        if is_service(name) and _ready(host, acknowledged, state.published):
-            yield ServiceKey.parse(name)
+        return frozenset()
+    held = routes.held
+    if _are_there(held.clusters, acknowledged, state.published):
+        return held.services
+    return frozenset(
+        key for key in held.services if _ready(held.hosts[str(key)], acknowledged, state.published)
+    )
 
 
 def _ready(host: Host, acknowledged: Acknowledged, published: XdsSnapshot | None) -> bool:
@@ -187,7 +190,7 @@ def _ready(host: Host, acknowledged: Acknowledged, published: XdsSnapshot | None
 def _are_there(names: Iterable[str], acknowledged: Acknowledged, published: XdsSnapshot | None) -> bool:
     """Whether EnvoyClusters are there with their endpoints, which some have in them."""
     assigned = published.of(ENDPOINT) if published is not None else {}
-    clusters, endpoints = acknowledged.get(CLUSTER, {}), acknowledged.get(ENDPOINT, {})
+    clusters, endpoints = acknowledged.get(CLUSTER, {}).keys(), acknowledged.get(ENDPOINT, {}).keys()
     return all(name in clusters and (name in endpoints or name not in assigned) for name in names)
 
 
@@ -295,15 +298,16 @@ def _publication(
     for type_url in (CLUSTER, ENDPOINT):
         wanted = target.of(type_url)
         before = state.published.of(type_url) if state.published is not None else {}
-        left = before.keys() - wanted.keys()
+        left = gone(before, wanted)
         live = _live(routes, listeners) if left else frozenset()
-        stays = {name: before[name] for name in left & live}
+        stays = {name: before[name] for name in live.intersection(left)}
         # Where nothing stays it is the target's own mapping, which is known to be unchanged at a glance.
         resources[type_url] = {**wanted, **stays} if stays else wanted
-    return XdsSnapshot(
+    made = XdsSnapshot(
         position=target.position,
         resources={type_url: named for type_url, named in resources.items() if named},
     )
+    return state.published if state.published is not None and made == state.published else made
 
 
 def _live(routes: Mapping[str, RouteState], listeners: Mapping[str, Resource]) -> frozenset[str]:

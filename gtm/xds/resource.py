@@ -7,7 +7,8 @@ Versions are hashes of deterministic serialisation, so replicas and restarts agr
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from functools import cached_property
+from itertools import chain, filterfalse
 from operator import attrgetter
 from typing import Any
 
@@ -106,7 +107,7 @@ def resource_of(type_url: str, name: str, body: bytes | Sequence[bytes]) -> Reso
     return Resource(type_url, name, hashed.hexdigest()[:16], body)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class XdsSnapshot:
     """Everything one gateway group is given, by type and name."""
 
@@ -123,6 +124,10 @@ class XdsSnapshot:
 
     def digest(self) -> str:
         """Hash over all resources that gateways need; independent of position."""
+        return self._digest
+
+    @cached_property
+    def _digest(self) -> str:
         needed = (named for url, named in self.resources.items() if url not in {ASSIGNMENT, IMPORT})
         return digest_of(chain.from_iterable(named.values() for named in needed))
 
@@ -147,6 +152,11 @@ def differing(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> di
         for name, one in now.items()
         if (was := before.get(name)) is not one and (was is None or was.version != one.version)
     }
+
+
+def gone(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> set[str]:
+    """Names that there were and are no more."""
+    return set() if now is before else set(filterfalse(now.__contains__, before))
 
 
 def digest_of(resources: Iterable[Resource]) -> str:

@@ -2,7 +2,7 @@
 """What a client is known to hold and what it refused. Pure; never keeps a secret that a refusal quotes."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, KeysView, Mapping
 from dataclasses import dataclass, field
 
 from gtm.xds.ordering import StreamState
@@ -36,6 +36,10 @@ class Versions(Mapping[str, str]):
 
     def __len__(self) -> int:
         return len(self._resources)
+
+    def keys(self) -> KeysView[str]:
+        """Those of the resources themselves, which are asked much sooner."""
+        return self._resources.keys()
 
     def __repr__(self) -> str:
         return repr(dict(self))

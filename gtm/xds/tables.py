@@ -7,11 +7,13 @@ only once in a configuration, else Envoy refuses all of it.
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
+from gtm.model.ids import ServiceKey
 from gtm.xds.resource import ROUTE, Resource, make_resource
+from gtm.xds.resources.names import is_service
 
 _KEPT_BYTES = 1 << 14
 """Of a larger virtual host nothing is kept: few are, and each of their changes would stay in memory."""
@@ -29,14 +31,19 @@ class Host:
     clusters: frozenset[str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Table:
     """One route configuration; `hosts` by name."""
 
     resource: Resource
     hosts: Mapping[str, Host]
 
-    @property
+    @cached_property
+    def services(self) -> frozenset[ServiceKey]:
+        """Those that have a virtual host."""
+        return frozenset(ServiceKey.parse(name) for name in self.hosts if is_service(name))
+
+    @cached_property
     def clusters(self) -> frozenset[str]:
         """All EnvoyClusters that any virtual host leads to."""
         return frozenset().union(*(host.clusters for host in self.hosts.values()))
@@ -50,8 +57,9 @@ class Composition:
     waiting: frozenset[str]
 
 
+@lru_cache(maxsize=4)
 def read_table(resource: Resource) -> Table:
-    """Take a route configuration apart."""
+    """Take a route configuration apart; once for all gateways of a cluster."""
     return Table(resource=resource, hosts={host.name: host for host in read_hosts(resource)})
 
 
@@ -96,7 +104,7 @@ def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
 
 def write_table(target: Table, hosts: Mapping[str, Host]) -> Table:
     """The target's configuration with these virtual hosts instead of its own."""
-    if hosts == target.hosts:
+    if hosts is target.hosts or hosts == target.hosts:
         return target
     message = route_pb2.RouteConfiguration.FromString(target.resource.body)
     message.ClearField("virtual_hosts")
@@ -117,6 +125,8 @@ def compose(
     `kept` are names that the new ones lack and that stay for now; they give way to any claim on their
     authorities. A virtual host whose authority a staying one still holds waits for it.
     """
+    if old is new:
+        return Composition(hosts=new, waiting=frozenset())
     changed = {name for name, host in new.items() if old.get(name) is not host and old.get(name) != host}
     switching = {name for name in changed if ready(new[name])}
     while True:

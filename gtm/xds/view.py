@@ -12,7 +12,7 @@ from functools import cached_property
 from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, differing, digest_of
+from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, differing, digest_of, gone
 
 _HISTORY = 32
 NEVER = -1
@@ -79,7 +79,7 @@ def next_view(previous: View | None, snapshot: XdsSnapshot) -> View:
 
 def _next_type(previous: TypeView, snapshot: XdsSnapshot, type_url: str) -> TypeView:
     resources = snapshot.of(type_url)
-    changed = _changed_names(previous.resources, resources)
+    changed = frozenset({*differing(previous.resources, resources), *gone(previous.resources, resources)})
     if not changed:
         return previous
     return TypeView(
@@ -88,9 +88,3 @@ def _next_type(previous: TypeView, snapshot: XdsSnapshot, type_url: str) -> Type
         serial=previous.serial + 1,
         history=(*previous.history[1 - _HISTORY :], changed),
     )
-
-
-def _changed_names(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> frozenset[str]:
-    if old is new:
-        return frozenset()
-    return frozenset({*differing(old, new), *(old.keys() - new.keys())})

@@ -165,18 +165,20 @@ async def arrived(lab: Lab, speaker: "Speaker") -> None:
 
 
 async def taken_up(api: ApiClient) -> bool:
-    """Whether gateways have acknowledged all that their agents want of them."""
-    return all(each["state"] == "SYNCED" for each in (await api.get("status"))["gateways"])
+    """Whether gateways have acknowledged all that their agents want of them; eu has none any more."""
+    return all(each["state"] == "SYNCED" for each in await api.get("gateways") if each["cluster"] != "eu")
 
 
-async def slow_down(lab: Lab, names: Sequence[str]) -> None:
-    """Have these probe and beat as by default: a lab is in a hurry, which a large fleet would feel."""
+@asynccontextmanager
+async def stopped(lab: Lab, *names: str) -> AsyncIterator[None]:
+    """Afterwards these probe and beat as by default: a lab is in a hurry, which a large fleet would feel."""
+    await lab.processes.stop(*names)
+    yield
     for name in names:
         file = lab.folder.config(name)
         settings = yaml.safe_load(file.read_text())
         del settings["witness"]
         file.write_text(yaml.safe_dump(settings))
-        await lab.processes.stop(name)
         await lab.processes.restart(name)
 
 
@@ -214,11 +216,11 @@ async def world(
                 await arrived(lab, speaker)
                 yield lab, speaker
                 return
-            await slow_down(lab, ("manager-1", "dns-1", "agent-us", "agent-ap"))
             async with crowd.gateways(folder.with_name("crowd")):
                 living.append(asyncio.create_task(crowd.beat(speaker.store)))
                 began_s = time.monotonic()
-                revision = await crowd.settle(speaker.store)
+                async with stopped(lab, "manager-1", "dns-1", "agent-us", "agent-ap"):
+                    revision = await crowd.settle(speaker.store)
                 await until_answered(partial(planned, lab, revision), READY_S, 1.0)
                 await arrived(lab, speaker)
                 await until(lab, taken_up)
