@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from gtm.health.liveness import liveness
-from gtm.model.document import GlobalService
-from gtm.model.document.istio import SubsetTreatment, rules_for, treatment_of
+from gtm.model.document import DestinationRule, GlobalService
+from gtm.model.document.istio import SubsetTreatment, by_host, rules_for, treatment_of
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Liveness
 from gtm.model.report import ServiceReport
@@ -34,6 +34,7 @@ class Service:
     """A service as it would be, what clusters report of it, and the routes that lead to it."""
 
     document: GlobalService
+    rules: Sequence[DestinationRule]
     subsets: Sequence[SubsetTreatment]
     reports: Mapping[ClusterName, ServiceReport]
     ways: Sequence[Way]
@@ -57,9 +58,11 @@ def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[
     for policy in policies:
         for route, to in _ways(policy) if policy.service not in observed else ():
             ways[to.service].append((route, to))
+    rules = by_host(wanted.destination_rules())
     services = [
         Service(
             document=documents[policy.service],
+            rules=rules.of(documents[policy.service]),
             subsets=policy.treatment.subsets,
             reports=stored.services.get(policy.service, {}),
             ways=ways[policy.service],
@@ -115,26 +118,25 @@ def services_unexported(fleet: Reported) -> Iterator[Finding]:
 def subsets_without_endpoints(fleet: Reported) -> Iterator[Finding]:
     """Each subset has a healthy endpoint in some cluster; an error where a route sends traffic there. Agents
     count a subset once it is applied: of a new one, or one with other labels, nothing is known."""
-    stored, rules = fleet.stored.global_services(), fleet.stored.destination_rules()
+    stored, rules = fleet.stored.global_services(), by_host(fleet.stored.destination_rules())
     for service in fleet.services:
         if not (service.reports and service.subsets):
             continue
         before = stored.get(service.document.service)
-        applied = {part.name: part.labels for part in treatment_of(before, rules).subsets} if before else {}
+        subsets = treatment_of(before, rules.of(before)).subsets if before else ()
+        applied = {part.name: part.labels for part in subsets}
         for subset in service.subsets:
-            yield from _subset(fleet, service, subset, applied=applied.get(subset.name) == subset.labels)
+            yield from _subset(service, subset, applied=applied.get(subset.name) == subset.labels)
 
 
-def _subset(
-    fleet: Reported, service: Service, subset: SubsetTreatment, *, applied: bool
-) -> Iterator[Finding]:
+def _subset(service: Service, subset: SubsetTreatment, *, applied: bool) -> Iterator[Finding]:
     counts = {
         cluster: [part for part in report.localities if part.subset == subset.name]
         for cluster, report in sorted(service.reports.items())
     }
     if applied and any(part.healthy for parts in counts.values() for part in parts):
         return
-    key, (document, path) = service.document.service, _written_at(fleet, service, subset.name)
+    key, (document, path) = service.document.service, _written_at(service, subset.name)
     if applied and (lack := lacking(subset.name, 0, service.reports)):
         labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
         total = sum(part.total for parts in counts.values() for part in parts)
@@ -151,11 +153,11 @@ def _subset(
     yield Finding(severity=Severity.INFO, document=document, path=path, message=message, hint=hint)
 
 
-def _written_at(fleet: Reported, service: Service, subset: str) -> tuple[str, str]:
+def _written_at(service: Service, subset: str) -> tuple[str, str]:
     """Document and path of the definition that counts."""
     return next(
         (str(rule.key), f"spec.subsets[{index}]")
-        for rule in rules_for(service.document, fleet.wanted.destination_rules())
+        for rule in rules_for(service.document, service.rules)
         for index, part in enumerate(rule.spec.subsets or ())
         if part.name == subset
     )

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import AuthorizationPolicy, GlobalService, RequestAuthentication
 from gtm.model.document.security import AccessRulePart, WhenPart
 from gtm.model.security import ServiceSecurity
-from gtm.policy.security import Told, is_for, security_of
+from gtm.policy.security import Told, by_target, security_of
 
 _NONE: tuple[str, ...] = ()
 _SENDER = dict.fromkeys(("request_principals", "not_request_principals"), _NONE)
@@ -52,12 +52,13 @@ def policies_of_connections(
     tokens: Sequence[RequestAuthentication],
 ) -> Iterator[Told]:
     """Documents that look at requests and are for services that have none."""
+    access, checks = by_target(policies), by_target(tokens)
     for service in services:
         protocol = service.spec.ports[0].protocol
         if service.has_requests:
             continue
-        for policy in policies:
-            for index, rule in enumerate(policy.spec.rules if is_for(service, policy) else ()):
+        for policy in access.of(service):
+            for index, rule in enumerate(policy.spec.rules):
                 if _without_requests(rule) != rule:
                     effect = (
                         "what it says of requests is left out, so it denies more"
@@ -67,7 +68,6 @@ def policies_of_connections(
                     message = f"{service.service} has no requests, its protocol is {protocol}: {effect}"
                     hint = "write principals, addresses and ports alone"
                     yield policy, f"spec.rules[{index}]", message, hint
-        for document in tokens:
-            if is_for(service, document):
-                message = f"{service.service} has no requests, so no tokens: its protocol is {protocol}"
-                yield document, "spec", message, ""
+        for document in checks.of(service):
+            message = f"{service.service} has no requests, so no tokens: its protocol is {protocol}"
+            yield document, "spec", message, ""

@@ -14,7 +14,7 @@ from gtm.model.document.destination import (
     OutlierDetectionPart,
     SubsetPart,
 )
-from gtm.model.document.istio import acts, rules_for
+from gtm.model.document.istio import acts, by_host, rules_for
 
 Told = tuple[DestinationRule, str, str, str]
 """The rule, the path, the message, the hint."""
@@ -29,11 +29,11 @@ LOWEST_ALIKE = 10
 
 def treatments_unfit(rules: Sequence[DestinationRule], services: Sequence[GlobalService]) -> Iterator[Told]:
     """Everything in rules that isn't done, or is done at a price."""
-    for rule in rules:
+    for rule, named in by_host(rules).among(services):
         for path, policy in _policies(rule):
             yield from ((rule, f"{path}.{below}", message, hint) for below, message, hint in _faults(policy))
-        yield from _ports(rule, services)
-        yield from _connections(rule, services)
+        yield from _ports(rule, named)
+        yield from _connections(rule, named)
     yield from _shadowed(rules, services)
     yield from _subsets_lost(rules, services)
 
@@ -102,8 +102,7 @@ def _pool_faults(pool: ConnectionPoolPart) -> Iterator[tuple[str, str, str]]:
         yield "connectionPool.http.maxRetries", message, "leave it out: then it is 1000"
 
 
-def _ports(rule: DestinationRule, services: Sequence[GlobalService]) -> Iterator[Told]:
-    named = [doc for doc in services if rules_for(doc, [rule])]
+def _ports(rule: DestinationRule, named: Sequence[GlobalService]) -> Iterator[Told]:
     known = {port.port for doc in named for port in doc.spec.ports}
     if not known:
         return
@@ -114,9 +113,9 @@ def _ports(rule: DestinationRule, services: Sequence[GlobalService]) -> Iterator
                 yield rule, f"{path}.portLevelSettings[{index}].port", message, ""
 
 
-def _connections(rule: DestinationRule, services: Sequence[GlobalService]) -> Iterator[Told]:
+def _connections(rule: DestinationRule, named: Sequence[GlobalService]) -> Iterator[Told]:
     """What looks at requests, of services that have none; and TLS where it isn't a gateway's to begin."""
-    for service in (doc for doc in services if rules_for(doc, [rule])):
+    for service in named:
         protocol, every = service.spec.ports[0].protocol, {part.protocol for part in service.spec.ports}
         for path, policy in _policies(rule):
             tls, pool, hashed = policy.tls, policy.connection_pool, policy.load_balancer.consistent_hash
@@ -143,10 +142,10 @@ def _connections(rule: DestinationRule, services: Sequence[GlobalService]) -> It
 
 def _shadowed(rules: Sequence[DestinationRule], services: Sequence[GlobalService]) -> Iterator[Told]:
     """Rules all of whose services take another rule's treatment."""
-    treating = [rule for rule in rules if acts(rule)]
-    firsts = {doc.service: found[0] for doc in services if (found := rules_for(doc, treating))}
-    for rule in treating:
-        named = [doc.service for doc in services if rules_for(doc, [rule])]
+    treating = by_host(filter(acts, rules))
+    firsts = {doc.service: found[0] for doc in services if (found := rules_for(doc, treating.of(doc)))}
+    for rule, treated in treating.among(services):
+        named = [doc.service for doc in treated]
         if named and all(firsts[key] is not rule for key in named):
             other = firsts[named[0]].key
             message = f"{other} treats the same services and counts first; only subsets of this one count"
@@ -156,10 +155,10 @@ def _shadowed(rules: Sequence[DestinationRule], services: Sequence[GlobalService
 def _subsets_lost(rules: Sequence[DestinationRule], services: Sequence[GlobalService]) -> Iterator[Told]:
     """Subsets that another rule of the same service has defined otherwise."""
     lost: dict[tuple[int, int], Told] = {}
-    with_subsets = [rule for rule in rules if rule.spec.subsets]
+    with_subsets = by_host(rule for rule in rules if rule.spec.subsets)
     for service in services:
         known: dict[str, tuple[DestinationRule, SubsetPart]] = {}
-        for rule in rules_for(service, with_subsets):
+        for rule in rules_for(service, with_subsets.of(service)):
             for index, subset in enumerate(rule.spec.subsets or ()):
                 first, defined = known.setdefault(subset.name, (rule, subset))
                 if defined != subset:

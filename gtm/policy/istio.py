@@ -7,7 +7,7 @@ Pure. Knows Istio's field names, so that what it leaves out is told, while a mis
 from collections.abc import Iterator, Mapping, Sequence
 
 from gtm.model.document import DestinationRule, GlobalService
-from gtm.model.document.istio import ROOT_NAMESPACE, nearness, reads_rules, rule_for
+from gtm.model.document.istio import ROOT_NAMESPACE, by_host, reads_rules, rule_for
 from gtm.policy.egress_gateways import is_egress_gateway
 from gtm.settings.fault import Fault
 from gtm.settings.text import Path, Raw
@@ -76,12 +76,12 @@ def _shape(path: Path) -> Path:
 _ON_THE_WAY = {path[:depth] for path in NOT_HONOURED for depth in range(1, len(path) + 1)}
 
 
-def _unnamed(rule: DestinationRule, services: Sequence[GlobalService]) -> Told:
+def _unnamed(rule: DestinationRule, meant: Sequence[GlobalService]) -> Told:
     if rule.spec.callers:
         labels = ", ".join(f"{key}={value}" for key, value in sorted(rule.spec.callers.items()))
         message = f"is for callers with {labels} alone, whom gateways don't know: it does nothing"
         return rule, "spec.workloadSelector", message, "remove it, to have the rule hold for everybody"
-    other = next((doc.service for doc in services if nearness(doc, rule) is not None), None)
+    other = next((doc.service for doc in meant), None)
     if other is None:
         return rule, "spec.host", f"{rule.spec.host} names no GlobalService", "apply one"
     message = f"is for callers of {rule.metadata.namespace} alone, whom gateways don't know: it does nothing"
@@ -95,16 +95,16 @@ def _unnamed(rule: DestinationRule, services: Sequence[GlobalService]) -> Told:
 
 def unread(rules: Sequence[DestinationRule], services: Sequence[GlobalService]) -> Iterator[Told]:
     """Rules that name no service, or whose locality setting none reads."""
-    by_locality = [rule for rule in rules if rule.setting is not None]
-    by_service = {id(document): rule_for(document, by_locality) for document in services}
-    for rule in rules:
-        named = [doc for doc in services if rule_for(doc, [rule]) is not None]
+    by_locality = by_host(rule for rule in rules if rule.setting is not None)
+    by_service = {id(document): rule_for(document, by_locality.of(document)) for document in services}
+    for rule, meant in by_host(rules, anywhere=True).among(services):
+        named = [doc for doc in meant if rule_for(doc, [rule]) is not None]
         first = [doc for doc in named if by_service[id(doc)] is rule]
         if not named and is_egress_gateway(rule.spec.host):
             message = "every egress side stands for an egress gateway, so nothing is done"
             yield rule, "spec.host", message, "leave it out"
         elif not named:
-            yield _unnamed(rule, services)
+            yield _unnamed(rule, meant)
         elif rule.setting is None:
             continue
         elif not first:

@@ -7,14 +7,18 @@ Gateways stand in Mixer's place: each counts by itself, and knows of a service w
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TypeVar
 
 from gtm.model.attribute import Attribute, Comparison, Value, parse_condition, parse_value
 from gtm.model.document import Document, GlobalService
+from gtm.model.document.index import Index, Marks
 from gtm.model.document.mixer import (
     ChargePart,
     MemQuota,
+    MixerDocument,
     MixerHandler,
     MixerInstance,
     MixerQuota,
@@ -31,6 +35,7 @@ from gtm.model.traffic import Field, Text
 from gtm.policy.limits import path_field
 from gtm.policy.traffic import text_of
 
+_Named = TypeVar("_Named", bound=MixerDocument)
 ROOT = "istio-system"
 """Rules of this namespace are for all services, those of others for their own."""
 _MOST_APART = 4
@@ -48,7 +53,7 @@ _OF_REQUEST = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True, eq=False)
 class Mixer:
     """All of Mixer's documents, as they refer to each other."""
 
@@ -57,6 +62,55 @@ class Mixer:
     instances: Sequence[MixerInstance | MixerQuota] = ()
     rules: Sequence[MixerRule] = ()
     handlers: Sequence[MixerHandler | MemQuota | RedisQuota] = ()
+
+    @cached_property
+    def bound(self) -> Index[GlobalService, QuotaSpecBinding]:
+        """Bindings by the services that they name."""
+        return Index(
+            self.bindings,
+            asks=_bound_names,
+            marks=lambda service: ("*", service.metadata.name.partition(".")[0]),
+            fits=lambda service, binding: binds(binding, service),
+        )
+
+    @cached_property
+    def specs_named(self) -> Index[Iterable[str], QuotaSpec]:
+        """QuotaSpecs that references may mean."""
+        return _by_name(self.specs)
+
+    @cached_property
+    def instances_named(self) -> Index[Iterable[str], MixerInstance | MixerQuota]:
+        """Instances that references may mean."""
+        return _by_name(self.instances)
+
+    @cached_property
+    def handlers_named(self) -> Index[Iterable[str], MixerHandler | MemQuota | RedisQuota]:
+        """Handlers that references may mean."""
+        return _by_name(self.handlers)
+
+    @cached_property
+    def rules_giving(self) -> Index[Iterable[str], MixerRule]:
+        """Rules that may mean instances of some names."""
+        return _by_name(
+            self.rules, lambda rule: [name for each in rule.spec.actions for name in each.instances]
+        )
+
+
+def _bound_names(binding: QuotaSpecBinding) -> list[Marks]:
+    names = [name for part in binding.spec.services for name in (part.name, part.service) if name]
+    return [[name.partition(".")[0]] for name in names]
+
+
+def _by_name(
+    documents: Iterable[_Named], names: Callable[[_Named], list[str]] = lambda each: [each.metadata.name]
+) -> Index[Iterable[str], _Named]:
+    """By what stands before the first dot; kinds and namespaces are left to whoever asks."""
+    return Index(
+        documents,
+        asks=lambda each: [[name.partition(".")[0]] for name in names(each)],
+        marks=lambda texts: [text.partition(".")[0] for text in texts],
+        fits=lambda *_: True,
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,15 +148,21 @@ def read_mixer(documents: Iterable[Document]) -> Mixer:
 
 def quota_limits(service: GlobalService, mixer: Mixer) -> tuple[Limit, ...]:
     """What the documents limit a service to."""
+    return bound_limits(service, mixer.bound.of(service), mixer)
+
+
+def bound_limits(
+    service: GlobalService, bindings: Iterable[QuotaSpecBinding], mixer: Mixer
+) -> tuple[Limit, ...]:
+    """The same by some of the bindings that name it."""
     found: list[Limit] = []
-    for binding in mixer.bindings:
-        if binds(binding, service):
-            for spec in specs_of(binding, mixer):
-                for number, rule in enumerate(spec.spec.rules):
-                    for charge in rule.quotas:
-                        name = f"{spec.metadata.name}-{number}"
-                        for each in _charges(name, rule, charge, service, mixer):
-                            found += _limits(each)
+    for binding in bindings:
+        for spec in specs_of(binding, mixer):
+            for number, rule in enumerate(spec.spec.rules):
+                for charge in rule.quotas:
+                    name = f"{spec.metadata.name}-{number}"
+                    for each in _charges(name, rule, charge, service, mixer):
+                        found += _limits(each)
     return tuple({limit.name: limit for limit in found}.values())
 
 
@@ -122,7 +182,7 @@ def binds(binding: QuotaSpecBinding, service: GlobalService) -> bool:
 def specs_of(binding: QuotaSpecBinding, mixer: Mixer) -> Iterator[QuotaSpec]:
     """The QuotaSpecs that a binding names and that there are."""
     wanted = {(part.name, part.namespace or binding.metadata.namespace) for part in binding.spec.quota_specs}
-    yield from (spec for spec in mixer.specs if spec.place in wanted)
+    yield from (spec for spec in mixer.specs_named.of(name for name, _ in wanted) if spec.place in wanted)
 
 
 def refers(text: str, own: str, to: tuple[str, str]) -> bool:
@@ -135,12 +195,14 @@ def given(
     instance: MixerInstance | MixerQuota, mixer: Mixer
 ) -> Iterator[tuple[MixerRule, MixerHandler | MemQuota | RedisQuota]]:
     """The rules that give an instance to a handler, each with that handler."""
-    for rule in mixer.rules:
+    for rule in mixer.rules_giving.of([instance.metadata.name]):
         own = rule.metadata.namespace or ""
         for action in rule.spec.actions:
             if any(refers(name, own, instance.place) for name in action.instances):
                 yield from (
-                    (rule, each) for each in mixer.handlers if refers(action.handler, own, each.place)
+                    (rule, each)
+                    for each in mixer.handlers_named.of([action.handler])
+                    if refers(action.handler, own, each.place)
                 )
 
 
@@ -164,7 +226,7 @@ def _charges(
         for part in rule.match
         for attribute, text in part.clause.items()
     )
-    for instance in mixer.instances:
+    for instance in mixer.instances_named.of([charge.quota]):
         if charge.quota.partition(".")[0] != instance.metadata.name:
             continue
         for given_by, handler in given(instance, mixer):

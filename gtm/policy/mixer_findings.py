@@ -5,7 +5,6 @@ Owns those findings. What the documents come to is gtm.policy.mixer's.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 from gtm.model.attribute import Attribute, parse_condition, parse_value
 from gtm.model.document import GlobalService
@@ -26,10 +25,10 @@ from gtm.policy.mixer import (
     Mixer,
     amounts,
     binds,
+    bound_limits,
     dimensions,
     given,
     is_known,
-    quota_limits,
     refers,
     specs_of,
 )
@@ -41,8 +40,8 @@ _RETIRED = "Mixer is retired (Istio 1.5): "
 
 def quotas_unfit(services: Sequence[GlobalService], mixer: Mixer) -> Iterator[Told]:
     """A deprecation for every document, and everything in them that nothing comes of."""
-    for binding in mixer.bindings:
-        yield from _binding(binding, services, mixer)
+    for binding, bound in mixer.bound.among(services):
+        yield from _binding(binding, bound, mixer)
     for spec in mixer.specs:
         yield from _spec(spec, mixer)
     for instance in mixer.instances:
@@ -58,7 +57,10 @@ def _spec(spec: QuotaSpec, mixer: Mixer) -> Iterator[Told]:
     yield spec, "", message, "write spec.rateLimits in the GlobalService"
     for number, rule in enumerate(spec.spec.rules):
         for index, charge in enumerate(rule.quotas):
-            if all(charge.quota.partition(".")[0] != each.metadata.name for each in mixer.instances):
+            if all(
+                charge.quota.partition(".")[0] != each.metadata.name
+                for each in mixer.instances_named.of([charge.quota])
+            ):
                 path = f"spec.rules[{number}].quotas[{index}].quota"
                 yield spec, path, f"there is no instance {charge.quota}, so nothing is limited by it", ""
 
@@ -69,7 +71,9 @@ def _handler(handler: MixerHandler | MemQuota | RedisQuota, mixer: Mixer) -> Ite
     own = handler.metadata.namespace or ""
     root = "spec.params.quotas" if handler.kind == "handler" else "spec.quotas"
     for number, quota in enumerate(amounts(handler)):
-        named = [each for each in mixer.instances if refers(quota.name, own, each.place)]
+        named = [
+            each for each in mixer.instances_named.of([quota.name]) if refers(quota.name, own, each.place)
+        ]
         if not named:
             yield handler, f"{root}[{number}].name", f"there is no instance {quota.name}", ""
             continue
@@ -80,8 +84,7 @@ def _handler(handler: MixerHandler | MemQuota | RedisQuota, mixer: Mixer) -> Ite
                 yield handler, path, f"{quota.name} has no such dimension, so this never fits", ""
 
 
-def _binding(binding: QuotaSpecBinding, services: Sequence[GlobalService], mixer: Mixer) -> Iterator[Told]:
-    bound = [service for service in services if binds(binding, service)]
+def _binding(binding: QuotaSpecBinding, bound: Sequence[GlobalService], mixer: Mixer) -> Iterator[Told]:
     for number, part in enumerate(binding.spec.services):
         alone = binding.model_copy(update={"spec": binding.spec.model_copy(update={"services": (part,)})})
         if not any(binds(alone, service) for service in bound):
@@ -96,7 +99,7 @@ def _binding(binding: QuotaSpecBinding, services: Sequence[GlobalService], mixer
     message = f"{_RETIRED}limits stand in the service's own document now"
     told = False
     for service in bound:
-        limits = quota_limits(service, replace(mixer, bindings=[binding]))
+        limits = bound_limits(service, [binding], mixer)
         if limits:
             told = True
             written = ", ".join(_written(limit, index) for index, limit in enumerate(limits))
@@ -145,6 +148,8 @@ def _rule(rule: MixerRule, mixer: Mixer) -> Iterator[Told]:
             if isinstance(part, Attribute) and not is_known(part):
                 yield rule, "spec.match", f"gateways don't know {part.name}: it counts as missing", ""
     for number, action in enumerate(rule.spec.actions):
-        if not any(refers(action.handler, own, each.place) for each in mixer.handlers):
+        if not any(
+            refers(action.handler, own, each.place) for each in mixer.handlers_named.of([action.handler])
+        ):
             path = f"spec.actions[{number}].handler"
             yield rule, path, f"there is no memquota or redisquota {action.handler}", ""

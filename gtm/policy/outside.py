@@ -16,7 +16,7 @@ from gtm.model.document import (
     ServicePortPart,
     TimeoutsPart,
 )
-from gtm.model.document.istio import acts, rules_for
+from gtm.model.document.istio import acts, by_host, rule_for
 from gtm.model.document.outside import OutsideService, Site, Sites
 from gtm.model.document.service_entry import EntryEndpointPart, EntryPortPart
 from gtm.model.ids import ServiceKey
@@ -57,8 +57,11 @@ def outside_services(
                     sites.setdefault(key, {})[port.number] = _sites(entry, host, port)
     rules = tuple(rules)
     found = {key: _service(key, tuple(ports[key].values()), sites[key]) for key in ports}
-    for key, service in found.items() if any(map(_begun, rules)) else ():
-        first = next((rule for rule in rules_for(service, rules) if acts(rule)), None)
+    if not any(map(_begun, rules)):
+        return found
+    acting = by_host(filter(acts, rules))
+    for key, service in found.items():
+        first = rule_for(service, acting.of(service))
         begun = _begun(first) if first is not None else ()
         for number in ports[key].keys() & begun:
             if _SPEAKS.get(ports[key][number].protocol) == "TLS":

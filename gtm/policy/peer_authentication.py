@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from itertools import islice
 
 from gtm.model.document import AuthorizationPolicy, DestinationRule, GlobalService, PeerAuthentication
-from gtm.model.document.istio import ROOT_NAMESPACE, rules_for
+from gtm.model.document.istio import ROOT_NAMESPACE, by_host
 from gtm.model.document.security import Mode
-from gtm.policy.security import is_for
+from gtm.policy.security import by_target, is_for
 
 _LAX = frozenset({"PERMISSIVE", "DISABLE"})
 Told = tuple[PeerAuthentication, str, str, str]
@@ -95,28 +95,29 @@ def peers_unfit(
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[Told]:
     """Documents that open nothing though they say so, and what those that do let in."""
-    for document in peers:
+    near, access = by_target(peers), by_target(policies)
+    oldest = {each.metadata.namespace: each for each in reversed(peers) if not _names_services(each)}
+    for document, named in near.among(services):
         if not _names_services(document):
-            yield from _wide(document, peers)
+            yield from _wide(document, oldest[document.metadata.namespace])
             continue
         own = document.metadata.namespace
-        found = [each for each in services if each.service.namespace == own and is_for(each, document)]
+        found = [each for each in named if each.service.namespace == own]
         if not found:
             hint = "it finds services of its own namespace, by the labels of their GlobalService"
             yield document, "spec.selector", "is for no GlobalService", hint
         for service in found:
-            older = next(_levels(service, peers))
+            older = next(_levels(service, near.of(service)))
             if older is not document:
                 message = f"doesn't count for {service.service}: {older.key} is older"
                 yield document, "spec.selector", message, "merge them into one"
                 continue
             yield from _ports_unfit(document, service)
-            yield from _opened(document, service, peers, policies)
+            yield from _opened(document, service, near.of(service), access.of(service))
 
 
-def _wide(document: PeerAuthentication, peers: Sequence[PeerAuthentication]) -> Iterator[Told]:
+def _wide(document: PeerAuthentication, older: PeerAuthentication) -> Iterator[Told]:
     namespace = document.metadata.namespace
-    older = next(each for each in peers if each.metadata.namespace == namespace and not _names_services(each))
     if older is not document:
         yield document, "spec", f"doesn't count: {older.key} is older", "merge them into one"
         return
@@ -144,7 +145,7 @@ def _opened(
     peers: Sequence[PeerAuthentication],
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[Told]:
-    guarded = any(is_for(service, each) and each.action != "AUDIT" for each in policies)
+    guarded = any(each.action != "AUDIT" for each in policies)
     for port in service.spec.ports:
         said = verdict(service, port.port, peers)
         if said is None or said.document is not document or not said.opens:
@@ -167,14 +168,15 @@ def mutual_unmet(
     services: Sequence[GlobalService], peers: Sequence[PeerAuthentication], rules: Sequence[DestinationRule]
 ) -> Iterator[tuple[DestinationRule, str, str, str]]:
     """Rules that reach endpoints without mutual TLS, where a PeerAuthentication says that they ask for it."""
-    for rule in rules:
+    near = by_target(peers)
+    for rule, named in by_host(rules).among(services) if peers else ():
         tls = rule.spec.traffic_policy.tls
         if tls is None or tls.mode == "MUTUAL":
             continue
-        for service in services if peers else ():
-            said = [verdict(service, port.port, peers) for port in service.spec.ports]
+        for service in named:
+            said = [verdict(service, port.port, near.of(service)) for port in service.spec.ports]
             strict = next((each.document.key for each in said if each and each.mode == "STRICT"), None)
-            if strict is not None and rules_for(service, [rule]):
+            if strict is not None:
                 who = f"endpoints of {service.service}"
                 message = f"{strict} is STRICT, so {who} may refuse {tls.mode}"
                 yield rule, "spec.trafficPolicy.tls.mode", message, "MUTUAL with files at the gateway"

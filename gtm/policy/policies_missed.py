@@ -12,7 +12,7 @@ from gtm.model.security import ServiceSecurity
 from gtm.policy.directory import Directory
 from gtm.policy.finding import Severity
 from gtm.policy.gateway_routes import RouteDocument, attached
-from gtm.policy.security import security_of
+from gtm.policy.security import by_target, security_of
 from gtm.policy.traffic import claims
 
 Told = tuple[Severity, VirtualService | RouteDocument, str, str, str]
@@ -33,11 +33,14 @@ def policies_missed(
     """Tokens that are taken off, copies that nobody would judge, and requests that no limit counts."""
     documents = tuple(documents)
     yield from _uncounted(documents, directory, services)
+    access, checks = by_target(policies), by_target(tokens)
 
     @cache
     def held(key: ServiceKey | None) -> ServiceSecurity:
         service = services.get(key) if key is not None else None
-        return security_of(service, policies, tokens) if service is not None else ServiceSecurity()
+        if service is None:
+            return ServiceSecurity()
+        return security_of(service, access.of(service), checks.of(service))
 
     for document in documents if policies or tokens else ():
         for path, taken, key in _ways(document, directory):
@@ -67,7 +70,7 @@ def _uncounted(
         else:
             path, homes = "spec.rules", {key for key, _, _ in attached(document, directory)}
         for key in directory.led_to(document) if homes else ():
-            if key in limited - homes:
+            if key in limited and key not in homes:
                 home = min(homes)
                 message = f"rateLimits of {key} don't count what this leads there from hosts of {home}"
                 yield Severity.WARNING, document, path, message, f"write them into GlobalService/{home}, too"

@@ -7,6 +7,7 @@ Owns whom a document is for and what its texts mean. Never knows Envoy (gtm.xds.
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -15,6 +16,7 @@ from gtm.model.document import (
     RequestAuthentication,
     Telemetry,
 )
+from gtm.model.document.index import Index, Marks
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.document.security import (
     AccessRulePart,
@@ -44,6 +46,7 @@ from gtm.policy.sides import GATEWAY_KINDS, side_of
 _LISTS = frozenset({"permission", "scope"})
 """Claims that hold several values with spaces between (RFC 8693, 4.2; Istio's own habit)."""
 Policy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
+Targeting = TypeVar("Targeting", bound=Policy | Telemetry)
 Told = tuple[Policy, str, str, str]
 """The document, the path, the message, the hint."""
 
@@ -111,6 +114,24 @@ def is_for(service: GlobalService, document: Policy | Telemetry) -> bool:
     labels = service.labels
     wanted = spec.selector or SelectorPart()
     return all(labels.get(key) == value for key, value in wanted.match_labels.items())
+
+
+def by_target(documents: Iterable[Targeting]) -> Index[GlobalService, Targeting]:
+    """Documents by the services that they are about."""
+    return Index(documents, asks=_asks, marks=_marks, fits=is_for)
+
+
+def _asks(document: Policy | Telemetry) -> list[Marks]:
+    namespace, spec = document.metadata.namespace, document.spec
+    if refs := _targets(spec) if isinstance(spec, TargetedSpec) else ():
+        return [[(namespace, ref.name)] for ref in refs]
+    labels = spec.selector.match_labels if spec.selector is not None else {}
+    return [[(namespace, label) for label in labels.items()] or [(namespace, None)]]
+
+
+def _marks(service: GlobalService) -> Marks:
+    own = (None, service.metadata.name, *service.labels.items())
+    return [(namespace, mark) for namespace in (service.metadata.namespace, ROOT_NAMESPACE) for mark in own]
 
 
 def _targets(spec: TargetedSpec) -> tuple[TargetPart, ...]:
@@ -308,27 +329,27 @@ def securities_unfit(
 ) -> Iterator[Told]:
     """What can't be honoured, names nothing, or locks everybody out."""
     documents: list[Policy] = [*policies, *tokens]
-    for document in documents:
-        if not is_for_entrance(document) and not any(is_for(service, document) for service in services):
+    access, checks = by_target(policies), by_target(tokens)
+    homes = {service.service.namespace for service in services}
+    for document, named in by_target(documents).among(services):
+        if not is_for_entrance(document) and not named:
             yield document, "spec", "is for no GlobalService", "give it the labels or the name of one"
         elif is_for_entrance(document):
-            yield from _reaching_far(document, services)
-    for policy in policies:
+            yield from _reaching_far(document, homes)
+    for policy, named in access.among(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
             message = "has no rule, so nobody gets in but whom other policies allow"
             yield policy, "spec.rules", message, "write what is allowed, if that isn't meant"
         yield from _unreachable(policy)
-        for service in services:
-            if is_for(service, policy):
-                yield from _never(policy, service, tokens)
+        for service in named:
+            yield from _never(policy, service, checks.of(service))
     for service in services:
-        yield from _locked_out(service, [policy for policy in policies if is_for(service, policy)])
+        yield from _locked_out(service, access.of(service))
 
 
-def _reaching_far(document: Policy, services: Sequence[GlobalService]) -> Iterator[Told]:
+def _reaching_far(document: Policy, homes: set[str]) -> Iterator[Told]:
     """Documents that a team writes for a gateway of its own, where public sides stand for everybody's."""
     own = document.metadata.namespace or ""
-    homes = {service.service.namespace for service in services}
     if own in homes and (others := sorted(homes - {own})):
         message = f"public sides stand for all gateways: it holds for clients of {', '.join(others[:5])}, too"
         yield (
@@ -381,7 +402,7 @@ def _is_workload(key: str, value: str) -> bool:
 def _never(
     policy: AuthorizationPolicy, service: GlobalService, tokens: Sequence[RequestAuthentication]
 ) -> Iterator[Told]:
-    checked = any(is_for(service, each) and each.spec.jwt_rules for each in tokens)
+    checked = any(each.spec.jwt_rules for each in tokens)
     for index, rule in enumerate(policy.spec.rules):
         ports = [part.port for part in service.spec.ports]
         if all(_rule(rule, policy.metadata.namespace or "", port) == NEVER for port in ports):

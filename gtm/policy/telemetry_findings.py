@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import GlobalService, Telemetry, TelemetryProviders
 from gtm.model.document.telemetry import ProviderRefPart
 from gtm.model.telemetry import LABELS
-from gtm.policy.security import is_for
+from gtm.policy.security import by_target
 from gtm.policy.telemetry import (
     METRICS,
     Providers,
@@ -31,12 +31,11 @@ def telemetries_unfit(
     providers = read_providers(listed)
     yield from _listed_twice(listed)
     yield from _hidden(documents, services)
-    for document in documents:
-        if reach_of(document) and not any(is_for(service, document) for service in services):
+    for document, named in by_target(documents).among(services):
+        if reach_of(document) and not named:
             yield document, "spec", "is for no GlobalService", "give it the labels or the name of one"
-        others = [each for each in services if not each.has_requests]
-        for service in others if reach_of(document) else ():
-            if is_for(service, document):
+        for service in named if reach_of(document) else ():
+            if not service.has_requests:
                 message = f"{service.service} isn't HTTP, so nothing is told of its connections"
                 yield document, "spec", message, "Envoy's own metrics count them"
         yield from _places(document, providers)
@@ -57,8 +56,9 @@ def _listed_twice(listed: Sequence[TelemetryProviders]) -> Iterator[Told]:
 def _hidden(documents: Sequence[Telemetry], services: Sequence[GlobalService]) -> Iterator[Told]:
     """Documents that an older one of the same reach keeps from counting for some service."""
     hidden: dict[str, tuple[Telemetry, Telemetry]] = {}
+    near = by_target(documents)
     for service in (None, *services):
-        for first, others in levels(documents, service):
+        for first, others in levels(documents if service is None else near.of(service), service):
             hidden |= {str(other.key): (other, first) for other in others}
     for other, first in hidden.values():
         message = f"{first.key} reaches as far and came first, so it alone counts where both fit"

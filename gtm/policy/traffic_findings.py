@@ -15,7 +15,7 @@ from gtm.model.document import (
     RequestAuthentication,
     VirtualService,
 )
-from gtm.model.document.istio import treatment_of
+from gtm.model.document.istio import by_host, treatment_of
 from gtm.model.document.traffic import DestinationPart, HttpRoutePart
 from gtm.model.document.traffic_parts import FaultPart, claim_path
 from gtm.model.ids import ServiceKey
@@ -24,7 +24,7 @@ from gtm.policy.delegation import Told, Whole, delegations_unfit, put_together
 from gtm.policy.directory import ANY, STRAYS_ALONE, Directory, Routes, read_directory
 from gtm.policy.finding import Severity
 from gtm.policy.owners import Owners
-from gtm.policy.security import is_for, is_for_entrance
+from gtm.policy.security import by_target, is_for_entrance
 from gtm.policy.shadow import Seen
 from gtm.policy.traffic import claims, matches_of, takes_everything
 from gtm.settings.fault import nearest
@@ -57,6 +57,7 @@ def claims_unknown(
     """Matches that ask for claims, where nobody checks tokens."""
     if any(map(is_for_entrance, tokens)):
         return
+    checks = by_target(tokens)
     for document in documents:
         asking = [
             f"spec.http[{index}].match[{number}].headers"
@@ -64,11 +65,7 @@ def claims_unknown(
             for number, match in enumerate(route.match)
             if any(map(claim_path, match.headers))
         ]
-        unchecked = [
-            key
-            for key in claims(document, directory)
-            if not any(is_for(services[key], each) for each in tokens)
-        ]
+        unchecked = [key for key in claims(document, directory) if not checks.of(services[key])]
         for path in asking if unchecked else ():
             message = f"no RequestAuthentication is for {unchecked[0]}, so no claim is ever known"
             yield Severity.WARNING, document, path, message, "write one"
@@ -82,13 +79,13 @@ def directory_of(
     grants: Iterable[ReferenceGrant] = (),
 ) -> Directory:
     """Names as gateways know them: a host is the oldest service's."""
-    rules, taken = tuple(rules), set[str]()
+    named, taken = by_host(rules), set[str]()
     hosts: dict[ServiceKey, list[str]] = {}
     for service in services:
         hosts[service.service] = [host for host in service.spec.hosts if host not in taken]
         taken.update(service.spec.hosts)
     subsets = {
-        service.service: frozenset(part.name for part in treatment_of(service, rules).subsets)
+        service.service: frozenset(part.name for part in treatment_of(service, named.of(service)).subsets)
         for service in services
     }
     return read_directory(services, hosts, subsets, gateways, routes, grants)

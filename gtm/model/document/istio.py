@@ -3,6 +3,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Annotated, Literal, Self, get_args
 
 from pydantic import BeforeValidator, Field, model_validator
@@ -15,6 +16,7 @@ from gtm.model.document.destination import (
     for_port,
     for_subset,
 )
+from gtm.model.document.index import Index, Marks
 from gtm.model.document.locality import LocalityLbSettingPart
 from gtm.model.document.service import GlobalService, Routing
 from gtm.model.ids import ServiceKey
@@ -97,7 +99,7 @@ def apply_rules(
     services: Mapping[ServiceKey, GlobalService], rules: Iterable[DestinationRule]
 ) -> dict[ServiceKey, GlobalService]:
     """The services, those of strategy istioLocality with the setting of the rule that names them."""
-    found = [rule for rule in rules if rule.setting is not None]
+    found = by_host(rule for rule in rules if rule.setting is not None)
     return {key: _governed(document, found) for key, document in services.items()}
 
 
@@ -111,8 +113,8 @@ def rules_for(document: GlobalService, rules: Iterable[DestinationRule]) -> list
 
     As in Istio those of other namespaces are for callers there alone, and gateways don't know callers.
     """
-    places = {own := document.service.namespace, ROOT_NAMESPACE}
-    near = (rule for rule in rules if rule.metadata.namespace in places and not rule.spec.callers)
+    own = document.service.namespace
+    near = (rule for rule in rules if _reaches(document, rule))
     named = [(rank, rule) for rule in near if (rank := nearness(document, rule)) is not None]
     named.sort(key=lambda each: (each[0], each[1].metadata.namespace != own, each[1].key))
     return [rule for _, rule in named]
@@ -173,10 +175,10 @@ def reads_rules(routing: Routing) -> bool:
     return routing.strategy == "istioLocality" and not own
 
 
-def _governed(document: GlobalService, rules: Iterable[DestinationRule]) -> GlobalService:
+def _governed(document: GlobalService, rules: Index[GlobalService, DestinationRule]) -> GlobalService:
     if not reads_rules(document.spec.routing):
         return document
-    rule = rule_for(document, rules)
+    rule = rule_for(document, rules.of(document))
     setting = rule.setting if rule is not None else None
     if setting is None:
         return document
@@ -196,19 +198,50 @@ def _wishes(setting: LocalityLbSettingPart) -> dict[str, object]:
 
 def nearness(document: GlobalService, rule: DestinationRule) -> int | None:
     """0 for the service's very name, more for wider patterns, None where the rule is about others."""
-    host, key = rule.spec.host, document.service
-    names = {
-        f"{key.name}.{key.namespace}",
-        f"{key.name}.{key.namespace}.svc",
-        f"{key.name}.{key.namespace}.svc.cluster.local",
-        *document.inner_hosts,
-        *document.spec.hosts,
-    }
-    if rule.metadata.namespace == key.namespace:
-        names.add(key.name)
+    host, own = rule.spec.host, document.metadata
+    names = _names(document)
+    if rule.metadata.namespace == own.namespace:
+        names += (own.name,)
     if host in names:
         return 0
     if host == _WHOLE:
         return 1000
     is_wide = host.startswith("*.") and any(name.endswith(host[1:]) for name in names)
     return 999 - len(host) if is_wide else None
+
+
+def by_host(
+    rules: Iterable[DestinationRule], *, anywhere: bool = False
+) -> Index[GlobalService, DestinationRule]:
+    """Rules by the services that they name. `anywhere`: also those that are for some callers alone."""
+
+    def fits(document: GlobalService, rule: DestinationRule) -> bool:
+        return (anywhere or _reaches(document, rule)) and nearness(document, rule) is not None
+
+    def asks(rule: DestinationRule) -> list[Marks]:
+        # Many namespaces may have a `web`, or a rule for `*`.
+        host, namespace = rule.spec.host, rule.metadata.namespace
+        return [[host] if anywhere or namespace == ROOT_NAMESPACE else [host, (namespace,)]]
+
+    return Index(rules, asks=asks, marks=_marks, fits=fits)
+
+
+def _reaches(document: GlobalService, rule: DestinationRule) -> bool:
+    return rule.metadata.namespace in {document.metadata.namespace, ROOT_NAMESPACE} and not rule.spec.callers
+
+
+def _names(document: GlobalService) -> tuple[str, ...]:
+    short = f"{document.metadata.name}.{document.metadata.namespace}"
+    return short, f"{short}.svc", f"{short}.svc.cluster.local", *document.inner_hosts, *document.spec.hosts
+
+
+def _marks(document: GlobalService) -> Marks:
+    names = (document.metadata.name, *_names(document))
+    patterns = [pattern for name in names for pattern in _patterns(name.partition(".")[2])]
+    return (document.metadata.namespace,), _WHOLE, *names, *patterns
+
+
+@lru_cache(maxsize=1 << 12)
+def _patterns(domain: str) -> tuple[str, ...]:
+    """All that take in the names below a domain."""
+    return (f"*.{domain}", *_patterns(domain.partition(".")[2])) if domain else ()

@@ -5,7 +5,7 @@ Order as in Istio: the listener, its listener filters, its filter chains, their 
 mergers into filters after what was put in, new filter chains last.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable
 from functools import partial
 
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
@@ -18,7 +18,7 @@ from gtm.policy.envoy_types import current_filter
 from gtm.xds.patches.filters import change_manager, filter_name, merge_filter, place, write_filters
 from gtm.xds.patches.guard import listener_fault
 from gtm.xds.patches.merge import merge_packed
-from gtm.xds.patches.patch import Patch, Subject, Tally
+from gtm.xds.patches.patch import Patch, Place, Tally
 from gtm.xds.patches.trial import attempt, mark, merge_value
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.names import ListenerName
@@ -36,10 +36,10 @@ def amend_listener(
     side: ListenerName,
     patches: Iterable[Patch],
     tally: Tally,
-    subjects: Sequence[Subject] = (),
+    covering: Container[Place] = (),
 ) -> Resource:
-    """A side's listener with the patches that are for it; `subjects` are all services."""
-    found = [patch for patch in patches if _is_for(patch, side, subjects)]
+    """A side's listener with the patches that are for it; `covering` are those for any service."""
+    found = [patch for patch in patches if _is_for(patch, side, covering)]
     if not found:
         return resource
     message = before = listener_pb2.Listener.FromString(resource.body)
@@ -101,7 +101,7 @@ def added_listeners(patches: Iterable[Patch], tally: Tally) -> list[Resource]:
     return list(found.values())
 
 
-def _is_for(patch: Patch, side: ListenerName, subjects: Sequence[Subject]) -> bool:
+def _is_for(patch: Patch, side: ListenerName, covering: Container[Place]) -> bool:
     match = patch.config.match.listener
     name = match.name if match is not None else ""
     named = not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == side
@@ -110,7 +110,7 @@ def _is_for(patch: Patch, side: ListenerName, subjects: Sequence[Subject]) -> bo
     if patch.apply_to == "FILTER_CHAIN" and patch.brings and side is ListenerName.INGRESS:
         # What is for all sides goes to the others: there is one way into an ingress.
         return len(patch.sides) == 1
-    return patch.whole or any(patch.covers(subject) for subject in subjects)
+    return patch.whole or (patch.document, patch.index) in covering
 
 
 def _steps(side: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:

@@ -5,13 +5,14 @@ Never changes a resource. The sides of a gateway stand for Istio's proxies: GATE
 SIDECAR_OUTBOUND the egress side, SIDECAR_INBOUND the ingress.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from google.protobuf.message import Message
 
 from gtm.model.document import GlobalService
 from gtm.model.document.envoy_filter import ConfigPatchPart, EnvoyFilter
+from gtm.model.document.index import Index, Marks
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.policy.sides import GATEWAY_KINDS, side_of
@@ -188,8 +189,9 @@ class Patch:
         given = f"{name} {self.document.namespace}/{self.document.name}"
         return given if self.scoped or name in OWN_FILTERS else name
 
-    def covers(self, subject: Subject) -> bool:
-        """Whether it is for a service."""
+    @property
+    def hosts(self) -> list[str]:
+        """Names that a service must have."""
         match = self.config.match
         chain = match.listener.filter_chain if match.listener is not None else None
         host = match.route_configuration.vhost if match.route_configuration is not None else None
@@ -197,9 +199,29 @@ class Patch:
         if host is not None and not host.name.startswith("inbound|"):
             name, _, port = host.name.rpartition(":")
             asked.append(name if port.isdigit() else host.name)
-        known = {"", "*", str(subject.key), *subject.hosts}
+        return [name for name in asked if name not in {"", "*"}]
+
+    def covers(self, subject: Subject) -> bool:
+        """Whether it is for a service."""
+        known = {str(subject.key), *subject.hosts}
         ports = {0, subject.port, *subject.further}
-        return self.scope.covers(subject) and self.port in ports and known.issuperset(asked)
+        return self.scope.covers(subject) and self.port in ports and known.issuperset(self.hosts)
+
+
+def by_subject(patches: Iterable[Patch]) -> Index[Subject, Patch]:
+    """Patches by the services that they are for."""
+    return Index(patches, asks=_asks, marks=_marks, fits=lambda subject, patch: patch.covers(subject))
+
+
+def _asks(patch: Patch) -> list[Marks]:
+    scope = patch.scope
+    always = (*patch.hosts, *scope.labels.items(), patch.port, scope.namespace)
+    return [always] if scope.names is None else [(name, *always) for name in scope.names]
+
+
+def _marks(subject: Subject) -> Marks:
+    names = ("", *subject.key, str(subject.key), *subject.hosts)
+    return *names, *subject.labels.items(), 0, subject.port, *subject.further
 
 
 Place = tuple[DocumentKey, int]

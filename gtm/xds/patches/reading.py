@@ -25,7 +25,7 @@ from gtm.model.world import World
 from gtm.policy.envoy_filter import acts, read_value
 from gtm.xds.patches.clusters import ISTIO_NAME
 from gtm.xds.patches.guard import value_fault
-from gtm.xds.patches.patch import Patch, Subject, Tally, scope_of, subject_of
+from gtm.xds.patches.patch import Patch, Place, Subject, Tally, by_subject, scope_of, subject_of
 from gtm.xds.policies import services_of
 from gtm.xds.resources import names
 
@@ -35,16 +35,18 @@ _NEW = 1 << 62
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Patches:
-    """All patches in order, and the services that they may be for."""
+    """All patches in order, and the services that they may be for. `own` change what a service has by
+    itself, `covering` are for any service at all."""
 
     ordered: tuple[Patch, ...] = ()
     subjects: Mapping[ServiceKey, Subject] = field(default_factory=dict)
+    own: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
+    covering: frozenset[Place] = frozenset()
     tally: Tally = field(default_factory=Tally)
 
     def of(self, service: ServiceKey) -> tuple[Patch, ...]:
         """Those that change what one service has by itself."""
-        subject = self.subjects.get(service)
-        return tuple(each for each in self.ordered if each.own and each.covers(subject)) if subject else ()
+        return self.own.get(service, ())
 
 
 NO_PATCHES = Patches()
@@ -65,8 +67,16 @@ def read_patches(world: World) -> Patches:
         )
     )
     tally, hosts = Tally(), {host: subject for subject in subjects.values() for host in subject.hosts}
-    ordered = [patch for document in found for patch in _read(document, hosts, tally)]
-    return Patches(ordered=tuple(_inline(ordered, tally)), subjects=subjects, tally=tally)
+    ordered = tuple(_inline([patch for document in found for patch in _read(document, hosts, tally)], tally))
+    index = by_subject(ordered)
+    near = {key: index.of(subject) for key, subject in subjects.items()}
+    return Patches(
+        ordered=ordered,
+        subjects=subjects,
+        own={key: tuple(patch for patch in each if patch.own) for key, each in near.items()},
+        covering=frozenset((patch.document, patch.index) for each in near.values() for patch in each),
+        tally=tally,
+    )
 
 
 def _read(document: EnvoyFilter, hosts: Mapping[str, Subject], tally: Tally) -> Iterator[Patch]:

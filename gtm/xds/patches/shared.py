@@ -41,8 +41,8 @@ class SharedPatches:
         """One cluster's listener as patches make it."""
         if not self.patches.ordered or resource.name not in set(ListenerName):
             return resource  # listeners of single services pass connections on, and are theirs alone
-        side, subjects = ListenerName(resource.name), list(self.patches.subjects.values())
-        return amend_listener(resource, side, self.patches.ordered, Tally(), subjects)
+        side = ListenerName(resource.name)
+        return amend_listener(resource, side, self.patches.ordered, Tally(), self.patches.covering)
 
     def routing(self, resource: Resource) -> Resource:
         """One cluster's route configuration as patches make it: serialised messages joined are merged."""
@@ -57,13 +57,12 @@ def share(patches: Patches, policies: Sequence[ServicePolicy]) -> SharedPatches:
         return SharedPatches(patches=patches, routes={}, tally=tally)
     secured, told = [policy.security for policy in policies], FleetTelemetry()
     entered = [held for policy in policies for held in policy.at_entrances]
-    subjects = list(patches.subjects.values())
     for resource in (
         listeners.egress("cluster", told),
         listeners.public("cluster", Clients(), entered, told),
         listeners.ingress("cluster", ["spiffe://domain/gateway"], secured, told, plaintext=True),
     ):
-        amend_listener(resource, ListenerName(resource.name), patches.ordered, tally, subjects)
+        amend_listener(resource, ListenerName(resource.name), patches.ordered, tally, patches.covering)
     taken = {resource.name for resource in security.key_clusters([*secured, *entered])}
     authorities = {host for policy in policies for host in (*policy.domains, *policy.guests)}
     return SharedPatches(
