@@ -56,7 +56,7 @@ def _owners(
 ) -> dict[Place, tuple[VirtualService, ServicePortPart]]:
     found: dict[Place, tuple[VirtualService, ServicePortPart]] = {}
     for document in documents:
-        for key in claims(document, directory):
+        for key in claims(document, directory) if document.spec.tcp or document.spec.tls else ():
             for port in services[key].spec.ports:
                 if _routes(document, port):
                     found.setdefault((key, port.port), (document, port))

@@ -51,7 +51,7 @@ class Opening(NamedTuple):
         return covers(self.host, host) and not any(covers(other, host) for other in self.taken)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Directory:
     """Which names there are. `hosts` are each service's authorities; `subsets` those that rules define.
 
@@ -74,6 +74,8 @@ class Directory:
     grants: frozenset[Grant] = frozenset()
     closed: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
     """Ports of services that aren't HTTP."""
+    opened: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
+    """By a port of gateways the services that ask for it, each behind its number among all services."""
 
     def named(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
         """Services that a host names, with those of their authorities that are meant."""
@@ -228,6 +230,7 @@ def read_directory(
             key: frozenset(port.port for port in doc.spec.ports if port.protocol in {"TCP", "TLS"})
             for key, doc in documents.items()
         },
+        opened=_opened(documents.values()),
         doors={name: tuple(each.doors) for name, each in doors.items()},
         proxies={
             name: str(sorted(each.spec.selector.items()))
@@ -237,6 +240,15 @@ def read_directory(
     )
     answering = {key for key, doc in documents.items() if doc.spec.ports[0].protocol not in {"TCP", "TLS"}}
     return _with_guests(directory, answering, routes) if answering else directory
+
+
+def _opened(services: Iterable[GlobalService]) -> dict[int, list[tuple[int, ServiceKey]]]:
+    found: dict[int, list[tuple[int, ServiceKey]]] = {}
+    for number, document in enumerate(services):
+        for port in document.spec.ports:
+            if port.listens_at:
+                found.setdefault(port.listens_at, []).append((number, document.service))
+    return found
 
 
 def _with_guests(
@@ -256,8 +268,9 @@ def _with_guests(
     strays -= guests.keys()
     # Rules for a pattern hold for the strays below it, too, so these stand where those lead.
     wide = sorted((host for host in guests if "*" in host), key=breadth)
+    first = min(answering)
     for host in sorted(strays):
-        guests[host] = next((guests[each] for each in wide if covers(each, host)), min(answering))
+        guests[host] = next((guests[each] for each in wide if covers(each, host)), first)
     return replace(directory, guests=guests, strays=frozenset(strays))
 
 
@@ -284,6 +297,11 @@ def hosts_of(document: Routes) -> tuple[str, ...]:
     if isinstance(document, VirtualService):
         return document.spec.hosts
     return getattr(document.spec, "hostnames", ()) or (ANY,)
+
+
+def names_gateway(document: Routes) -> bool:
+    """Whether a document is for any Gateway, be it there or not."""
+    return any(_listeners_of(document))
 
 
 class _Listener(NamedTuple):

@@ -81,12 +81,14 @@ def _clients(document: ConnectionDocument, directory: Directory, services: Servi
         ]
     numbers = {door.port for door in doors}
     led_to = directory.led_to(document)
+    guessed = {port.listens_at for key in led_to[:1] if 0 in numbers for port in services[key].spec.ports}
+    asking = {each for number in numbers | guessed for each in directory.opened.get(number, ())}
     return [
         (key, port.port)
-        for key, service in services.items()
+        for _, key in sorted(asking)
         # Whoever may write a Gateway could have any service's connections otherwise.
         if key.namespace == document.metadata.namespace or key in led_to
-        for port in service.spec.ports
+        for port in services[key].spec.ports
         # Of a Gateway that isn't there nobody knows the port: it is that of the service led to.
         if port.listens_at and (port.listens_at in numbers or (0 in numbers and key in led_to[:1]))
     ]

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import TypeVar
 
 from gtm.model.attribute import Attribute, Comparison, Value, parse_condition, parse_value
-from gtm.model.document import Document, GlobalService
+from gtm.model.document import GlobalService
 from gtm.model.document.index import Index, Marks
 from gtm.model.document.mixer import (
     ChargePart,
@@ -31,6 +31,7 @@ from gtm.model.document.mixer import (
     RedisQuota,
 )
 from gtm.model.limits import ADDRESS, Limit
+from gtm.model.part import DocumentBase
 from gtm.model.traffic import Field, Text
 from gtm.policy.limits import path_field
 from gtm.policy.traffic import text_of
@@ -134,7 +135,7 @@ class _Charge:
     unless: tuple[tuple[Field, ...], ...] = field(default=())
 
 
-def read_mixer(documents: Iterable[Document]) -> Mixer:
+def read_mixer(documents: Iterable[DocumentBase]) -> Mixer:
     """Mixer's documents among others."""
     found = list(documents)
     return Mixer(

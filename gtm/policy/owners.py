@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gtm.model.document import VirtualService
-from gtm.model.document.traffic import HttpMatchPart
 from gtm.model.ids import DocumentKey
-from gtm.policy.directory import ANY, MESH, Directory, Opening, breadth
+from gtm.policy.directory import MESH, Directory, breadth
 
 
 class Holder(NamedTuple):
@@ -88,18 +87,21 @@ def owners_of(documents: Iterable[VirtualService], directory: Directory) -> Owne
     One without gateways is for callers inside, as in Istio; clients have it too where none names a gateway.
     """
     asking = [(document, _meant_for(document)) for document in documents if document.spec.http]
-    inside, named, unnamed = (
-        _first([document for document, sides in asking if sides[side]], directory, gated=side == 1)
-        for side in range(3)
-    )
+    sides = [[document for document, meant in asking if meant[side]] for side in range(3)]
+    inside, named = _first(sides[0], directory, gated=False), _first(sides[1], directory, gated=True)
+    # All that name no gateway are for callers inside, so as many are the same ones.
+    unnamed = inside if len(sides[2]) == len(sides[0]) else _first(sides[2], directory, gated=False)
     clients = {name: holder.document for name, holder in {**unnamed, **named}.items()}
     return Owners({name: holder.document for name, holder in inside.items()}, clients, named)
 
 
 def _meant_for(document: VirtualService) -> tuple[bool, bool, bool]:
     """Whether for callers inside, for clients of gateways that it names, and for any without naming one."""
-    parts = [part for route in document.spec.http for part in route.match or (HttpMatchPart(),)]
-    named = {part.gateways or document.spec.gateways for part in parts}
+    named = {
+        gateways or document.spec.gateways
+        for route in document.spec.http
+        for gateways in [part.gateways for part in route.match] or [()]
+    }
     unnamed = () in named
     return (
         unnamed or any(MESH in each for each in named),
@@ -112,15 +114,14 @@ def _first(documents: Sequence[VirtualService], directory: Directory, *, gated: 
     found: dict[str, Holder] = {}
     asked = [(host, document) for document in documents for host in document.spec.hosts]
     for host, document in sorted(asked, key=lambda each: breadth(each[0])):
-        doors = directory.doors_of(document) if gated else [Opening(ANY)]
+        doors = directory.doors_of(document) if gated else []
+        own = Holder(document, breadth(host))
         for names in directory.meant(document, host).values():
             for name in names:
-                holder = found.get(name)
-                if (holder is not None and not gated) or not any(door.admits(name) for door in doors):
+                if gated and not any(door.admits(name) for door in doors):
                     continue
-                if holder is None:
-                    found[name] = Holder(document, breadth(host))
-                elif holder.breadth == breadth(host) and _is_company(document, holder, directory):
+                holder = found.setdefault(name, own)
+                if gated and holder.breadth == own.breadth and _is_company(document, holder, directory):
                     found[name] = holder._replace(others=(*holder.others, document))
     return found
 

@@ -8,6 +8,7 @@ counts. Never knows Envoy (gtm.xds.resources.observe does).
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from gtm.model import cel
 from gtm.model.document import GlobalService
@@ -164,7 +165,13 @@ def telemetry_of(
 ) -> ServiceTelemetry:
     """All that holds for a service; `documents` are oldest first."""
     found = [document for document, _ in levels(documents, service)]
-    return ServiceTelemetry(**{way.value.lower(): _told(found, providers, way) for way in Way})
+    return _alike(ServiceTelemetry(**{way.value.lower(): _told(found, providers, way) for way in Way}))
+
+
+@lru_cache(maxsize=1 << 8)
+def _alike(told: ServiceTelemetry) -> ServiceTelemetry:
+    """One object for all that are equal."""
+    return told
 
 
 def _told(documents: Sequence[Telemetry], providers: Providers, way: Way) -> Told:

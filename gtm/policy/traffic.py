@@ -44,42 +44,81 @@ from gtm.model.traffic import (
     Text,
 )
 from gtm.policy.directory import MESH, USUAL_PORTS, Directory
-from gtm.policy.owners import owners_of
+from gtm.policy.memo import Memo
+from gtm.policy.owners import Owners, owners_of
 
+_Excerpt = dict[str, tuple[ServiceKey, tuple[int, ...], frozenset[str]]]
+"""Of a directory: by each host that a document leads to the service, its ports and its subsets."""
 _PREFIX = "%PREFIX()%"
 _CALLS = ("cancelled", "unavailable")
 """Ends of gRPC calls that are tried again unless a document says for what, as in Istio."""
 
 
 def host_rules(
-    documents: Sequence[VirtualService], directory: Directory
+    documents: Sequence[VirtualService],
+    directory: Directory,
+    owners: Owners | None = None,
+    memo: Memo | None = None,
 ) -> dict[ServiceKey, tuple[HostRules, ...]]:
-    """Rules by service; `documents` are given oldest first."""
-    owners = owners_of(documents, directory)
-    found: dict[ServiceKey, list[HostRules]] = {}
+    """Rules by service; `documents` are given oldest first, `owners` are theirs."""
+    owners, memo = owners or owners_of(documents, directory), memo or Memo()
+    found: dict[ServiceKey, tuple[HostRules, ...]] = {}
+
+    def rules_of(document: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
+        name = id(document), key
+        known = memo.call(name, _excerpt, document, directory)
+        return memo.call(name, _translated, document, key, directory.ports[key], known)
+
     for document in documents:
         for key, names in claims(document, directory).items() if document.spec.http else ():
-            rules = translate(document, key, directory)
+            rules = rules_of(document, key)
             for sides, mine in owners.shares(document, names).items():
-                for others, hosts in owners.company(mine) if sides[1] else [((), mine)]:
-                    theirs = [rule for each in others for rule in translate(each, key, directory)]
-                    found.setdefault(key, []).extend(_groups(hosts, sides, rules, theirs))
-    return {key: tuple(rules) for key, rules in found.items()}
+                for others, hosts in owners.company(mine) if sides[1] and owners.asked else [((), mine)]:
+                    theirs = tuple(rule for each in others for rule in rules_of(each, key))
+                    groups = memo.call((key, hosts, sides), _groups, hosts, sides, rules, theirs)
+                    found[key] = found.get(key, ()) + groups
+    return found
+
+
+def _excerpt(document: VirtualService, directory: Directory) -> _Excerpt:
+    hosts = []
+    for route in document.spec.http:
+        hosts += [each.destination.host for each in route.route]
+        hosts += [each.destination.host for each in route.mirrors]
+        hosts += [route.mirror.host] if route.mirror is not None else []
+    return {
+        host: (key, directory.ports[key], directory.subsets.get(key, frozenset()))
+        for host in hosts
+        if (key := directory.find(host, document.metadata.namespace or "")) is not None
+    }
+
+
+def _translated(
+    document: VirtualService, service: ServiceKey, ports: tuple[int, ...], known: _Excerpt
+) -> tuple[Rule, ...]:
+    """By an excerpt, so that what becomes of other services translates nothing anew."""
+    directory = Directory(
+        hosts={key: frozenset() for key, _, _ in known.values()},
+        ports={service: ports} | {key: numbers for key, numbers, _ in known.values()},
+        subsets={key: subsets for key, _, subsets in known.values()},
+        by_name={host: key for host, (key, _, _) in known.items()},
+    )
+    return translate(document, service, directory)
 
 
 def _groups(
     hosts: frozenset[str], sides: tuple[bool, bool], rules: Sequence[Rule], theirs: Sequence[Rule]
-) -> Iterator[HostRules]:
+) -> tuple[HostRules, ...]:
     """A document's rules where it has these authorities; `theirs` are those of others for clients."""
     if not theirs:
-        yield HostRules(hosts=hosts, rules=tuple(_seen_at(sides, rules)))
-        return
+        return (HostRules(hosts=hosts, rules=tuple(_seen_at(sides, rules))),)
     parts = [part for rule in (*rules, *theirs) for part in _parts(rule)]
     # As in Istio what takes everything comes last, whoever wrote it.
     parts.sort(key=lambda rule: any(map(takes_everything, rule.matches)))
-    yield HostRules(hosts=hosts, rules=tuple(_seen_at((False, True), parts)))
+    clients = HostRules(hosts=hosts, rules=tuple(_seen_at((False, True), parts)))
     if sides[0]:
-        yield HostRules(hosts=hosts, rules=tuple(_seen_at((True, False), rules)))
+        return clients, HostRules(hosts=hosts, rules=tuple(_seen_at((True, False), rules)))
+    return (clients,)
 
 
 def _parts(rule: Rule) -> Iterator[Rule]:

@@ -18,6 +18,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
+from gtm.policy.memo import Memo
 from gtm.policy.telemetry import fleet_telemetry, read_providers
 from gtm.xds.patches.clusters import amend_cluster
 from gtm.xds.patches.hosts import amend_hosts
@@ -78,7 +79,7 @@ class Catalog:
     that an ingress lets in, `partners` the other owners that are believed. `findings` are about documents,
     `idle` about subsets that nobody has. `clients` are those that public sides tell apart. `shared` is what
     EnvoyFilters change for all services at once, `outcomes` what of them was left out. `telemetry` is what
-    listeners tell, `sources` what all was read from."""
+    listeners tell, `sources` what all was read from, `memo` what the next reading takes over."""
 
     services: Mapping[ServiceKey, ServiceParts]
     places: Mapping[ClusterName, Locality]
@@ -93,6 +94,7 @@ class Catalog:
     outcomes: tuple[Outcome, ...]
     telemetry: FleetTelemetry
     sources: "Sources"
+    memo: Memo
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -124,54 +126,84 @@ def read_catalog(
         trust={domain: anchors_text(text) for domain, text in world.trust.items()},
         gateways=count_gateways(world),
     )
-    written = before is not None and _is_written(before, sources, territory)
-    changed: set[ServiceKey] = set()
-    if before is not None and written:
-        changed = set(_exported_otherwise(before, seen or {}, world.services))
-        if not changed:
-            return before
-        anchors, findings, clients = before.anchors, before.findings, before.clients
-        patches = before.shared.patches
-        partners = before.partners
-        policies = [parts.policy for parts in before.services.values()]
-        telemetry = before.telemetry
-    else:
-        anchors = read_anchors(world)
-        partners = read_partners(world.federations(), anchors.federated)
-        clients = read_clients(world.client_map(), territory, before.clients if before else None)
-        policies, conflicts = read_policies(world, clients.localities)
-        silent = [name for name in world.clusters() if name not in anchors.domains]
-        unproved = [f"{name}: left out everywhere, for want of a trust bundle" for name in silent]
-        untold = [clients.finding] if clients.finding else []
-        findings = (*anchors.findings, *conflicts, *unproved, *untold)
-        patches = read_patches(world)
-        telemetry = _read_telemetry(world, policies)
-    callers = anchors.gateways
-    known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
-    if before is not None and before.callers != callers:
-        known = {key: parts for key, parts in known.items() if parts.policy.only_http}
-    services = {
-        policy.service: known[policy.service]
-        if written and policy.service not in changed
-        else _parts(policy, patches, world, anchors, known.get(policy.service))
-        for policy in policies
-    }
-    shared = before.shared if before and written else share(patches, policies)
+    if before is None:
+        return _read_anew(world, sources, territory, None, set())
+    changed = set(_exported_otherwise(before, seen or {}, world.services))
+    if not _is_written(before, sources, territory):
+        return _read_anew(world, sources, territory, before, changed)
+    if not changed:
+        return before
+    services = dict(before.services)
+    for key in changed:
+        services[key] = _parts(
+            services[key].policy, before.shared.patches, world, before.anchors, services[key]
+        )
+    return replace(
+        before, services=services, idle=_idle(services), outcomes=_outcomes(before.shared, services)
+    )
+
+
+def _read_anew(
+    world: World,
+    sources: Sources,
+    territory: Territory | None,
+    before: Catalog | None,
+    changed: set[ServiceKey],
+) -> Catalog:
+    """`changed` are the services that are exported otherwise than `before` has it."""
+    memo, anchors = before.memo.following() if before else Memo(), read_anchors(world)
+    partners = read_partners(world.federations(), anchors.federated)
+    clients = read_clients(world.client_map(), territory, before.clients if before else None)
+    policies, conflicts = read_policies(world, clients.localities, memo)
+    silent = [name for name in world.clusters() if name not in anchors.domains]
+    unproved = [f"{name}: left out everywhere, for want of a trust bundle" for name in silent]
+    patches = read_patches(world, memo)
+    services = _all_parts(policies, patches, world, anchors, before, changed)
+    shared = memo.call("", share, patches, policies if patches.ordered else [])
     return Catalog(
         services=services,
-        places=before.places if before and written else _places(world),
+        places=_places(world),
         anchors=anchors,
-        secrets=before.secrets if before and written else _validators(anchors, partners),
-        callers=callers,
+        secrets=memo.call("", _validators, anchors, partners),
+        callers=anchors.gateways,
         partners=partners,
-        findings=findings,
+        findings=(*anchors.findings, *conflicts, *unproved, *([clients.finding] if clients.finding else [])),
         clients=clients,
-        idle=tuple(f"{key}: {part}" for key, parts in services.items() for part in _missing(parts)),
+        idle=_idle(services),
         shared=shared,
-        outcomes=outcomes(patches, [shared.tally, *(parts.tally for parts in services.values())]),
-        telemetry=telemetry,
+        outcomes=_outcomes(shared, services),
+        telemetry=_read_telemetry(world, policies),
         sources=sources,
+        memo=memo,
     )
+
+
+def _all_parts(
+    policies: Iterable[ServicePolicy],
+    patches: Patches,
+    world: World,
+    anchors: Anchors,
+    before: Catalog | None,
+    changed: set[ServiceKey],
+) -> dict[ServiceKey, ServiceParts]:
+    known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
+    if before is not None and before.callers != anchors.gateways:
+        known, changed = {key: parts for key, parts in known.items() if parts.policy.only_http}, set(known)
+    services = {}
+    for policy in policies:
+        parts = known.get(key := policy.service)
+        if parts is None or key in changed or (parts.policy, parts.patches) != (policy, patches.of(key)):
+            parts = _parts(policy, patches, world, anchors, parts)
+        services[key] = parts
+    return services
+
+
+def _idle(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
+    return tuple(f"{key}: {part}" for key, parts in services.items() for part in _missing(parts))
+
+
+def _outcomes(shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]) -> tuple[Outcome, ...]:
+    return outcomes(shared.patches, [shared.tally, *(parts.tally for parts in services.values())])
 
 
 def _is_written(before: Catalog, sources: Sources, territory: Territory | None) -> bool:
@@ -189,7 +221,8 @@ def _is_written(before: Catalog, sources: Sources, territory: Territory | None) 
 
 def _read_telemetry(world: World, policies: Iterable[ServicePolicy]) -> FleetTelemetry:
     providers = read_providers(world.telemetry_providers())
-    return fleet_telemetry(world.telemetries(), providers, (policy.telemetry for policy in policies))
+    told = {id(policy.telemetry): policy.telemetry for policy in policies}  # few, and slow to hash
+    return fleet_telemetry(world.telemetries(), providers, told.values())
 
 
 def _missing(parts: ServiceParts) -> Iterator[str]:
@@ -268,7 +301,6 @@ def _parts(
         local, hosts = before.local, before.hosts
     else:
         local, hosts = clusters.local(policy), routes.virtual_hosts(policy)
-    policies = {each.beyond: each for each in (policy, *policy.others)}
     parts = ServiceParts(
         name=str(policy.service),
         policy=policy,
@@ -280,18 +312,20 @@ def _parts(
         hosts=hosts,
         entered=policy.at_entrances,
         entrances=tuple(entrances(each, anchors.gateways) for each in (policy, *policy.others)),
-        narrower=tuple(
-            NarrowerParts(
-                subset=subset,
-                port=port,
-                unfit=clusters_without,
-                egress=clusters.egress(policies[port], peers, subset),
-                local=clusters.local(policies[port], subset),
-            )
-            for (subset, port), clusters_without in unfit.items()
-        ),
+        narrower=tuple(_narrower_parts(policy, peers, unfit)),
     )
     return _patched(parts, own, patches.subjects[policy.service]) if own else parts
+
+
+def _narrower_parts(
+    policy: ServicePolicy,
+    peers: tuple[ClusterName, ...],
+    unfit: Mapping[tuple[str, int], frozenset[ClusterName]],
+) -> Iterator[NarrowerParts]:
+    policies = {each.beyond: each for each in (policy, *policy.others)}
+    for (subset, port), without in unfit.items():
+        egress, local = clusters.egress(policies[port], peers, subset), clusters.local(policies[port], subset)
+        yield NarrowerParts(subset=subset, port=port, unfit=without, egress=egress, local=local)
 
 
 def _narrower(policy: ServicePolicy) -> Iterator[tuple[str, int]]:

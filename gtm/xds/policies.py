@@ -5,16 +5,15 @@ Owns who has an authority or a port that several ask for, and what of all docume
 service, each of its ports by itself. Never makes a resource.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
-from functools import cache
-from operator import itemgetter
-from typing import NamedTuple, TypeVar
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from gtm.model.document import (
     AuthorizationPolicy,
     Cluster,
-    Document,
+    DestinationRule,
+    Federation,
     Gateway,
     GlobalService,
     GRPCRoute,
@@ -24,38 +23,41 @@ from gtm.model.document import (
     RequestAuthentication,
     ServiceEntry,
     TCPRoute,
+    Telemetry,
     TLSRoute,
     VirtualService,
 )
 from gtm.model.document.destination import ConsistentHashPart
-from gtm.model.document.istio import ROOT_NAMESPACE, treatment_of
+from gtm.model.document.index import Index
+from gtm.model.document.istio import by_host, treatment_of
+from gtm.model.document.mixer import MixerDocument
 from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.limits import Limit
 from gtm.model.security import ServiceSecurity
 from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.model.world import World
 from gtm.policy.connection_routes import connection_rules
 from gtm.policy.connections import connection_security
 from gtm.policy.delegation import put_together
-from gtm.policy.directory import Directory, read_directory
+from gtm.policy.directory import Directory, Routes, names_gateway, read_directory
 from gtm.policy.egress_gateways import straightened
 from gtm.policy.gateway_connections import routed_connections
 from gtm.policy.gateway_routes import RouteDocument, route_rules
 from gtm.policy.limits import limits_of
-from gtm.policy.mixer import quota_limits, read_mixer
+from gtm.policy.memo import Memo
+from gtm.policy.mixer import Mixer, quota_limits, read_mixer
 from gtm.policy.outside import outside_services
 from gtm.policy.owners import owners_of
 from gtm.policy.peer_authentication import open_ports
 from gtm.policy.ports import port_owners, ports_lost, unnamed_sides
-from gtm.policy.security import entrance_security, is_for_entrance, security_of
-from gtm.policy.telemetry import read_providers, telemetry_of
+from gtm.policy.security import Targeting, by_target, entrance_security, is_for_entrance, security_of
+from gtm.policy.shelf import Shelf
+from gtm.policy.telemetry import Providers, read_providers, telemetry_of
 from gtm.policy.traffic import host_rules, longest_waits
 from gtm.xds.resources import names
 from gtm.xds.resources.policy import ServicePolicy, read_policy
 
-Near = TypeVar("Near", AuthorizationPolicy, PeerAuthentication, RequestAuthentication)
 _OPEN = ServiceSecurity()
-_NEW = 1 << 62
-"""Later than any revision: what isn't stored yet comes last."""
 
 
 def count_gateways(world: World) -> int:
@@ -70,78 +72,215 @@ def count_gateways(world: World) -> int:
     )
 
 
-def read_policies(world: World, localities: tuple[str, ...] = ()) -> tuple[list[ServicePolicy], list[str]]:
+@dataclass(frozen=True, slots=True, eq=False)
+class _Indexes:
+    """Documents that pick services."""
+
+    rules: Index[GlobalService, DestinationRule]
+    access: Index[GlobalService, AuthorizationPolicy]
+    tokens: Index[GlobalService, RequestAuthentication]
+    peers: Index[GlobalService, PeerAuthentication]
+    telemetries: Index[GlobalService, Telemetry]
+    mixer: Mixer
+
+
+class _Own(NamedTuple):
+    """Those of them that pick one service."""
+
+    rules: tuple[DestinationRule, ...]
+    access: tuple[AuthorizationPolicy, ...]
+    tokens: tuple[RequestAuthentication, ...]
+    peers: tuple[PeerAuthentication, ...]
+    telemetries: tuple[Telemetry, ...]
+    quotas: tuple[Limit, ...]
+    subsets: frozenset[str]
+
+
+class _Shared(NamedTuple):
+    """What holds for all services; `access` and `tokens` are for ingress gateways."""
+
+    localities: tuple[str, ...]
+    gateways: int
+    providers: Providers
+    partners: Sequence[Federation]
+    access: Sequence[AuthorizationPolicy]
+    tokens: Sequence[RequestAuthentication]
+
+
+class _Routes(NamedTuple):
+    """Documents that say where traffic goes, oldest first."""
+
+    virtual: list[VirtualService]
+    requests: list[RouteDocument]
+    connections: list[TCPRoute | TLSRoute]
+    doors: list[Gateway]
+    grants: list[ReferenceGrant]
+
+
+class _Routed(NamedTuple):
+    """What all routes come to for one service; `ways` are by port."""
+
+    traffic: tuple[HostRules, ...] = ()
+    guests: tuple[str, ...] = ()
+    strays: frozenset[str] = frozenset()
+    ways: tuple[tuple[int, tuple[ConnectionRule, ...]], ...] = ()
+    longest_s: float | None = None
+
+
+class _Claims(NamedTuple):
+    """By service the public hosts that it has, and gateways' ports that others have; and all that is lost."""
+
+    public: dict[ServiceKey, tuple[str, ...]]
+    taken: dict[ServiceKey, tuple[int, ...]]
+    conflicts: list[str]
+
+
+_UNROUTED = _Routed()
+
+
+def read_policies(
+    world: World, localities: tuple[str, ...] = (), memo: Memo | None = None
+) -> tuple[list[ServicePolicy], list[str]]:
     """Every service's policy, sorted; and the hosts that two services claim.
 
-    An authority may stand only once in a route configuration, else Envoy refuses all of it. Internal hosts
-    go first, then the services from the oldest on, ties by name: the later claim is left out.
+    `memo` spares making anew what rests on the same documents as at the reading before.
     """
-    documents, rules = services_of(world), world.destination_rules()
-    gateways, mixer = count_gateways(world), read_mixer(world.documents.values())
-    owners = {host: key for key, document in documents.items() for host in document.inner_hosts}
-    public: dict[ServiceKey, tuple[str, ...]] = {}
-    conflicts = []
-    listening = port_owners(documents.values())
-    for key, document in documents.items():
-        hosts = []
-        for host in document.spec.hosts:
-            owner = owners.setdefault(host, key)
-            if owner == key and host not in document.inner_hosts:
-                hosts.append(host)
-            elif owner != key:
-                conflicts.append(f"GlobalService/{key}: hosts: {host} belongs to {owner} already; left out")
-        public[key] = tuple(hosts)
-        conflicts += [
-            f"GlobalService/{key}: gateways' port {port} belongs to {owner} already; left out"
-            for _, port, owner in ports_lost(document, listening)
-        ]
-    treatments = {key: treatment_of(document, rules) for key, document in documents.items()}
-    subsets = {key: frozenset(part.name for part in each.subsets) for key, each in treatments.items()}
-    doors = [document for document in world.documents.values() if isinstance(document, Gateway)]
-    virtual, routed = _routes_of(world)
-    grants = [document for document in world.documents.values() if isinstance(document, ReferenceGrant)]
-    directory = read_directory(documents.values(), public, subsets, doors, [*virtual, *routed], grants)
-    traffic, ways = _read_traffic(virtual, routed, directory), _read_ways(world, directory, documents)
-    longest = longest_waits(traffic)
-    telemetries, providers = world.telemetries(), read_providers(world.telemetry_providers())
-    partners = world.federations()
-    guards = _read_guards(world)
-    policies = []
-    for key, document in documents.items():
-        taken = [port for _, port, _ in ports_lost(document, listening)]
-        limits = limits_of(document, gateways, quota_limits(document, mixer))
-        told = telemetry_of(telemetries, providers, document)
-        callers = tuple(caller for partner in partners for caller in partner.callers_of(key))
-        first, *others = (
-            _secured(
-                replace(
-                    read_policy(alone, public[key], localities, taken),
-                    further=alone.spec.ports[0] != document.spec.ports[0],
-                    unnamed=unnamed_sides(document, alone.spec.ports[0]),
-                    treatment=treatments[key] if alone is document else treatment_of(alone, rules),
-                    traffic=traffic.get(key, ()),
-                    guests=tuple(sorted(host for host, home in directory.guests.items() if home == key)),
-                    strays=frozenset(host for host in directory.strays if directory.guests.get(host) == key),
-                    ways=ways.get((key, alone.spec.ports[0].port), ()),
-                    longest_s=longest.get(key),
-                    limits=limits,
-                    telemetry=told,
-                    partners=callers,
-                    plaintext=alone.spec.ports[0].port in open_ports(document, guards.peers(key.namespace)),
-                ),
-                alone,
-                guards,
-            )
-            for alone in document.by_port()
+    memo, shelf = memo or Memo(), Shelf(world)
+    documents = services_of(shelf, memo)
+    claims = memo.call("", _read_claims, list(documents.values()))
+    indexes, shared = _read_documents(world, shelf, localities, memo)
+    own = {key: memo.call(key, _read_own, document, indexes) for key, document in documents.items()}
+    subsets = {key: each.subsets for key, each in own.items()}
+    routed = memo.within(_read_routes, _routes_of(shelf), list(documents.values()), claims.public, subsets)
+    known = {
+        key: memo.call(
+            key,
+            _policy,
+            document,
+            own[key],
+            routed.get(key, _UNROUTED),
+            shared,
+            claims.public[key],
+            claims.taken[key],
         )
-        policies.append(replace(first, others=tuple(others)) if others else first)
-    known = {policy.service: policy for policy in policies}
-    policies = [_leading(policy, known) for policy in policies]
-    return sorted(policies, key=lambda policy: policy.service), sorted(conflicts)
+        for key, document in documents.items()
+    }
+    return [_with_others(known[key], known, memo) for key in sorted(known)], sorted(claims.conflicts)
 
 
-def _leading(policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy]) -> ServicePolicy:
+def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
+    """An authority may stand only once in a route configuration, else Envoy refuses all of it. Internal hosts
+    go first, then the services from the oldest on, ties by name: the later claim is left out."""
+    inner = {host: document for document in documents for host in document.inner_hosts}
+    owners, listening, found = dict(inner), port_owners(documents), _Claims({}, {}, [])
+    for document in documents:
+        key, asked, hosts = document.service, document.spec.hosts, []
+        for host in asked:
+            owner = owners.setdefault(host, document)
+            if owner is not document:
+                found.conflicts.append(
+                    f"GlobalService/{key}: hosts: {host} belongs to {owner.service} already; left out"
+                )
+            elif host not in inner:
+                hosts.append(host)
+        found.public[key], found.taken[key] = asked if len(hosts) == len(asked) else tuple(hosts), ()
+        for _, port, first in ports_lost(document, listening) if listening else ():
+            found.taken[key] += (port,)
+            found.conflicts.append(
+                f"GlobalService/{key}: gateways' port {port} belongs to {first} already; left out"
+            )
+    return found
+
+
+def _read_documents(
+    world: World, shelf: Shelf, localities: tuple[str, ...], memo: Memo
+) -> tuple[_Indexes, _Shared]:
+    access, entrance_access = memo.call("access", _guards, world.authorization_policies())
+    tokens, entrance_tokens = memo.call("tokens", _guards, world.request_authentications())
+    rules = memo.call("", by_host, world.destination_rules())
+    peers = memo.call("peers", by_target, world.peer_authentications())
+    telemetries = memo.call("telemetries", by_target, world.telemetries())
+    mixer = memo.call("", read_mixer, shelf.of(MixerDocument))
+    providers, partners = read_providers(world.telemetry_providers()), world.federations()
+    gateways = count_gateways(world)
+    return (
+        memo.call("", _Indexes, rules, access, tokens, peers, telemetries, mixer),
+        memo.call("", _Shared, localities, gateways, providers, partners, entrance_access, entrance_tokens),
+    )
+
+
+def _guards(documents: Sequence[Targeting]) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
+    return by_target(documents), [each for each in documents if is_for_entrance(each)]
+
+
+def _read_own(document: GlobalService, indexes: _Indexes) -> _Own:
+    rules = indexes.rules.of(document)
+    return _Own(
+        rules=rules,
+        access=indexes.access.of(document),
+        tokens=indexes.tokens.of(document),
+        peers=indexes.peers.of(document),
+        telemetries=indexes.telemetries.of(document),
+        quotas=quota_limits(document, indexes.mixer),
+        subsets=frozenset(part.name for rule in rules for part in rule.spec.subsets or ()),
+    )
+
+
+def _policy(
+    document: GlobalService,
+    own: _Own,
+    routed: _Routed,
+    shared: _Shared,
+    hosts: tuple[str, ...],
+    taken: tuple[int, ...],
+) -> ServicePolicy:
+    limits = limits_of(document, shared.gateways, own.quotas)
+    told = telemetry_of(own.telemetries, shared.providers, document)
+    callers = tuple(caller for partner in shared.partners for caller in partner.callers_of(document.service))
+    opened, ways = open_ports(document, own.peers), dict(routed.ways)
+
+    def at_port(alone: GlobalService) -> ServicePolicy:
+        port, policy = alone.spec.ports[0], read_policy(alone, hosts, shared.localities, taken)
+        # Ingress gateways' policies hold whatever is behind them, all others for workloads of ours.
+        ours, http = policy.outside is None, policy.speaks == "http"
+        connects = ours and (not http or policy.passes)
+        return replace(
+            policy,
+            further=port != document.spec.ports[0],
+            unnamed=unnamed_sides(document, port),
+            treatment=treatment_of(alone, own.rules),
+            traffic=routed.traffic,
+            guests=routed.guests,
+            strays=routed.strays,
+            ways=ways.get(port.port, ()),
+            longest_s=routed.longest_s,
+            limits=limits,
+            telemetry=told,
+            partners=callers,
+            plaintext=port.port in opened,
+            security=security_of(alone, own.access, own.tokens) if ours and http else _OPEN,
+            entrance=entrance_security(alone, shared.access, shared.tokens) if http else _OPEN,
+            connections=connection_security(alone, own.access) if connects else _OPEN,
+        )
+
+    first, *others = map(at_port, document.by_port())
+    return replace(first, others=tuple(others)) if others else first
+
+
+def _with_others(
+    policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy], memo: Memo
+) -> ServicePolicy:
+    if not policy.traffic:
+        return policy
+    rules = [rule for group in policy.traffic for rule in group.rules]
+    keys = [way.service for rule in rules for way in rule.destinations if way.service is not None]
+    keys += [copy.service for rule in rules for copy in rule.mirrors]
+    return memo.call(policy.service, _leading, policy, *map(known.__getitem__, keys))
+
+
+def _leading(policy: ServicePolicy, *reached: ServicePolicy) -> ServicePolicy:
     """The policy with what holds for other services that its rules lead to."""
+    known = {each.service: each for each in reached}
     rules = [rule for group in policy.traffic for rule in group.rules]
     ways = {way.service for rule in rules for way in rule.destinations if way.service is not None}
     copies = {copy.service for rule in rules for copy in rule.mirrors}
@@ -173,106 +312,77 @@ def _hashes(policy: ServicePolicy) -> Iterator[tuple[str, ConsistentHashPart]]:
                 yield names.egress_cluster(policy.service, subset, each.beyond), part
 
 
-class _Guards(NamedTuple):
-    """Security documents: those that may be for a namespace's services, and those for ingress gateways.
-
-    With a thousand services and as many documents it would be a million pairs otherwise.
-    """
-
-    peers: Callable[[str], list[PeerAuthentication]]
-    access: Callable[[str], list[AuthorizationPolicy]]
-    tokens: Callable[[str], list[RequestAuthentication]]
-    entrance_access: list[AuthorizationPolicy]
-    entrance_tokens: list[RequestAuthentication]
+def services_of(shelf: Shelf, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
+    """All services, the oldest first, ties by name; behind them hosts outside all clusters, by their entries'
+    age. Without rules' locality settings, which are for the plan alone."""
+    services, entries = shelf.of(GlobalService), shelf.of(ServiceEntry)
+    documents = {document.service: document for document in services}
+    if not entries:
+        return documents
+    return {**documents, **memo.call("", outside_services, entries, services, shelf.of(DestinationRule))}
 
 
-def _read_guards(world: World) -> _Guards:
-    access, tokens = world.authorization_policies(), world.request_authentications()
-    return _Guards(
-        peers=_near(world.peer_authentications()),
-        access=_near(access),
-        tokens=_near(tokens),
-        entrance_access=[each for each in access if is_for_entrance(each)],
-        entrance_tokens=[each for each in tokens if is_for_entrance(each)],
+def _routes_of(shelf: Shelf) -> _Routes:
+    return _Routes(
+        shelf.of(VirtualService),
+        shelf.of(HTTPRoute, GRPCRoute),
+        shelf.of(TCPRoute, TLSRoute),
+        shelf.of(Gateway),
+        shelf.of(ReferenceGrant),
     )
 
 
-def _near(documents: Iterable[Near]) -> Callable[[str], list[Near]]:
-    """Of a namespace and of those for all, in their order."""
-    found: dict[str, list[tuple[int, Near]]] = {}
-    for number, document in enumerate(documents):
-        found.setdefault(document.metadata.namespace or "", []).append((number, document))
-
-    @cache
-    def near(namespace: str) -> list[Near]:
-        names = {namespace, ROOT_NAMESPACE}
-        own = [each for name in names for each in found.get(name, ())]
-        return [document for _, document in sorted(own, key=itemgetter(0))]
-
-    return near
-
-
-def _secured(policy: ServicePolicy, document: GlobalService, guards: _Guards) -> ServicePolicy:
-    namespace = policy.service.namespace
-    access, tokens = guards.access(namespace), guards.tokens(namespace)
-    # Ingress gateways' policies hold whatever is behind them, all others for workloads of ours.
-    ours = policy.outside is None
-    if policy.speaks == "http":
-        own = security_of(document, access, tokens) if ours else _OPEN
-        entrance = entrance_security(document, guards.entrance_access, guards.entrance_tokens)
-        policy = replace(policy, security=own, entrance=entrance)
-    if ours and (policy.speaks != "http" or policy.passes):
-        policy = replace(policy, connections=connection_security(document, access))
-    return policy
+def _read_routes(
+    memo: Memo,
+    found: _Routes,
+    documents: Sequence[GlobalService],
+    public: Mapping[ServiceKey, tuple[str, ...]],
+    subsets: Mapping[ServiceKey, frozenset[str]],
+) -> dict[ServiceKey, _Routed]:
+    """What people's rules come to, by service."""
+    written, routed, connected, doors, grants = found
+    if not (written or routed or connected):
+        return {}
+    written, services = straightened(written, doors), {each.service: each for each in documents}
+    virtual = [each.document for each in put_together(written)]
+    # Only what names a Gateway brings hosts of its own.
+    routes: list[Routes] = [*virtual, *routed]
+    gated = [each for each in routes if names_gateway(each)]
+    directory = memo.call("", read_directory, documents, public, subsets, doors, gated, grants)
+    by_port = routed_connections(connected, directory, services) | connection_rules(
+        written, directory, services
+    )
+    return _by_service(directory, _read_traffic(virtual, routed, directory, memo), by_port)
 
 
-def services_of(world: World) -> dict[ServiceKey, GlobalService]:
-    """All services, the oldest first, ties by name; behind them hosts outside all clusters, by their entries'
-    age."""
-    found = world.global_services().items()
-    documents = dict(sorted(found, key=lambda item: (world.created.get(item[1].key, _NEW), item[0])))
-    entries = [document for document in world.documents.values() if isinstance(document, ServiceEntry)]
-    if not entries:
-        return documents
-    entries.sort(key=lambda document: (world.created.get(document.key, _NEW), document.key))
-    return {**documents, **outside_services(entries, documents.values(), world.destination_rules())}
-
-
-def _routes_of(world: World) -> tuple[list[VirtualService], list[RouteDocument]]:
-    """All routes for requests, oldest first, those of delegates in their places."""
-    kinds = VirtualService | HTTPRoute | GRPCRoute
-    found = [document for document in world.documents.values() if isinstance(document, kinds)]
-    found.sort(key=lambda document: (world.created.get(document.key, _NEW), document.key))
-    whole = put_together(_virtual_of(world, found))
-    routed = [document for document in found if isinstance(document, HTTPRoute | GRPCRoute)]
-    return [each.document for each in whole], routed
-
-
-def _virtual_of(world: World, found: Iterable[Document]) -> list[VirtualService]:
-    gateways = [document for document in world.documents.values() if isinstance(document, Gateway)]
-    return straightened([document for document in found if isinstance(document, VirtualService)], gateways)
+def _by_service(
+    directory: Directory,
+    traffic: Mapping[ServiceKey, tuple[HostRules, ...]],
+    by_port: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]],
+) -> dict[ServiceKey, _Routed]:
+    longest = longest_waits(traffic)
+    ways: dict[ServiceKey, list[tuple[int, tuple[ConnectionRule, ...]]]] = {}
+    for (key, port), rules in by_port.items():
+        ways.setdefault(key, []).append((port, rules))
+    guests: dict[ServiceKey, list[str]] = {}
+    for host, home in sorted(directory.guests.items()):
+        guests.setdefault(home, []).append(host)
+    return {
+        key: _Routed(
+            traffic=traffic.get(key, ()),
+            guests=tuple(guests.get(key, ())),
+            strays=directory.strays.intersection(guests[key]) if key in guests else _UNROUTED.strays,
+            ways=tuple(ways.get(key, ())),
+            longest_s=longest.get(key),
+        )
+        for key in {*traffic, *guests, *ways, *longest}
+    }
 
 
 def _read_traffic(
-    virtual: list[VirtualService], routed: list[RouteDocument], directory: Directory
+    virtual: list[VirtualService], routed: list[RouteDocument], directory: Directory, memo: Memo
 ) -> dict[ServiceKey, tuple[HostRules, ...]]:
-    """What people's rules come to, by service."""
     owners = owners_of(virtual, directory)
-    rules, others = host_rules(virtual, directory), route_rules(routed, directory, owners)
+    rules, others = host_rules(virtual, directory, owners, memo), route_rules(routed, directory, owners)
     # Clients come by Gateways, so what names one comes before a VirtualService that names none.
-    return {key: (*others.get(key, ()), *rules.get(key, ())) for key in rules.keys() | others.keys()}
-
-
-def _read_ways(
-    world: World, directory: Directory, services: Mapping[ServiceKey, GlobalService]
-) -> dict[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]:
-    """What people's rules for connections come to, by service and port."""
-    kinds = VirtualService | TCPRoute | TLSRoute
-    found = [document for document in world.documents.values() if isinstance(document, kinds)]
-    found.sort(key=lambda document: (world.created.get(document.key, _NEW), document.key))
-    virtual = _virtual_of(world, found)
-    routed = [document for document in found if isinstance(document, TCPRoute | TLSRoute)]
-    return {
-        **routed_connections(routed, directory, services),
-        **connection_rules(virtual, directory, services),
-    }
+    return rules | {key: (*first, *rules.get(key, ())) for key, first in others.items()}

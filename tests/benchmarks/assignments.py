@@ -3,7 +3,7 @@
 
 Times are of the processor, so that what else the machine does counts little.
 
-Run: python -m tests.benchmarks.assignments [--services N] [--clusters N]
+Run: python -m tests.benchmarks.assignments [--services N] [--clusters N] [--policies]
 """
 
 import argparse
@@ -19,12 +19,16 @@ from msgspec.structs import replace
 from gtm.federation.ceremony import bundle_json, init_trust_domain
 from gtm.model.report import LocalityHealth
 from gtm.model.world import World
+from gtm.policy.analyze import analyze
 from gtm.routing.compute import PlanMemory, replan
 from gtm.xds.lint import check_snapshot
 from gtm.xds.local import GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for_gateway
 from gtm.xds.phases import PhaseState, step
 from gtm.xds.snapshot import Assembly, Edition, assemble, next_edition
 from tests.benchmarks.routing_worlds import Size, large_world
+from tests.support.policy_documents import with_documents, written
+
+_KINDS = ("DestinationRule", "VirtualService", "AuthorizationPolicy")
 
 
 class Builder:
@@ -145,8 +149,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--services", type=int, default=1000)
     parser.add_argument("--clusters", type=int, default=100)
+    parser.add_argument("--policies", action="store_true", help=f"each service has: {', '.join(_KINDS)}")
     arguments = parser.parse_args()
     world = reachable_world(Size(services=arguments.services, clusters=arguments.clusters))
+    if arguments.policies:
+        world = with_documents(world, [written(kind, key.name) for key in world.services for kind in _KINDS])
     print(f"{arguments.services} services, {arguments.clusters} clusters, {_memory_mib():.0f} MiB before")
     print(f"{'milliseconds':32} {'edition':>8} {'p50':>8} {'max':>8} {'all':>9} {'changed':>8}")
     builder = Builder()
@@ -162,9 +169,16 @@ def main() -> None:
     builder.build("and begins again", world)
     builder.build("one service has a further host", _with_host(world))
     builder.build("and no longer", world)
+    if arguments.policies:
+        other = written("VirtualService", min(world.services).name, number=2)
+        builder.build("one VirtualService changes", with_documents(world, [other]))
+        builder.build("and changes back", world)
     builder.build("all of one cluster unwell", _without_reports(world, sorted(world.profiles)[0]))
     print(f"memory: {_memory_mib():.0f} MiB")
     print(f"an agent merges all in {first_ms:.0f} ms, one changed service in {merged_ms:.1f} ms")
+    start = time.process_time()
+    analyze(list(world.documents.values()))
+    print(f"analyze takes {(time.process_time() - start) * 1000:.0f} ms for {len(world.documents)} documents")
 
 
 if __name__ == "__main__":

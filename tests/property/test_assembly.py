@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gtm.model.document import GlobalServiceSpec, Routing, ServicePortPart
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
+from gtm.xds.catalog import Catalog, read_catalog
 from gtm.xds.lint import check_snapshot
 from gtm.xds.resource import CLUSTER, ENDPOINT, ROUTE, XdsSnapshot
 from gtm.xds.shares import localities
@@ -23,6 +24,7 @@ from gtm.xds.snapshot import Assembly, assemble, next_edition
 from tests.benchmarks.assignments import reachable_world
 from tests.benchmarks.routing_worlds import Size
 from tests.support.effort import tries
+from tests.support.policy_documents import SAMPLES, with_documents, written
 
 Change = Callable[[World], World]
 
@@ -84,8 +86,32 @@ def close_gateways(cluster: int, world: World) -> World:
     return world.evolve(profiles=world.profiles.set(name, replace(world.profiles[name], gateways=fewer)))
 
 
+def write(sample: str, name: str, to: str, number: int, world: World) -> World:
+    return with_documents(world, [written(sample, name, to, number)])
+
+
+def erase(sample: str, name: str, world: World) -> World:
+    key = written(sample, name).key
+    is_last = key.kind == "GlobalService" and len(world.global_services()) < 2
+    return (
+        world
+        if is_last or key not in world.documents
+        else world.evolve(documents=world.documents.delete(key))
+    )
+
+
+def age(sample: str, name: str, revision: int, world: World) -> World:
+    return world.evolve(created=world.created.set(written(sample, name).key, revision))
+
+
+_NAMES = ("s0000", "s0001", "s0002")
+_SAMPLE, _NAME = st.sampled_from(sorted(SAMPLES)), st.sampled_from(_NAMES)
+WRITES = st.builds(partial, st.just(write), _SAMPLE, _NAME, _NAME, st.integers(1, 2))
 _INDEX = st.integers(0, 9)
 CHANGES = st.one_of(
+    WRITES,
+    st.builds(partial, st.just(erase), _SAMPLE, _NAME),
+    st.builds(partial, st.just(age), _SAMPLE, _NAME, _INDEX),
     st.builds(partial, st.just(health), _INDEX, _INDEX, st.integers(0, 10)),
     st.builds(partial, st.just(withdraw), _INDEX, _INDEX),
     st.builds(partial, st.just(document), _INDEX, st.integers(0, 2), st.sampled_from(["HTTP", "GRPC"])),
@@ -134,3 +160,72 @@ def test_step_by_step_is_as_from_nothing(world: World, changes: list[list[Change
             wrong = broken(stepped.snapshot, drop)
             assert sorted(check_snapshot(wrong, known)) == sorted(check_snapshot(wrong))
             last[cluster] = stepped
+
+
+def _held(catalog: Catalog) -> list[object]:
+    services = [
+        (
+            each.policy,
+            each.egress,
+            each.local,
+            each.hosts,
+            each.patches,
+            [one.egress for one in each.narrower],
+        )
+        for each in catalog.services.values()
+    ]
+    return [*services, catalog.findings, catalog.outcomes, catalog.telemetry, catalog.secrets, catalog.idle]
+
+
+def _follow(world: World, changes: list[Change]) -> bool:
+    """Whether any change made a difference; after each the catalog is as from nothing."""
+    catalog, differed = read_catalog(world), False
+    for change in changes:
+        before, seen, world = catalog, world.services, change(world)
+        catalog = read_catalog(world, before, seen)
+        assert _held(catalog) == _held(read_catalog(world)), change
+        differed |= _held(catalog) != _held(before)
+    return differed
+
+
+_MIXER = ("QuotaSpecBinding", "QuotaSpec", "quota", "memquota", "rule")
+_BESIDE = {
+    **dict.fromkeys(_MIXER, _MIXER),
+    "DestinationRule subsets": ("VirtualService subset",),
+    "Gateway": ("VirtualService guest",),
+    "HTTPRoute guest": ("ReferenceGrant",),
+    "ReferenceGrant": ("HTTPRoute guest",),
+    "ServiceEntry": ("VirtualService subset",),
+    "TCPRoute": ("GlobalService tcp",),
+    "TLSRoute": ("GlobalService tls",),
+    "TelemetryProviders": ("Telemetry",),
+    "VirtualService delegate": ("VirtualService root",),
+    "VirtualService root": ("VirtualService delegate",),
+    "VirtualService tcp": ("GlobalService tcp",),
+    "HTTPRoute": (),
+    "GRPCRoute": (),
+}
+"""What a sample needs beside it to have an effect, if not routes between its service and another."""
+
+
+@pytest.mark.parametrize("sample", SAMPLES)
+def test_no_kind_of_document_leaves_a_policy_stale(world: World, sample: str) -> None:
+    one, other, _ = _NAMES
+    for beside in _BESIDE.get(sample, ("VirtualService",)):
+        world = with_documents(world, [written(beside, one, other), written(beside, other, one)])
+    changes: list[Change] = [partial(write, sample, one, other, number) for number in (1, 2)]
+    changes += [partial(write, sample, other, one, 2), partial(age, sample, other, 1)]
+    assert _follow(world, [*changes, partial(erase, sample, one), partial(erase, sample, other)])
+
+
+@settings(max_examples=tries(25), deadline=None)
+@given(
+    first=st.lists(WRITES, min_size=15, max_size=40),
+    changes=st.lists(WRITES | CHANGES, min_size=4, max_size=10),
+)
+def test_policies_among_many_documents_are_as_from_nothing(
+    world: World, first: list[Change], changes: list[Change]
+) -> None:
+    for change in first:
+        world = change(world)
+    _follow(world, changes)

@@ -17,23 +17,22 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 from google.protobuf.message import Message
 from pydantic import JsonValue
 
-from gtm.model.document import EnvoyFilter
+from gtm.model.document import EnvoyFilter, GlobalService
 from gtm.model.document.envoy_filter import ConfigPatchPart
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
 from gtm.policy.envoy_filter import acts, read_value
+from gtm.policy.memo import Memo
+from gtm.policy.shelf import Shelf
 from gtm.xds.patches.clusters import ISTIO_NAME
 from gtm.xds.patches.guard import value_fault
 from gtm.xds.patches.patch import Patch, Place, Subject, Tally, by_subject, scope_of, subject_of
 from gtm.xds.policies import services_of
 from gtm.xds.resources import names
 
-_NEW = 1 << 62
-"""Later than any revision: what isn't stored yet comes last."""
 
-
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Patches:
     """All patches in order, and the services that they may be for. `own` change what a service has by
     itself, `covering` are for any service at all."""
@@ -52,22 +51,23 @@ class Patches:
 NO_PATCHES = Patches()
 
 
-def read_patches(world: World) -> Patches:
+def read_patches(world: World, memo: Memo) -> Patches:
     """Lower priorities first, then those of istio-system, then the oldest, then by name."""
-    found = [document for document in world.documents.values() if isinstance(document, EnvoyFilter)]
-    if not found:
+    if all(key.kind != "EnvoyFilter" for key in world.documents):
         return NO_PATCHES
-    subjects = {key: subject_of(document) for key, document in services_of(world).items()}
-    found.sort(
-        key=lambda each: (
-            each.spec.priority,
-            each.metadata.namespace != ROOT_NAMESPACE,
-            world.created.get(each.key, _NEW),
-            each.key,
-        )
+    shelf = Shelf(world)
+    return memo.within(_read_all, shelf.of(EnvoyFilter), list(services_of(shelf, memo).values()))
+
+
+def _read_all(memo: Memo, documents: Iterable[EnvoyFilter], services: Iterable[GlobalService]) -> Patches:
+    subjects = {document.service: subject_of(document) for document in services}
+    found = sorted(
+        documents, key=lambda each: (each.spec.priority, each.metadata.namespace != ROOT_NAMESPACE)
     )
     tally, hosts = Tally(), {host: subject for subject in subjects.values() for host in subject.hosts}
-    ordered = tuple(_inline([patch for document in found for patch in _read(document, hosts, tally)], tally))
+    ordered = tuple(
+        _inline([patch for document in found for patch in _read(document, hosts, tally, memo)], tally)
+    )
     index = by_subject(ordered)
     near = {key: index.of(subject) for key, subject in subjects.items()}
     return Patches(
@@ -79,22 +79,30 @@ def read_patches(world: World) -> Patches:
     )
 
 
-def _read(document: EnvoyFilter, hosts: Mapping[str, Subject], tally: Tally) -> Iterator[Patch]:
-    scope = scope_of(document)
-    for index, config in enumerate(document.spec.config_patches):
+def _read(document: EnvoyFilter, hosts: Mapping[str, Subject], tally: Tally, memo: Memo) -> Iterator[Patch]:
+    for index, written in enumerate(document.spec.config_patches):
         missing: list[str] = []
-        edition = blake2b(config.model_dump_json().encode(), digest_size=8).hexdigest()
-        config = _translated(config, hosts, missing)
-        value, faults = read_value(config)
-        patch = Patch(
-            document=document.key, edition=edition, index=index, scope=scope, config=config, value=value
-        )
-        reasons = [*map(str, faults), *missing]
-        reason = reasons[0] if reasons else value_fault(value) if value is not None else ""
+        config = _translated(written, hosts, missing)
+        patch, reason = memo.call((document.key, index), _patch, document, index, config, missing)
         if reason:
             tally.refuse(patch, "all gateways", reason)
         elif acts(config):
             yield patch
+
+
+def _patch(
+    document: EnvoyFilter, index: int, config: ConfigPatchPart, missing: Sequence[str]
+) -> tuple[Patch, str]:
+    """With the reason for which it is refused, if any."""
+    edition = blake2b(
+        document.spec.config_patches[index].model_dump_json().encode(), digest_size=8
+    ).hexdigest()
+    scope, (value, faults) = scope_of(document), read_value(config)
+    patch = Patch(
+        document=document.key, edition=edition, index=index, scope=scope, config=config, value=value
+    )
+    reasons = [*map(str, faults), *missing]
+    return patch, reasons[0] if reasons else value_fault(value) if value is not None else ""
 
 
 def _translated(config: ConfigPatchPart, hosts: Mapping[str, Subject], missing: list[str]) -> ConfigPatchPart:

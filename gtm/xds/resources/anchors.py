@@ -9,6 +9,7 @@ revoked one (no keys) leaves its domain trusted by nobody. Never merges two bund
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from gtm.federation.bundle import Bundle, parse_bundle
 from gtm.federation.stored import read_stored
@@ -16,6 +17,9 @@ from gtm.model.errors import WireError
 from gtm.model.ids import ClusterName
 from gtm.model.world import World
 from gtm.xds.resources import names
+
+_parse = lru_cache(maxsize=1 << 10)(parse_bundle)
+_pem = lru_cache(maxsize=1 << 10)(Bundle.pem)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,14 +58,14 @@ def read_anchors(world: World) -> Anchors:
     best: dict[str, Bundle] = {}
     for domain, key, text in sources:
         try:
-            bundle = parse_bundle(text, domain)
+            bundle = _parse(text, domain)
         except WireError as error:
             findings.append(f"{key}: {error}")
             continue
         if domain not in best or _sequence(bundle) > _sequence(best[domain]):
             best[domain] = bundle
     pem = {
-        domain: bundle.pem().decode() for domain, bundle in sorted(best.items()) if not bundle.trusts_nobody
+        domain: _pem(bundle).decode() for domain, bundle in sorted(best.items()) if not bundle.trusts_nobody
     }
     findings += [
         f"trust domain {domain}: its bundle trusts nobody" for domain in sorted(set(best) - set(pem))
@@ -95,7 +99,7 @@ def _federated(world: World) -> tuple[dict[str, str], list[str]]:
         elif stored.bundle.trusts_nobody:
             findings.append(f"{document.key}: {domain} has revoked all its keys; nobody of it is trusted")
         else:
-            found[domain] = stored.bundle.pem().decode()
+            found[domain] = _pem(stored.bundle).decode()
     return found, findings
 
 

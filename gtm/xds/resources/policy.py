@@ -4,7 +4,7 @@ the rules that say how its endpoints are treated."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import reduce
+from functools import lru_cache, reduce
 from typing import Literal, NamedTuple
 
 from gtm.model.document import GlobalService
@@ -150,6 +150,8 @@ class ServicePolicy:
         `change` is what becomes of their requests on the way."""
         if not self.is_guarded:
             return self.security
+        if change == UNCHANGED:
+            return _as_they_come(self._held(key), self.entrance)
         return change.before(self._held(key)).joined(self.entrance).for_clients()
 
     @property
@@ -206,6 +208,12 @@ class ServicePolicy:
     def subsets(self) -> tuple[str, ...]:
         """Names of the parts of its endpoints that routes may name, sorted."""
         return tuple(part.name for part in self.treatment.subsets)
+
+
+@lru_cache(maxsize=1 << 6)
+def _as_they_come(held: ServiceSecurity, entrance: ServiceSecurity) -> ServiceSecurity:
+    """What holds for clients' requests that nothing changes; asked for every way of a service."""
+    return UNCHANGED.before(held).joined(entrance).for_clients()
 
 
 def read_policy(

@@ -10,6 +10,7 @@ the connections of ingress and public sides, and those that are open meanwhile g
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from ipaddress import ip_network
 
 from envoy.config.cluster.v3 import cluster_pb2
@@ -118,7 +119,9 @@ def open_to_plaintext(way: route_components_pb2.Route, security: ServiceSecurity
     way.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(pack(access))
 
 
+@lru_cache(maxsize=1 << 6)
 def _access_here(security: ServiceSecurity) -> rbac_pb2.RBACPerRoute:
+    """Mostly the same at all sides of a service: to be packed, never changed."""
     access = rbac_pb2.RBAC(**_access(security))
     if security.audit:
         access.shadow_rules_stat_prefix = _AUDIT

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An index finds what trying every document finds, in the same order."""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from gtm.model.document import AuthorizationPolicy, DestinationRule, EnvoyFilter, GlobalService
+from gtm.model.document.index import Index, Item, Subject
+from gtm.model.document.istio import by_host, nearness, rules_for
+from gtm.model.document.mixer import QuotaSpecBinding
+from gtm.model.part import DocumentBase
+from gtm.policy.mixer import binds, read_mixer
+from gtm.policy.security import by_target, is_for
+from gtm.xds.patches.patch import Patch, by_subject, scope_of, subject_of
+from tests.support.effort import tries
+
+
+def _mapping(**fields: st.SearchStrategy[object]) -> st.SearchStrategy[object]:
+    return st.fixed_dictionaries(fields)
+
+
+Kind = TypeVar("Kind", bound=DocumentBase)
+_NAME, _NAMESPACE = st.sampled_from(["a", "b"]), st.sampled_from(["a", "shop", "istio-system"])
+_LABELS = st.dictionaries(st.sampled_from(["app", "tier"]), _NAME)
+_PUBLIC = st.sampled_from(["a.example.com", "b.a.example.com", "a.shop"])
+_ENDS = st.sampled_from(["", ".svc", ".svc.cluster.local", ".global", ".svc.clusterset.local"])
+_HOST = st.one_of(
+    _NAME,
+    _PUBLIC,
+    st.builds("{}.{}{}".format, _NAME | st.just("*"), _NAMESPACE, _ENDS),
+    st.sampled_from(["*", "*.com", "*.a.example.com", "*.local", "*.global"]),
+)
+_REFS = st.lists(_mapping(kind=st.sampled_from(["Service", "Gateway"]), name=_NAME), max_size=2)
+_SELECTOR = st.none() | _mapping(matchLabels=_LABELS)
+
+
+def _some(kind: type[Kind], **spec: st.SearchStrategy[object]) -> st.SearchStrategy[list[Kind]]:
+    metadata = _mapping(name=_NAME, namespace=_NAMESPACE, labels=_LABELS)
+    whole = st.fixed_dictionaries({"metadata": metadata, "spec": st.fixed_dictionaries(spec)})
+    return st.lists(whole.map(kind.model_validate), min_size=2, max_size=6)
+
+
+SERVICES = _some(
+    GlobalService, hosts=st.lists(_PUBLIC, unique=True), ports=st.just([{"name": "a", "port": 80}])
+)
+
+
+def _check(
+    index: Index[Subject, Item],
+    subjects: list[Subject],
+    items: list[Item],
+    fits: Callable[[Subject, Item], object],
+) -> None:
+    for subject in subjects:
+        assert list(index.of(subject)) == [item for item in items if fits(subject, item)]
+    assert index.among(subjects) == [(item, [one for one in subjects if fits(one, item)]) for item in items]
+
+
+@settings(max_examples=tries(100), deadline=None)
+@given(SERVICES, _some(DestinationRule, host=_HOST, workloadSelector=_SELECTOR))
+def test_rules_by_host(services: list[GlobalService], rules: list[DestinationRule]) -> None:
+    _check(by_host(rules), services, rules, lambda one, rule: rules_for(one, [rule]))
+    _check(by_host(rules, anywhere=True), services, rules, lambda one, rule: nearness(one, rule) is not None)
+
+
+@settings(max_examples=tries(100), deadline=None)
+@given(
+    SERVICES, _some(AuthorizationPolicy, selector=_SELECTOR) | _some(AuthorizationPolicy, targetRefs=_REFS)
+)
+def test_policies_by_target(services: list[GlobalService], policies: list[AuthorizationPolicy]) -> None:
+    _check(by_target(policies), services, policies, is_for)
+
+
+_BOUND = _mapping(name=_NAME, namespace=_NAMESPACE) | _mapping(service=_HOST)
+
+
+@settings(max_examples=tries(50), deadline=None)
+@given(
+    SERVICES,
+    _some(
+        QuotaSpecBinding,
+        services=st.lists(_BOUND, min_size=1, max_size=2),
+        quotaSpecs=st.just([{"name": "a"}]),
+    ),
+)
+def test_bindings_by_name(services: list[GlobalService], bindings: list[QuotaSpecBinding]) -> None:
+    _check(read_mixer(bindings).bound, services, bindings, lambda one, binding: binds(binding, one))
+
+
+_PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
+    lambda host: [
+        {"applyTo": "CLUSTER", "match": {"cluster": {"service": host}}, "patch": {"operation": "REMOVE"}}
+    ]
+)
+
+
+@settings(max_examples=tries(100), deadline=None)
+@given(
+    SERVICES,
+    _some(EnvoyFilter, configPatches=_PATCHES, workloadSelector=_mapping(labels=_LABELS))
+    | _some(EnvoyFilter, configPatches=_PATCHES, targetRefs=_REFS),
+)
+def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFilter]) -> None:
+    patches = [
+        Patch(document=each.key, edition="", index=0, scope=scope_of(each), config=config, value=None)
+        for each in filters
+        for config in each.spec.config_patches
+    ]
+    _check(
+        by_subject(patches), list(map(subject_of, services)), patches, lambda one, patch: patch.covers(one)
+    )
