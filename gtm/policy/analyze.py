@@ -311,8 +311,9 @@ def _with_outside(fleet: Fleet) -> list[GlobalService]:
 
 def security_unfit(fleet: Fleet) -> Iterator[Finding]:
     """Security documents are for services that there are, work at gateways and don't lock everybody out."""
+    clusters = fleet.clusters.values()
     for told in (
-        *securities_unfit(fleet.services, fleet.policies, fleet.tokens),
+        *securities_unfit(fleet.services, fleet.policies, fleet.tokens, clusters, fleet.federations),
         *wildcards_denied(fleet.policies),
         *peers_unfit(fleet.services, fleet.peers, fleet.policies),
         *mutual_unmet(fleet.services, fleet.peers, fleet.rules),

@@ -34,6 +34,7 @@ def treatments_unfit(rules: Sequence[DestinationRule], services: Sequence[Global
             yield from ((rule, f"{path}.{below}", message, hint) for below, message, hint in _faults(policy))
         yield from _ports(rule, named)
         yield from _connections(rule, named)
+        yield from _pings(rule, named)
     yield from _shadowed(rules, services)
     yield from _subsets_lost(rules, services)
 
@@ -138,6 +139,25 @@ def _connections(rule: DestinationRule, named: Sequence[GlobalService]) -> Itera
                     f"{lost}: it goes by address",
                     "useSourceIp",
                 )
+
+
+def _pings(rule: DestinationRule, named: Sequence[GlobalService]) -> Iterator[Told]:
+    """Pings of HTTP/2 where all ports that they are written for are spoken to in HTTP/1."""
+    for path, policy in _policies(rule):
+        http = policy.connection_pool.http if policy.connection_pool is not None else None
+        if http is None or http.http2_keep_alive is None or http.h2_upgrade_policy == "UPGRADE":
+            continue
+        only = getattr(policy, "port", None)
+        ports = [
+            (service.service, port.protocol)
+            for service in named
+            for port in service.spec.ports
+            if port.is_http and (only is None or only.number == port.port)
+        ]
+        if ports and not any(protocol in {"HTTP2", "GRPC"} for _, protocol in ports):
+            message = f"{ports[0][0]} is spoken to in HTTP/1, which has no pings, so this does nothing"
+            hint = "h2UpgradePolicy: UPGRADE if its endpoints speak HTTP/2, or tcp.tcpKeepalive"
+            yield rule, f"{path}.connectionPool.http.http2KeepAlive", message, hint
 
 
 def _shadowed(rules: Sequence[DestinationRule], services: Sequence[GlobalService]) -> Iterator[Told]:

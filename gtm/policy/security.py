@@ -5,12 +5,14 @@ Owns whom a document is for and what its texts mean. Never knows Envoy (gtm.xds.
 """
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
 from gtm.model.document import (
     AuthorizationPolicy,
+    Cluster,
+    Federation,
     GlobalService,
     PeerAuthentication,
     RequestAuthentication,
@@ -42,6 +44,7 @@ from gtm.model.security import (
     some,
 )
 from gtm.policy.sides import GATEWAY_KINDS, side_of
+from gtm.settings.fault import nearest
 
 _LISTS = frozenset({"permission", "scope"})
 """Claims that hold several values with spaces between (RFC 8693, 4.2; Istio's own habit)."""
@@ -326,8 +329,13 @@ def securities_unfit(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
     tokens: Sequence[RequestAuthentication],
+    clusters: Iterable[Cluster] = (),
+    federations: Iterable[Federation] = (),
 ) -> Iterator[Told]:
     """What can't be honoured, names nothing, or locks everybody out."""
+    ours = {each.spec.trust_domain for each in clusters}
+    partners = {each.spec.trust_domain for each in federations} - ours
+    domains = ours | partners
     documents: list[Policy] = [*policies, *tokens]
     access, checks = by_target(policies), by_target(tokens)
     homes = {service.service.namespace for service in services}
@@ -340,7 +348,8 @@ def securities_unfit(
         if policy.action == "ALLOW" and not policy.spec.rules:
             message = "has no rule, so nobody gets in but whom other policies allow"
             yield policy, "spec.rules", message, "write what is allowed, if that isn't meant"
-        yield from _unreachable(policy)
+        yield from _unreachable(policy, partners)
+        yield from _domains_unknown(policy, domains) if ours else ()
         for service in named:
             yield from _never(policy, service, checks.of(service))
     for service in services:
@@ -360,7 +369,7 @@ def _reaching_far(document: Policy, homes: set[str]) -> Iterator[Told]:
         )
 
 
-def _unreachable(policy: AuthorizationPolicy) -> Iterator[Told]:
+def _unreachable(policy: AuthorizationPolicy, partners: Collection[str]) -> Iterator[Told]:
     """Whatever names workloads, or all but some: at an ingress callers are gateways, elsewhere nobody."""
     named, excepted = {
         "ALLOW": ("lets nobody in", "keeps nobody out"),
@@ -369,12 +378,29 @@ def _unreachable(policy: AuthorizationPolicy) -> Iterator[Told]:
     hint = "name <trust domain>/gtm/gateway/<cluster> in principals, or ask for a token (requestPrincipals)"
     for index, rule in enumerate(policy.spec.rules):
         for path, key, values, wanted in _callers(rule):
-            if found := [value for value in values if _is_workload(key, value)]:
+            workloads = [value for value in values if _is_workload(key, value)]
+            if found := [value for value in workloads if _domain_of(key, value) not in partners]:
                 message = (
                     "at an ingress a caller is its cluster's gateway, in no namespace, and clients have no "
                     f"identity: {found[0]} {named if wanted else excepted} but those a Federation lists"
                 )
                 yield policy, f"spec.rules[{index}].{path}", message, hint
+
+
+def _domains_unknown(policy: AuthorizationPolicy, known: Collection[str]) -> Iterator[Told]:
+    """Trust domains that nobody can prove; names of workloads in them are told as such."""
+    for index, rule in enumerate(policy.spec.rules):
+        for path, key, values, _ in _callers(rule):
+            named = [_domain_of(key, value) for value in values if not _is_workload(key, value)]
+            if found := [domain for domain in named if domain and domain not in known]:
+                message = f"no Cluster or Federation has trust domain {found[0]}, so no caller is of it"
+                yield policy, f"spec.rules[{index}].{path}", message, nearest(found[0], sorted(known))
+
+
+def _domain_of(key: str, value: str) -> str:
+    """The one trust domain that a value names; '' = none, or a pattern of some."""
+    domain = value.partition("/")[0]
+    return domain if key in {"source.principal", "source.trustDomain"} and "*" not in domain else ""
 
 
 def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bool]]:
@@ -388,6 +414,8 @@ def _callers(rule: AccessRulePart) -> Iterator[tuple[str, str, Sequence[str], bo
         yield f"{path}.notPrincipals", "source.principal", part.not_principals, False
         yield f"{path}.serviceAccounts", "source.serviceAccount", part.service_accounts, True
         yield f"{path}.notServiceAccounts", "source.serviceAccount", part.not_service_accounts, False
+        yield f"{path}.trustDomains", "source.trustDomain", part.trust_domains, True
+        yield f"{path}.notTrustDomains", "source.trustDomain", part.not_trust_domains, False
     for number, when in enumerate(rule.when):
         yield f"when[{number}].values", when.key, when.values, True
         yield f"when[{number}].notValues", when.key, when.not_values, False

@@ -124,3 +124,21 @@ def test_a_subset_that_another_rule_defines_otherwise_is_told() -> None:
 def test_what_contradicts_itself_is_refused(spec: str, message: str) -> None:
     _, findings = load_documents(RULE.replace("NAME", "web").replace("SPEC", spec))
     assert any(message in str(finding) for finding in findings), [str(finding) for finding in findings]
+
+
+@pytest.mark.parametrize(
+    ("policy", "protocol", "is_told"),
+    [
+        ("connectionPool: {http: {PING}}", "HTTP", True),
+        ("connectionPool: {http: {PING, h2UpgradePolicy: UPGRADE}}", "HTTP", False),
+        ("connectionPool: {http: {PING}}", "GRPC", False),
+        ("portLevelSettings: [{port: {number: 80}, connectionPool: {http: {PING}}}]", "HTTP2", True),
+        ("portLevelSettings: [{port: {number: 81}, connectionPool: {http: {PING}}}]", "HTTP2", False),
+    ],
+)
+def test_pings_without_http2_are_told(policy: str, protocol: str, is_told: bool) -> None:
+    policy = policy.replace("PING", "http2KeepAlive: {interval: 5s, timeout: 2s}")
+    rule = RULE.replace("NAME", "web").replace("SPEC", f"trafficPolicy: {{{policy}}}")
+    documents, faults = load_documents(rule + "---" + SERVICE.replace("81", f"81, protocol: {protocol}"))
+    assert not faults
+    assert any(each.path.endswith("http2KeepAlive") for each in analyze(documents)) == is_told

@@ -9,6 +9,7 @@ from gtm.policy.analyze import analyze
 from gtm.policy.load import load_documents
 from gtm.policy.security import is_for, security_of
 from tests.support.gateway_world import policy_document, service_document
+from tests.support.policy_documents import written
 
 SERVICE = """
 apiVersion: gtm.internal/v1alpha1
@@ -313,3 +314,31 @@ def test_a_selector_finds_services_by_app_which_is_their_name_unless_they_say_ot
     labelled = web.model_copy(update={"metadata": web.metadata.model_copy(update={"labels": {"app": "x"}})})
     found = [is_for(each, policy) for each in (web, service_document("shop/cart"), labelled)]
     assert found == [True, False, False]
+
+
+CLUSTER = """
+apiVersion: gtm.internal/v1alpha1
+kind: Cluster
+metadata: {name: eu}
+spec: {trustDomain: eu.test, locality: {region: eu}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        ("principals: [cluster.local/*]", "has trust domain cluster.local"),
+        ("trustDomains: [eu.test, cluster.local]", "has trust domain cluster.local"),
+        ("notTrustDomains: [cluster.local]", "has trust domain cluster.local"),
+        ("trustDomains: [eu.test, other.test, '*.test']", ""),
+        ("principals: [eu.test/*, '*', '*/gtm/gateway/eu', other.test/ns/a/sa/b]", ""),
+        ("principals: [other.test/ns/a/sa/b, eu.test/ns/a/sa/b]", "eu.test/ns/a/sa/b lets nobody in"),
+        ("principals: [cluster.local/ns/a/sa/b]", "lets nobody in"),
+    ],
+)
+def test_callers_are_judged_by_the_trust_domains_that_there_are(source: str, message: str) -> None:
+    policy = text("AuthorizationPolicy", f"{{rules: [{{from: [{{source: {{{source}}}}}]}}]}}")
+    findings = analyze([*load(policy, CLUSTER), written("Federation", "partner")])
+    found = [each.message for each in findings if each.document.startswith("AuthorizationPolicy")]
+    assert [message in each for each in found] == ([True] if message else [])
+    assert not any("has trust domain" in each.message for each in analyze(load(policy)))
