@@ -40,13 +40,14 @@ from gtm.manager.drills import ROLE as DRILLS_ROLE
 from gtm.manager.drills import DrillSchedule, tidy_drills
 from gtm.manager.federation import ROLE as REFRESH_ROLE
 from gtm.manager.federation import BundleRefresh
+from gtm.manager.handover import hand_over
 from gtm.manager.identities import fetch_identities, identity_sources
 from gtm.manager.opted import OptedIn, observed
 from gtm.manager.planner import Output, Planner
 from gtm.manager.publication import ROLE as PUBLICATION_ROLE
 from gtm.manager.publication import PublicationOutput
 from gtm.manager.saver import WorldSaver
-from gtm.manager.settings import BundleEndpointSettings, ManagerSettings
+from gtm.manager.settings import BundleEndpointSettings, ManagerSettings, XdsSettings
 from gtm.manager.state import WorldFile
 from gtm.manager.tracing import make_traces
 from gtm.manager.trust import publish_own_bundle
@@ -97,6 +98,7 @@ class App:
             if settings.xds
             else None
         )
+        self._xds = self._make_xds(settings.xds) if settings.xds else None
         self._pool = _make_pool(settings, self._registry)
         self._answers = (
             AnswerOutput(
@@ -267,6 +269,8 @@ class App:
             yield "answers", self._answers.run
         if self._assignments:
             yield "assignments", self._assignments.run
+        if self._xds:
+            yield "handover", partial(hand_over, lambda: self.connected, self._xds.send_away)
         if self._publications:
             yield "publications", self._publications.run
             yield "own bundle", partial(publish_own_bundle, self._identity, self.store, self._follower)
@@ -295,10 +299,12 @@ class App:
             _log.error("saved_state_too_old", age_s=round(saved.age_s), limit_s=limit_s)
 
     async def _start_xds(self, stack: AsyncExitStack) -> None:
-        settings = self._settings.xds
-        if settings is None:
-            return
-        server = XdsServer(
+        if self._xds and self._settings.xds:
+            stack.push_async_callback(self._xds.stop)
+            await self._xds.start(str(self._settings.xds.listen), grpc_server_credentials(self._identity))
+
+    def _make_xds(self, settings: XdsSettings) -> XdsServer:
+        return XdsServer(
             self._board,
             identify=self._identify_agent,
             registry=self._registry,
@@ -309,8 +315,6 @@ class App:
                 per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
             ),
         )
-        stack.push_async_callback(server.stop)
-        await server.start(str(settings.listen), grpc_server_credentials(self._identity))
 
     def _identify_agent(self, peer: PeerIdentity, node: NodeInfo) -> str:
         """An agent gets its own cluster's assignment, by its certificate and by nothing it says."""

@@ -135,6 +135,12 @@ class XdsServer:
         if self._open:
             await asyncio.wait(self._open, timeout=_STOP_S)
 
+    def send_away(self, reason: str) -> None:
+        """End all streams as UNAVAILABLE, so that clients try another server; new ones are served."""
+        for streams in self._streams.values():
+            for stream in streams:
+                stream.end(reason)
+
     def status(self) -> Mapping[tuple[str, str], ClientStatus]:
         """Connected clients by (view, node id)."""
         return {
@@ -162,6 +168,8 @@ class XdsServer:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         except WireError as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+        except ConnectionAbortedError as error:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
 
     async def _admit(self, context: _Untyped) -> None:
         """Wait for a place; aborts the stream where that would take too long."""

@@ -75,6 +75,7 @@ class Stream:
         self._asked_at_s: dict[str, float] = {}
         self._state = StreamState(variant=variant, dialect=node.dialect)
         self._sent = 0
+        self._ended = ""
         self._reported: StreamState | None = None
 
     @property
@@ -88,6 +89,11 @@ class Stream:
         view, _ = self._board.view(self._watch.view_name)
         return status_of(self._state, view, connected=True)
 
+    def end(self, reason: str) -> None:
+        """Have `run` raise ConnectionAbortedError with this reason."""
+        self._ended = reason
+        self._watch.wake.set()
+
     async def run(self, first: Any) -> None:
         """Serve until the client half-closes or goes away; `first` is the request already read.
 
@@ -99,6 +105,8 @@ class Stream:
             while not finished:
                 await self._woken()
                 self._watch.wake.clear()
+                if self._ended:
+                    raise ConnectionAbortedError(self._ended)
                 if reader.done():
                     reader.result()
                     finished = True  # what it asked for last is answered still

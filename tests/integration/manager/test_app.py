@@ -31,6 +31,7 @@ from tests.integration.manager.stage import (
 )
 from tests.support.gateway_world import cluster_document
 from tests.support.records import report
+from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until, until_answered
 
 pytestmark = pytest.mark.integration
@@ -317,6 +318,22 @@ async def test_an_agent_waits_for_a_manager_that_lags_behind_what_it_holds(stage
         await stage.settled(lagging)
         assert (await line.first()).position >= held.position
         assert line.taken[-1].digest() == wanted
+
+
+async def test_agents_leave_a_manager_that_alone_has_lost_etcd(stage: Stage) -> None:
+    async with TcpProxy(stage.etcd.endpoints[0]) as link:
+        cut_off = stage.node("m1", dns=None, etcd={"endpoints": [link.endpoint], "request_timeout": "1s"})
+        other = stage.node("m2", dns=None)
+        async with running(cut_off), agent(stage, "us", [cut_off, other]) as line:
+            await line.first()
+            async with running(other):
+                await stage.settled(cut_off, other)
+                assert line.client.status.target == cut_off.xds
+                link.stall()
+                unwell = Put(keys.service_report("eu", WEB), codec.encode(report(0, 4)))
+                revision = (await stage.store.commit([], [unwell])).revision
+                await until(lambda: line.taken[-1].position.revision >= revision)
+                assert line.client.status.target == other.xds
 
 
 async def test_the_agent_of_a_removed_cluster_is_served_no_longer(stage: Stage) -> None:
