@@ -39,6 +39,24 @@ _TRUST_FILE = "agent-trust.json"
 
 Json = dict[str, object]
 
+_UNCOUNTED = (
+    # One of each for every service and peer; agents and managers tell when certificates end.
+    "|egress.ssl.certificate.trust",
+    "|egress.gw-",
+    # Of what gateways aren't told to do.
+    ".lb_zone_",
+    ".lb_subsets_",
+    ".circuit_breakers.high.",
+    "|egress.ssl.ocsp_",
+)
+_STATISTICS: Json = {
+    "stats_config": {
+        "stats_tags": [{"tag_name": name, "regex": pattern} for name, pattern in _STAT_TAGS.items()],
+        "stats_matcher": {"exclusion_list": {"patterns": [{"contains": part} for part in _UNCOUNTED]}},
+    },
+    "deferred_stat_options": {"enable_deferred_creation_stats": True},
+}
+"""Envoy takes no configuration while it goes through its statistics, every five seconds: so they are few."""
 _FAULTS: Json = {
     "name": FAULTS,
     # Everything else waits for this layer, and then waits for the agent itself.
@@ -123,9 +141,7 @@ def render_bootstrap(
             ],
             **({"listeners": [_scraped(metrics)]} if metrics else {}),
         },
-        "stats_config": {
-            "stats_tags": [{"tag_name": name, "regex": pattern} for name, pattern in _STAT_TAGS.items()]
-        },
+        **_STATISTICS,
         "layered_runtime": _RUNTIME,
     }
     return json.dumps(document, indent=2) + "\n"
