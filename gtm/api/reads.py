@@ -8,6 +8,7 @@ a thread, from one immutable cycle.
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
@@ -65,39 +66,41 @@ class Reads:
     def __init__(self, manager: Manager, history: History) -> None:
         self._manager = manager
         self._history = history
+        self._adding = ThreadPoolExecutor(1, "status")
 
     async def status(self, _request: web.Request) -> web.Response:
         """Everything at a glance; `alarms` is empty while nobody needs to act."""
         manager, world, plan = self._manager, self._manager.world, self._manager.plan
-        return json_response(
-            {
-                "name": manager.name,
-                "version": __version__,
-                "position": str(world.position),
-                "plan_time": world.clock,
-                "ready": manager.ready,
-                "etcd_connected": manager.connected,
-                "state_age_s": round(manager.state_age_s(), 3),
-                "settled": manager.settled(),
-                "digests": manager.digests(),
-                "alarms": alarms_of(manager),
-                "findings": manager.findings(),
-                "clusters": views.cluster_views(world, plan),
-                "witnesses": views.witness_views(world),
-                "gateways": views.gateway_views(
-                    world, manager.assignment_digests(), connected=manager.connected
-                ),
-                "overrides": views.override_views(world),
-                "services": len(plan.services),
-                "held": dict(sorted(world.held.items())),
-                "rejected": dict(sorted(world.rejected.items())),
-                "next_change_at": plan.next_change_at,
-            }
-        )
+        found = {
+            "name": manager.name,
+            "version": __version__,
+            "position": str(world.position),
+            "plan_time": world.clock,
+            "ready": manager.ready,
+            "etcd_connected": manager.connected,
+            "state_age_s": round(manager.state_age_s(), 3),
+            "settled": manager.settled(),
+            "digests": manager.digests(),
+            "alarms": alarms_of(manager),
+            "findings": manager.findings(),
+            "witnesses": views.witness_views(world),
+            "gateways": views.gateway_views(world, manager.assignment_digests(), connected=manager.connected),
+            "overrides": views.override_views(world),
+            "services": len(plan.services),
+            "held": dict(sorted(world.held.items())),
+            "rejected": dict(sorted(world.rejected.items())),
+            "next_change_at": plan.next_change_at,
+        }
+        return json_response({**found, "clusters": await self._cluster_rows(world, plan)})
+
+    async def _cluster_rows(self, world: World, plan: RoutingPlan) -> list[views.View]:
+        """They add up all reports: assignments don't wait for that, and it doesn't wait for forecasts."""
+        loop = asyncio.get_running_loop()
+        return await loop.run_in_executor(self._adding, views.cluster_views, world, plan)
 
     async def clusters(self, _request: web.Request) -> web.Response:
         """All clusters, one row each."""
-        return json_response(views.cluster_views(self._manager.world, self._manager.plan))
+        return json_response(await self._cluster_rows(self._manager.world, self._manager.plan))
 
     async def witnesses(self, _request: web.Request) -> web.Response:
         """All witnesses, one row each."""

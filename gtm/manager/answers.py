@@ -22,7 +22,7 @@ from gtm.dns.dnssec.book import KeyBook
 from gtm.dns.geo_file import GeographyFile
 from gtm.dns.name import name_from_text
 from gtm.dns.node import WorkerPool
-from gtm.dns.service_dns import service_dns
+from gtm.dns.service_dns import ServiceDns, service_dns
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.manager.aside import Aside
@@ -153,9 +153,8 @@ class AnswerOutput:
                 partial(self._compile, cycle, self._aliases.found),
                 like_last=not overtaken and is_small_step(self._compiled, cycle),
             )
-            self._compiled = cycle
+            self._compiled, self._table, self.digest = cycle, table, table.digest
             self._aliases.want(outside_targets(self._zones[1]))
-            self._table, self.digest = table, table.digest
         await self._pool.publish(table, age_s=self._state_age_s())
         self.published_digest = table.digest
 
@@ -171,11 +170,7 @@ class AnswerOutput:
             )
         zones = self._keys.sign(self._zones[1])
         loaded = {zone.key for zone in zones}
-        services = world.global_services()
-        created = {str(key): world.created.get(document.key, 0) for key, document in services.items()}
         origins = (document.spec.origin for document in world.dns_zones())
-        before = self._table.sources if self._table else None
-        known = before.services if before else None
         client_map = world.client_map()
         spec = client_map.spec if client_map else None
         with self._seconds.time():
@@ -184,12 +179,25 @@ class AnswerOutput:
                 cycle.plan,
                 spec,
                 previous=self._table,
-                services=service_dns(services.values(), created, world.endpoints, known),
+                services=self._services_of(world),
                 geography=self._geography_of(spec),
                 missing=[origin for origin in origins if name_from_text(origin + ".").lower() not in loaded],
                 stale=self._is_stale(),
                 outside=outside,
             )
+
+    def _services_of(self, world: World) -> Mapping[str, ServiceDns]:
+        """Those of the last table, where only health has changed since."""
+        before = self._table.sources if self._table else None
+        if before and self._compiled:
+            old = self._compiled.world
+            if all(
+                getattr(old, part) is getattr(world, part) for part in ("documents", "created", "endpoints")
+            ):
+                return before.services
+        services = world.global_services()
+        created = {str(key): world.created.get(document.key, 0) for key, document in services.items()}
+        return service_dns(services.values(), created, world.endpoints, before.services if before else None)
 
     def _geography_of(self, spec: ClientMapSpec | None) -> Geography | None:
         """A file that can't be read takes only its places away: prefixes and the last reading stand."""

@@ -212,9 +212,9 @@ def _dirty(memory: PlanMemory, scene: Scene) -> Collection[ServiceKey]:
             or world.services.get(key) is not old.services.get(key)
             or world.service_ledgers.get(key) is not old.service_ledgers.get(key)
             or _is_due(planned, old, world)
-            or not looks_new.isdisjoint(planned.names)
+            or (looks_new and not looks_new.isdisjoint(planned.names))
             or (overridden and any(_touches(each, key, planned.names) for each in overridden))
-            or (document.spec.capacity is not None and str(key) in asked)
+            or (asked and document.spec.capacity is not None and str(key) in asked)
             or prices.concern(document, planned.names)
         ):
             dirty.append(key)

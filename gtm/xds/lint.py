@@ -369,17 +369,16 @@ def _secrets(doubtful: Named) -> Iterator[str]:
 
 
 def _tls_secrets(config: any_pb2.Any) -> tuple[str, ...]:
-    return _named_in(config.SerializeToString())
+    return _named_in(config.type_url, config.value)
 
 
 @lru_cache(maxsize=1 << 12)
-def _named_in(packed: bytes) -> tuple[str, ...]:
+def _named_in(type_url: str, body: bytes) -> tuple[str, ...]:
     """Secrets of one transport socket; that of a peer stands in all its services' EnvoyClusters."""
     found: list[str] = []
     for kind in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
-        context = kind()
-        if any_pb2.Any.FromString(packed).Unpack(context):
-            common = context.common_tls_context
+        if type_url.endswith(f"/{kind.DESCRIPTOR.full_name}"):
+            common = kind.FromString(body).common_tls_context
             found += [part.name for part in common.tls_certificate_sds_secret_configs]
             if common.HasField("validation_context_sds_secret_config"):
                 found.append(common.validation_context_sds_secret_config.name)
