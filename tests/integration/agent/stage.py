@@ -157,6 +157,15 @@ class Stage:
         self.config.write_text(yaml.safe_dump(settings))
         self.write_services(self.backends)
 
+    def write_gateways(self, count: int) -> dict[str, str]:
+        """So many gateways in the place of the one, with its ports; returns their addresses by name."""
+        settings = yaml.safe_load(self.config.read_text())
+        (first,) = settings["gateways"]
+        sites = {f"gw-{number}": f"127.0.1.{number}" for number in range(1, count + 1)}
+        settings["gateways"] = [{**first, "name": name, "address": at} for name, at in sites.items()]
+        self.config.write_text(yaml.safe_dump(settings))
+        return sites
+
     def write_services(self, backends: list[Backend]) -> None:
         service = {
             "namespace": "shop",
@@ -165,7 +174,13 @@ class Stage:
             "further": [{"name": "metrics", "port": METRICS}],
             "probe": {"http": "/healthz", "interval": "100ms", "timeout": "90ms", "rise": 2, "fall": 2},
             "endpoints": [
-                {"address": b.address, "port": b.port, "further": {"metrics": self.metrics.port}, "zone": "a"}
+                {
+                    "address": b.address,
+                    "port": b.port,
+                    "further": {"metrics": self.metrics.port},
+                    "zone": "a",
+                    "labels": {"pod": b.name},
+                }
                 for b in backends
             ],
         }
@@ -189,7 +204,9 @@ class Stage:
             await process.wait()
 
     @asynccontextmanager
-    async def envoy(self, replica: str = "", spire: SpireAgent | None = None) -> AsyncIterator[Envoy]:
+    async def envoy(
+        self, replica: str = "", spire: SpireAgent | None = None, gateway: str = GATEWAY
+    ) -> AsyncIterator[Envoy]:
         """The gateway's Envoy, or a further one that shares its ports; its identity comes from files unless
         `spire` gives it."""
         admin = f"127.0.0.1:{free_port()}" if replica else self.admin
@@ -198,7 +215,7 @@ class Stage:
         for name, text in render_file_secrets(cluster="eu", trust_domain=domain, identity=identity).items():
             write_file(secrets / name, text)
         bootstrap = render_bootstrap(
-            node_id=f"{GATEWAY}.{replica}" if replica else GATEWAY,
+            node_id=f"{gateway}.{replica}" if replica else gateway,
             cluster="eu",
             trust_domain=domain,
             locality=Locality("eu"),
@@ -242,9 +259,11 @@ class Stage:
         finally:
             await manager.stop()
 
-    async def ask(self, port: int | None = None, host: str = "web.shop.global") -> str | int:
+    async def ask(
+        self, port: int | None = None, host: str = "web.shop.global", address: str = "127.0.0.1"
+    ) -> str | int:
         """Who answered a caller inside the cluster: a backend's name, or the status that isn't 200."""
-        url = f"http://127.0.0.1:{port or self.egress}/"
+        url = f"http://{address}:{port or self.egress}/"
         try:
             async with (
                 aiohttp.ClientSession() as session,

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import grpc
 import pytest
-import yaml
 from envoy.config.core.v3.health_check_pb2 import UNHEALTHY
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
@@ -68,11 +67,7 @@ class Gateway:
 @asynccontextmanager
 async def gateways(eu: Stage) -> AsyncIterator[list[Gateway]]:
     """An agent for fifty gateways, and all of them connected."""
-    settings = yaml.safe_load(eu.config.read_text())
-    (first,) = settings["gateways"]
-    sites = {f"gw-{number}": f"127.0.1.{number}" for number in range(1, COUNT + 1)}
-    settings["gateways"] = [{**first, "name": name, "address": address} for name, address in sites.items()]
-    eu.config.write_text(yaml.safe_dump(settings))
+    sites = eu.write_gateways(COUNT)
     credentials = grpc_channel_credentials(eu.pki.gateway("eu"))
     async with eu.agent(), AsyncExitStack() as stack:
         made = []
