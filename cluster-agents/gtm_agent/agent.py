@@ -59,6 +59,7 @@ from gtm_agent.selfprobe import SelfProbe
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sources.kubernetes import KubernetesSource
 from gtm_agent.sources.static import StaticSource
+from gtm_agent.stand_ins import StandIns
 from gtm_agent.summarize import place_of
 
 _log = structlog.get_logger()
@@ -123,6 +124,7 @@ class Agent:
             gateway.name: GatewayReplicas(gateway.name, self._board, self._gateways_changed)
             for gateway in own
         }
+        self._stand_ins = StandIns(settings.state_dir, self._desks)
         cache = AssignmentCache(settings.state_dir)
         self._relay = Relay(own, self._desks, self._identities.gateway, cache, registry)
         source = self._source
@@ -216,6 +218,7 @@ class Agent:
             LoopLag(self._registry).run(),
             self._observer.run(),
             self._relay.run_cache(),
+            self._stand_ins.run(),
             self._relay.public_keys.run(self._relay.keys_changed),
             self._edge.run(),
             self._balancers.run(),

@@ -54,6 +54,10 @@ class AssignmentCache:
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(self._path, hashlib.sha256(body).digest() + body, 0o600)
 
+    def remove(self) -> None:
+        """Have none from now on. Raises OSError."""
+        self._path.unlink(missing_ok=True)
+
     def load(self) -> tuple[XdsSnapshot, str] | None:
         """The assignment and the region; None where there is none that can be read."""
         try:

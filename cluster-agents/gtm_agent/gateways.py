@@ -52,7 +52,8 @@ class GatewayDesk:
         self._publish = publish
         self._on_change = on_change
         self._state = PhaseState()
-        self._memory = Memory()
+        self.memory = Memory()
+        """What it accepted and refused; another Envoy's may be put here before it comes."""
         self._wish: XdsSnapshot | None = None
         self._target: XdsSnapshot | None = None
         self._extensions: frozenset[str] = frozenset()
@@ -87,7 +88,7 @@ class GatewayDesk:
     @property
     def refused(self) -> Mapping[tuple[str, str], str]:
         """Type and name of what it was given something else for, because it refused it, and its words."""
-        return refused_resources(self._memory)
+        return refused_resources(self.memory)
 
     def inherit(self, serving: Serving) -> None:
         """What an earlier run knew; counts only until the gateway itself is heard."""
@@ -119,7 +120,7 @@ class GatewayDesk:
         """What the gateway acknowledged or refused, or that it came or went."""
         self._client = client
         if self._published is not None:
-            self._memory = remember(self._memory, self._published, client.versions, client.nacks)
+            self.memory = remember(self.memory, self._published, client)
         self._step()
         self._tell()
 
@@ -144,7 +145,7 @@ class GatewayDesk:
         self.close()
         loop = asyncio.get_running_loop()
         acknowledged: Acknowledged = self._client.acknowledged
-        target, self._memory = stand_in(self._target, self._memory)
+        target, self.memory = stand_in(self._target, self.memory)
         done = step(self._state, target, acknowledged, loop.time())
         self._state = done.state
         if done.publish is not self._published:
@@ -185,7 +186,7 @@ class GatewayDesk:
         return snapshot.digest() if snapshot else ""
 
     def _nack(self, type_url: str, message: str, now: float) -> Nack:
-        documents = blamed_documents(self._memory, type_url)
+        documents = blamed_documents(self.memory, type_url)
         known = self._nacks.get(type_url)
         if known is not None and (known.message, known.documents) == (message, documents):
             return known
@@ -194,7 +195,7 @@ class GatewayDesk:
     def _describe(self) -> GatewayStatus:
         now = round(time.time(), 3)
         # What something else stands in for is refused still, though the gateway has nothing to complain of.
-        refused = {unit[0]: blame.message for unit, blame in self._memory.blamed.items()}
+        refused = {unit[0]: blame.message for unit, blame in self.memory.blamed.items()}
         refused |= {type_url: refusal.message for type_url, refusal in self._client.nacks.items()}
         if self._unsound:
             refused[ASSIGNMENT] = self._unsound

@@ -13,6 +13,7 @@ import msgspec
 from gtm.model.report import GatewayStatus, SideTraffic
 from gtm.xds.board import SnapshotBoard
 from gtm.xds.faults import Settings, with_faults
+from gtm.xds.refusals import Memory
 from gtm.xds.resource import RUNTIME, XdsSnapshot
 from gtm.xds.status import ClientStatus
 from gtm_agent.gateways import GatewayDesk, Serving
@@ -63,6 +64,22 @@ class GatewayReplicas:
         found = [desk.status for desk in self._desks.values()]
         worst = min(found, key=_standing)
         return msgspec.structs.replace(worst, remaining=_together([each.remaining for each in found]))
+
+    @property
+    def memory(self) -> Memory:
+        """What the one that has been here longest accepted and refused."""
+        return next(iter(self._desks.values())).memory
+
+    @property
+    def holds_all(self) -> bool:
+        """Whether each has all that it should, down to routes, which a new Envoy asks for last."""
+        status = self.status
+        return status.applied_digest == status.wanted_digest and "RouteConfiguration" in status.versions
+
+    def recall(self, accepted: XdsSnapshot) -> None:
+        """What an earlier run had stand in for refused content."""
+        for desk in self._desks.values():
+            desk.memory = Memory(accepted=accepted.resources)
 
     def inherit(self, serving: Serving) -> None:
         """What an earlier run knew; counts only until the gateway itself is heard."""
@@ -144,6 +161,8 @@ class GatewayReplicas:
         """A new one counts as serving what the others serve until it is heard itself: clients are sent to it
         once its listeners are open."""
         desk = self._open(node_id)
+        # It may be a newer Envoy, so it is asked itself about what the others refused.
+        desk.memory = Memory(accepted=self.memory.accepted)
         desk.inherit(self.serving)
         desk.greet(self._built_with.pop(node_id, frozenset()))
         desk.hold_back(self._fault)

@@ -4,6 +4,8 @@
 Pure. One gateway's memory: what it last accepted of each type, and which patched content it refused. That
 content is replaced by what was accepted before until it changes, so that other services' routes go on, and a
 gateway that restarts gets what it had. Refusals of anything that no patch is in are none of its business.
+
+Envoy doesn't say which patch it refuses. Where several are new, all are replaced, and then tried one by one.
 """
 
 from collections.abc import Iterator, Mapping
@@ -16,7 +18,8 @@ from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.names import PATCHES_METADATA
-from gtm.xds.subscription import Refusal
+from gtm.xds.scoped_filters import as_before, documents_in
+from gtm.xds.status import ClientStatus
 from gtm.xds.tables import Host, Table, read_table, write_table
 
 _KINDS = {
@@ -25,16 +28,20 @@ _KINDS = {
     ROUTE: route_pb2.RouteConfiguration,
 }
 Unit = tuple[str, str, str]
-"""Type, resource, and the virtual host in it ('' = the resource itself)."""
+"""Type, resource, and the virtual host in it or whose HTTP filters ('' = the resource itself)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Blame:
-    """Refused content, the gateway's words, and the EnvoyFilters whose patches are new in it."""
+    """Refused content, the gateway's words, and the EnvoyFilters whose patches are new in it.
+
+    Not `sure`: others were new beside them, so it is to be tried again alone.
+    """
 
     content: bytes
     message: str
     documents: tuple[str, ...]
+    sure: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,35 +52,63 @@ class Memory:
     blamed: Mapping[Unit, Blame] = field(default_factory=dict)
 
 
-def remember(
-    memory: Memory, published: XdsSnapshot, whole: Mapping[str, str], refusals: Mapping[str, Refusal]
-) -> Memory:
-    """Take in what a gateway said: types that it holds `whole`, and what it refuses."""
-    held = {kind: published.of(kind) for kind in _KINDS if kind in whole and published.of(kind)}
-    if any(memory.accepted.get(kind) is not found for kind, found in held.items()):
-        memory = replace(memory, accepted={**memory.accepted, **held})
-    found: dict[Unit, Blame] = {}
-    for kind in refusals.keys() & _KINDS.keys():
-        found |= _blame(memory, published, kind, refusals[kind])
-    if all(memory.blamed.get(unit) == blame for unit, blame in found.items()):
-        return memory
+def remember(memory: Memory, published: XdsSnapshot, client: ClientStatus) -> Memory:
+    """Take in what a gateway said: types that it holds wholly, and what it refuses."""
+    for kind in _KINDS:
+        if kind in client.versions and published.of(kind):
+            memory = _take_acceptance(memory, kind, published.of(kind))
+        refusal = client.nacks.get(kind)
+        for name, version in refusal.resources.items() if refusal else ():
+            resource = published.of(kind).get(name)
+            # Of an older one it says nothing: what is under way may be fine.
+            if refusal and resource is not None and resource.version == version:
+                holds = name in client.acknowledged.get(kind, {})
+                memory = _take_refusal(memory, resource, refusal.message, holds=holds)
+    return memory
+
+
+def _take_acceptance(memory: Memory, kind: str, held: Mapping[str, Resource]) -> Memory:
+    """What it holds is blamed no more, and of each resource the next suspect is to be tried alone."""
+    blamed: dict[Unit, Blame] = {}
+    tried: dict[str, tuple[str, ...]] = {}
+    for unit, blame in memory.blamed.items():
+        name = unit[1]
+        if unit[0] == kind and name in held:
+            if _content(held[name], unit) == blame.content:
+                continue
+            is_due = not blame.sure and (kind, name, "") not in memory.blamed
+            if is_due and tried.setdefault(name, blame.documents) == blame.documents:
+                continue
+        blamed[unit] = blame
+    return Memory(accepted={**memory.accepted, kind: held}, blamed=blamed)
+
+
+def _take_refusal(memory: Memory, resource: Resource, message: str, *, holds: bool) -> Memory:
+    """`holds`: the gateway has some version of it. Where it isn't known which, that one is left to serve."""
+    kind, name = resource.type_url, resource.name
+    known = memory.accepted.get(kind, {})
+    before, found = known.get(name), dict[Unit, Blame]()
+    if kind == ROUTE:
+        found = _among_suspects(dict(_blame_hosts(resource, before, message)))
+        if found and before is None and not holds and (kind, name, "") not in found:
+            nothing = write_table(read_table(resource), {}).resource
+            memory = replace(memory, accepted={**memory.accepted, kind: {**known, name: nothing}})
+        return replace(memory, blamed={**memory.blamed, **found})
+    now, old = _marks(kind, resource.body), _marks(kind, before.body) if before else {}
+    if kind == LISTENER and (before is not None or not holds):
+        new = [document for document in sorted(now) if now[document] != old.get(document)]
+        sure = before is not None and len(new) == 1
+        for document in filter(documents_in(resource).__contains__, new):
+            blame = Blame(content=now[document].encode(), message=message, documents=(document,), sure=sure)
+            found[kind, name, document] = blame
+    if now and not found:
+        found[kind, name, ""] = Blame(content=resource.body, message=message, documents=_new_marks(now, old))
     return replace(memory, blamed={**memory.blamed, **found})
 
 
-def _blame(
-    memory: Memory, published: XdsSnapshot, kind: str, refusal: Refusal
-) -> Iterator[tuple[Unit, Blame]]:
-    for name, version in refusal.resources.items():
-        resource = published.of(kind).get(name)
-        if resource is None or resource.version != version:
-            continue  # an older one: what is under way may be fine
-        before = memory.accepted.get(kind, {}).get(name)
-        if kind == ROUTE:
-            yield from _blame_hosts(resource, before, refusal.message)
-            continue
-        documents = _new_marks(_marks(kind, resource.body), _marks(kind, before.body) if before else {})
-        if documents:
-            yield (kind, name, ""), Blame(content=resource.body, message=refusal.message, documents=documents)
+def _among_suspects(found: Mapping[Unit, Blame]) -> dict[Unit, Blame]:
+    sure = len({blame.documents for blame in found.values()}) == 1
+    return {unit: replace(blame, sure=sure) for unit, blame in found.items()}
 
 
 def _blame_hosts(resource: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
@@ -128,32 +163,34 @@ def stand_in(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
         return target, memory
     resources = {kind: dict(target.of(kind)) for kind in _KINDS}
     kept: dict[Unit, Blame] = {}
-    tables = {name: read_table(resource) for name, resource in target.of(ROUTE).items()}
-    for unit, blame in memory.blamed.items():
-        kind, name, _ = unit
-        resource = target.of(kind).get(name)
-        if resource is None or _content(resource, tables.get(name), unit) != blame.content:
+    # A listener is refused as a whole only once filters in it are exchanged, so these come first.
+    for unit, blame in sorted(memory.blamed.items(), key=lambda item: not item[0][2]):
+        kind, name, part = unit
+        resource = resources[kind].get(name)
+        if resource is None or _content(resource, unit) != blame.content:
             continue
         kept[unit] = blame
         before = memory.accepted.get(kind, {}).get(name)
-        if kind != ROUTE and before is not None:
+        if kind == LISTENER and part:
+            resources[kind][name] = as_before(resource, part, before)
+        elif kind != ROUTE and before is not None:
             resources[kind][name] = before
-    for name, table in tables.items():
-        units = [unit for unit in kept if unit[:2] == (ROUTE, name)]
+    for name, resource in target.of(ROUTE).items():
+        hosts = [unit[2] for unit in kept if unit[:2] == (ROUTE, name)]
         before = memory.accepted.get(ROUTE, {}).get(name)
-        if units and before is not None:
-            resources[ROUTE][name] = _mixed(table, read_table(before), [host for _, _, host in units])
+        if hosts and before is not None:
+            resources[ROUTE][name] = _mixed(read_table(resource), read_table(before), hosts)
     changed = XdsSnapshot(position=target.position, resources={**target.resources, **resources})
     return (changed if kept else target), replace(memory, blamed=kept)
 
 
-def _content(resource: Resource, table: Table | None, unit: Unit) -> bytes | None:
-    kind, _, host = unit
+def _content(resource: Resource, unit: Unit) -> bytes | None:
+    kind, _, part = unit
     if kind != ROUTE:
-        return resource.body
-    if not host:
+        return _marks(kind, resource.body).get(part, "").encode() if part else resource.body
+    if not part:
         return _around(resource)
-    found = table.hosts.get(host) if table is not None else None
+    found = read_table(resource).hosts.get(part)
     return found.body if found is not None else None
 
 
@@ -175,5 +212,6 @@ def refused_resources(memory: Memory) -> Mapping[tuple[str, str], str]:
 
 def blamed_documents(memory: Memory, kind: str) -> tuple[str, ...]:
     """EnvoyFilters that answer for what is refused of a type."""
-    found = {name for unit, blame in memory.blamed.items() if unit[0] == kind for name in blame.documents}
-    return tuple(sorted(found))
+    blames = [blame for unit, blame in memory.blamed.items() if unit[0] == kind]
+    named = [blame for blame in blames if blame.sure] or blames
+    return tuple(sorted({name for blame in named for name in blame.documents}))

@@ -15,8 +15,10 @@ _REMOVED = "[redacted]"
 _PEM = re.compile(r"-----BEGIN .*?(?:-----END [^-]*-----|\Z)", re.DOTALL)
 # Envoy quotes whole resources, as protobuf text or JSON.
 _INLINE = re.compile(
-    r"""((?:inline_?(?:bytes|string)|private_?key)"?\s*:\s*)"(?:[^"\\]|\\.)*(?:"|\Z)""", re.I | re.S
+    r"""((?:inline_?(?:bytes|string|code)|private_?key)"?\s*:\s*)"(?:[^"\\]|\\.)*(?:"|\Z)""", re.I | re.S
 )
+# Lua names a script by how it begins, and quotes the text at which it stumbles.
+_SCRIPT = re.compile(r"""(\[string )".*?(?:"(?=\]:\d)|\Z)|( near )'(?:["']|\[=*\[)[^\n]*""", re.S)
 _BASE64 = re.compile(r"[A-Za-z0-9+/_=-]{64,}")
 
 
@@ -93,5 +95,6 @@ def redact(message: str) -> str:
     """A client's error text without keys, certificates and inline data, cut to MESSAGE_LIMIT characters."""
     clean = _PEM.sub(_REMOVED, message)
     clean = _INLINE.sub(rf'\1"{_REMOVED}"', clean)
+    clean = _SCRIPT.sub(rf"\1\2{_REMOVED}", clean)
     clean = _BASE64.sub(_REMOVED, clean)
     return clean if len(clean) <= MESSAGE_LIMIT else clean[: MESSAGE_LIMIT - 1] + "…"

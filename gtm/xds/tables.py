@@ -15,8 +15,8 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.resource import ROUTE, Resource, make_resource
 from gtm.xds.resources.names import is_service
 
-_KEPT_BYTES = 1 << 14
-"""Of a larger virtual host nothing is kept: few are, and each of their changes would stay in memory."""
+_KEPT_BYTES = 1 << 12
+"""Of a larger virtual host nothing is kept, so that all that are, former versions too, stay below 64 MiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +57,7 @@ class Composition:
     waiting: frozenset[str]
 
 
-@lru_cache(maxsize=4)
+@lru_cache(maxsize=8)
 def read_table(resource: Resource) -> Table:
     """Take a route configuration apart; once for all gateways of a cluster."""
     return Table(resource=resource, hosts={host.name: host for host in read_hosts(resource)})
@@ -88,8 +88,8 @@ def _read_host(body: bytes) -> Host:
     return Host(name=host.name, body=body, listed=listed, domains=frozenset(listed), clusters=clusters)
 
 
-_kept_part = lru_cache(maxsize=1 << 14)(_read_part)
-_kept_host = lru_cache(maxsize=1 << 14)(_read_host)
+_kept_part = lru_cache(maxsize=1 << 12)(_read_part)
+_kept_host = lru_cache(maxsize=1 << 12)(_read_host)
 
 
 def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:

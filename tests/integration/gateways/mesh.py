@@ -163,7 +163,7 @@ class Site:
     def _on_status(self, _view: str, _node: str, status: ClientStatus) -> None:
         self.status = status
         if self.state.published is not None:
-            self.memory = remember(self.memory, self.state.published, status.versions, status.nacks)
+            self.memory = remember(self.memory, self.state.published, status)
         self.refusals += [refusal.message for refusal in status.nacks.values()]
         if status.connected:
             self._step()

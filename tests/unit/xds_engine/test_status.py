@@ -21,6 +21,9 @@ KEY = f"-----BEGIN PRIVATE KEY-----\n{SECRET_TEXT}\n-----END PRIVATE KEY-----\n"
         f'private_key {{ inline_bytes: "{SECRET_TEXT}',
         f'{{"privateKey":{{"inlineBytes":"{SECRET_TEXT}"}}}}',
         f"blob {SECRET_TEXT * 3} end",
+        f"""script load error: [string "local key="{SECRET_TEXT}" end"]:1: '<eof>' expected near 'end' """,
+        f"""script load error: [string "x..."]:3: unfinished string near '"{SECRET_TEXT}' """,
+        f'inline_code: "{SECRET_TEXT}"',
         "x" * 490 + KEY,
     ],
 )

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: Apache-2.0
+"""HTTP filters that documents bring for some services, in the listeners that all services share. Pure.
+
+Owns how one document's are exchanged while all else in a listener stays; never says whose are at fault. They
+are known by how gtm.xds.patches puts them in: switched off, and named after their document.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from http import HTTPStatus
+
+from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
+from envoy.extensions.filters.http.fault.v3 import fault_pb2
+from envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2 import (
+    HttpConnectionManager,
+    HttpFilter,
+)
+
+from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resources.names import PATCHES_METADATA
+from gtm.xds.resources.wrap import pack
+
+
+def documents_in(listener: Resource) -> set[str]:
+    """EnvoyFilters that have such filters there."""
+    managers = _managers(listener_pb2.Listener.FromString(listener.body))
+    return {_document(each) for _, manager in managers for each in manager.http_filters} - {""}
+
+
+@lru_cache(maxsize=64)
+def as_before(listener: Resource, document: str, before: Resource | None) -> Resource:
+    """The listener with a document's filters as they were `before`, or without them where there were none.
+
+    `before` None = it isn't known what they were. They may have kept somebody out, so the services that they
+    are for answer 503.
+    """
+    message = listener_pb2.Listener.FromString(listener.body)
+    old = listener_pb2.Listener.FromString(before.body if before else b"")
+    former = next(filter(None, (_brought(manager, document) for _, manager in _managers(old))), [])
+    for carrier, manager in _managers(message):
+        others = former if before else [_closed(each.name) for each in _brought(manager, document)]
+        _exchange(manager, document, others)
+        carrier.typed_config.CopyFrom(pack(manager))
+    marks, old_marks = (each.metadata.filter_metadata[PATCHES_METADATA].fields for each in (message, old))
+    del marks[document]
+    if document in old_marks:
+        marks[document].CopyFrom(old_marks[document])
+    return make_resource(LISTENER, listener.name, message)
+
+
+def _managers(
+    message: listener_pb2.Listener,
+) -> Iterator[tuple[listener_components_pb2.Filter, HttpConnectionManager]]:
+    for chain in message.filter_chains:
+        for carrier in chain.filters:
+            manager = HttpConnectionManager()
+            if carrier.typed_config.Unpack(manager):
+                yield carrier, manager
+
+
+def _document(part: HttpFilter) -> str:
+    """Whose it is; '' = it is no such filter."""
+    _, space, key = part.name.rpartition(" ")
+    return f"EnvoyFilter/{key}" if space and part.disabled else ""
+
+
+def _brought(manager: HttpConnectionManager, document: str) -> list[HttpFilter]:
+    return [each for each in manager.http_filters if _document(each) == document]
+
+
+def _exchange(manager: HttpConnectionManager, document: str, others: Sequence[HttpFilter]) -> None:
+    """One for one, so that each keeps its place among the rest; the last place takes all that are left."""
+    places = [index for index, each in enumerate(manager.http_filters) if _document(each) == document]
+    for number, index in reversed(list(enumerate(places))):
+        del manager.http_filters[index]
+        for other in reversed(others[number : None if index == places[-1] else number + 1]):
+            manager.http_filters.insert(index, other)
+
+
+def _closed(name: str) -> HttpFilter:
+    fault = fault_pb2.HTTPFault()
+    fault.abort.http_status = HTTPStatus.SERVICE_UNAVAILABLE
+    fault.abort.percentage.numerator = 100
+    return HttpFilter(name=name, disabled=True, typed_config=pack(fault))

@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One team's EnvoyFilter that Envoy refuses, beside another team's service, through restarts of all."""
+
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from gtm.policy.load import load_documents
+from gtm.store import keys
+from gtm.store.codec import encode
+from gtm.store.protocol import Put
+from tests.integration.agent.stage import GATEWAY, SmallManager, Stage, stage
+from tests.integration.gateways.test_envoy_filter import BAD_ROUTE, lua
+from tests.support.envoy import eventually
+from tests.support.gateway_world import service_document
+
+pytestmark = pytest.mark.integration
+
+SECRET = "hunter3"
+BAD_SCRIPT = lua("bad").replace("function", f"key='{SECRET}' function(", 1)
+FILTER = """apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {namespace: %s, name: own}
+spec:
+  configPatches:%s"""
+
+
+class Teams:
+    """`shop` and `pay`, each with a service `web` and one EnvoyFilter."""
+
+    def __init__(self, eu: Stage, manager: SmallManager) -> None:
+        self.eu, self._manager = eu, manager
+
+    async def write(self, **patches: str) -> None:
+        documents, findings = load_documents("\n---\n".join(FILTER % each for each in patches.items()))
+        assert not findings
+        puts = [Put(keys.document(each.key), encode(each)) for each in documents]
+        await self._manager.store.commit((), puts)
+
+    async def come_to(self, shop: str | int, pay: str, *blamed: str) -> None:
+        """Wait until clients get these words of the teams' scripts, or this status."""
+
+        async def so() -> bool:
+            status = self._manager.world.gateways.get("eu", {}).get(GATEWAY)
+            named = tuple(name for nack in status.nacks for name in nack.documents) if status else ()
+            return (await self._ask("shop"), await self._ask("pay"), named) == (shop, pay, blamed)
+
+        await eventually(so, f"shop {shop}, pay {pay}, blamed {blamed}")
+
+    async def _ask(self, team: str) -> str | int:
+        url, headers = f"http://127.0.0.1:{self.eu.public}/", {"host": f"web.{team}.example.com"}
+        try:
+            async with aiohttp.ClientSession() as session, session.get(url, headers=headers) as answer:
+                return answer.headers.get("x-lua", answer.status) if answer.ok else answer.status
+        except aiohttp.ClientError:
+            return 0
+
+
+@pytest.fixture
+async def teams(tmp_path: Path) -> AsyncIterator[Teams]:
+    async with stage(tmp_path) as eu, eu.manager() as manager:
+        endpoints = [{"address": each.address, "port": each.port} for each in eu.backends]
+        eu.further.append({"namespace": "pay", "name": "web", "port": 80, "endpoints": endpoints})
+        eu.write_config()
+        document = service_document("pay/web", ["web.pay.example.com"])
+        await manager.store.commit((), [Put(keys.document(document.key), encode(document))])
+        yield Teams(eu, manager)
+
+
+@pytest.mark.parametrize(
+    ("bad", "closed"), [(BAD_SCRIPT, 503), (lua("first") + BAD_ROUTE, 404)], ids=["script", "route"]
+)
+async def test_a_refused_filter_costs_no_other_service_anything(teams: Teams, bad: str, closed: int) -> None:
+    eu, blamed = teams.eu, "EnvoyFilter/shop/own"
+    kept = eu.folder / "state" / "accepted"
+    await teams.write(shop=lua("first"), pay=lua("first"))
+    async with eu.agent():
+        async with eu.envoy():
+            await teams.come_to("first", "first")
+            await teams.write(shop=bad, pay=lua("second"))
+            await teams.come_to("first", "second", blamed)
+        async with eu.envoy("another-pod"):
+            await teams.write(pay=lua("third"))
+            await teams.come_to("first", "third", blamed)
+            await eu.until(lambda: any(kept.rglob("*.bin")), "what stands in is on disk")
+    async with eu.agent(), eu.envoy():
+        await teams.write(pay=lua("fourth"))
+        await teams.come_to("first", "fourth", blamed)
+    shutil.rmtree(kept)
+    async with eu.agent(), eu.envoy():
+        await teams.come_to(closed, "fourth", blamed)
+        await eu.until(lambda: any(kept.rglob("*.bin")), "it is on disk again")
+        await teams.write(shop=lua("mended"))
+        await teams.come_to("mended", "fourth")
+        await eu.until(lambda: not any(kept.rglob("*.bin")), "nothing is kept")
+    assert SECRET not in (eu.folder / "agent.log").read_text()
+
+
+async def test_a_filter_that_was_never_accepted_is_left_out(teams: Teams) -> None:
+    await teams.write(pay=lua("first"))
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, "first")
+        await teams.write(shop=BAD_SCRIPT, pay=lua("second"))
+        await teams.come_to(200, "second", "EnvoyFilter/shop/own")
