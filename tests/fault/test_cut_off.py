@@ -9,9 +9,12 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(170)]
 
 
 async def test_no_request_fails_while_a_cluster_is_cut_off_and_nothing_is_lost_afterwards() -> None:
-    """The quick form of `make endurance`: one event follows the other without a pause."""
+    """The quick form of `make endurance`: one event follows the other without a pause.
+
+    So many requests that the other cluster leaves one gateway out before the next is restarted.
+    """
     steps: list[str] = []
-    outcome = await run(3, per_second=40, say=steps.append)
+    outcome = await run(3, per_second=120, say=steps.append)
     assert not outcome.faults, "\n".join([*steps, *outcome.faults])
     assert outcome.requests.keys() == {"eu web.shop.global", "us cart.shop.global"}
     assert min(outcome.requests.values()) > 20

@@ -218,7 +218,7 @@ class OutlierDetectionPart(Part):
     split_external_local_origin_errors: bool | None = None
     """Whether errors of connections are counted by themselves; absent = true."""
     consecutive_local_origin_failures: Count | None = None
-    """Failed connections one after another; absent = 5."""
+    """Failed connections one after another; absent = 3."""
     consecutive_gateway_errors: Count | None = None
     """Answers 502, 503 or 504 in a row; absent = `consecutive5xxErrors` or 3; 0 = never for these."""
     consecutive5xx_errors: Count | None = Field(default=None, alias="consecutive5xxErrors")

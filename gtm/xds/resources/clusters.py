@@ -217,7 +217,9 @@ def outlier_detection() -> outlier_detection_pb2.OutlierDetection:
     # healthy endpoint in EDS isn't taken back before its ejection ends.
     return outlier_detection_pb2.OutlierDetection(
         split_external_local_origin_errors=True,
-        consecutive_local_origin_failure=uint32(5),
+        # Fewer than a request has tries. In a rolling restart one gateway is still left out when the other
+        # goes: only once both are does the last try reach the first again.
+        consecutive_local_origin_failure=uint32(3),
         enforcing_consecutive_local_origin_failure=uint32(100),
         consecutive_gateway_failure=uint32(3),
         enforcing_consecutive_gateway_failure=uint32(100),
