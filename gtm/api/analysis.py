@@ -15,6 +15,7 @@ from gtm.api.manager import Manager
 from gtm.api.preparation import findings_of, laid_over
 from gtm.model.world import World
 from gtm.policy.analyze import RULES
+from gtm.policy.dead_ends import with_dead_ends_as_errors
 from gtm.policy.finding import Severity, described, gravest_first, rule_of
 from gtm.policy.implied import is_implied
 from gtm.policy.load import Loaded, load_text
@@ -76,7 +77,7 @@ def analysis_of(world: World, text: str | None, *, connected: bool = True) -> An
     loaded = Loaded([], [], {}) if text is None else load_text(text)
     wanted = laid_over(world, loaded.documents)
     documents = list(wanted.documents.values())
-    found = findings_of(documents, world.created, told=loaded.findings)
+    found = with_dead_ends_as_errors(findings_of(documents, world.created, told=loaded.findings))
     found += reported.reported_findings(world, wanted, connected=connected)
     return Analysis(
         documents=sum(not is_implied(document) for document in documents),

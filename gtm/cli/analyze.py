@@ -26,7 +26,9 @@ from gtm.cli.output import (
     show,
 )
 from gtm.cli.sarif import Placed, render_sarif
+from gtm.model.document import GlobalService
 from gtm.policy.analyze import RULES
+from gtm.policy.dead_ends import with_dead_ends_as_errors
 from gtm.policy.finding import Finding, Severity, described, rule_of
 from gtm.policy.load import load_text
 
@@ -50,6 +52,9 @@ FilesOption = Annotated[
     list[Path] | None,
     typer.Option("--file", "-f", metavar="FILE", help="YAML or JSON; '-' reads standard input."),
 ]
+FailOnOption = Annotated[
+    Severity, typer.Option("--fail-on", help="Exit 1 on findings this grave, or graver.")
+]
 LiveOption = Annotated[
     bool, typer.Option("--live", help="Judge the files as if they were applied to the fleet; asks a manager.")
 ]
@@ -68,6 +73,7 @@ class _Judged:
 async def analyze(
     file: FilesOption = None,
     live: LiveOption = False,
+    fail_on: FailOnOption = Severity.ERROR,
     output: ReportOption = Report.TABLE,
     api: ApiOption = None,
     identity: IdentityOption = None,
@@ -78,6 +84,9 @@ async def analyze(
     With files alone no manager is asked. Without files, or with --live, a manager judges the stored documents
     with the files laid over them, and knows what clusters report: subsets without endpoints, ports nobody
     serves, services nobody exports, and what gateways refuse. Nothing is written.
+
+    A route to a host or subset that no document defines is an error, though `gtm apply` only warns of it. In
+    files without any GlobalService, judged alone, it is a warning.
 
     Examples:
 
@@ -95,13 +104,17 @@ async def analyze(
     else:
         judged = await _ask(api_client(api, identity, token_file), text if files else None)
     _report(judged, files, parts, output)
-    if any(finding.severity is Severity.ERROR for finding in judged.findings):
+    rank = list(Severity).index
+    if any(rank(finding.severity) <= rank(fail_on) for finding in judged.findings):
         raise typer.Exit(EXIT_FAILED)
 
 
 def _judge(text: str) -> _Judged:
     loaded = load_text(text)
     findings = findings_of(loaded.documents, {}, told=loaded.findings)
+    # Files without any service are plainly a part of a fleet: what they lead to is written elsewhere.
+    if any(isinstance(document, GlobalService) for document in loaded.documents):
+        findings = with_dead_ends_as_errors(findings)
     return _Judged(len(loaded.documents), described(RULES), [loaded.locate(each) for each in findings])
 
 

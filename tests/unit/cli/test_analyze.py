@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What `gtm analyze` fails on, and that routes to nothing refuse no change."""
+
+import pytest
+from typer.testing import CliRunner
+
+from gtm.api.analysis import analysis_of
+from gtm.api.preparation import laid_over, prepare, prepare_text
+from gtm.cli.app import app
+from gtm.model.world import World
+from gtm.policy.load import load_documents
+from tests.unit.api.test_analysis import CANARY, SERVICE, SUBSETS, V2, routes
+
+ROUTE = """---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: web, namespace: shop}
+spec:
+  parentRefs: [{group: "", kind: Service, name: web}]
+  rules: [{backendRefs: [{name: wbe, port: 80}]}]
+"""
+MISSPELT = routes("http: [{route: [{destination: {host: wbe}}]}]")
+DEAD_ENDS = [CANARY, MISSPELT, ROUTE]
+DEAD_ENDS += [text.replace("http:", "tcp:").replace("HTTPRoute", "TCPRoute") for text in DEAD_ENDS]
+
+
+def _code(text: str, *flags: str) -> int:
+    return CliRunner().invoke(app, ["analyze", "-f", "-", *flags], input=text).exit_code
+
+
+@pytest.mark.parametrize("text", DEAD_ENDS)
+def test_a_route_to_nothing_is_an_error_that_refuses_no_change(text: str) -> None:
+    assert (_code(SERVICE + text), _code(text)) == (1, 0)
+    world = laid_over(World(), load_documents(SERVICE)[0])
+    live = analysis_of(world, text).findings
+    assert ("error", "traffic-rules-unfit") in [(each.severity, each.rule) for each in live]
+    assert not prepare_text(world, text).refused
+
+
+def test_subsets_may_be_deleted_before_their_routes() -> None:
+    documents, _ = load_documents(SUBSETS + SERVICE + CANARY)
+    assert not prepare(laid_over(World(), documents), [], [documents[0].key]).refused
+
+
+@pytest.mark.parametrize(("level", "code"), [("error", 0), ("warning", 1), ("info", 1), ("other", 2)])
+def test_a_warning_fails_only_where_that_is_asked_for(level: str, code: int) -> None:
+    copies = routes(f"http: [{{route: [{{destination: {{host: web}}}}], mirrors: [{{{V2}}}]}}]")
+    assert _code(SERVICE + copies, "--fail-on", level) == code
