@@ -234,6 +234,11 @@ def fail(code: int, *lines: str) -> NoReturn:
     raise typer.Exit(code)
 
 
+def remark(line: str) -> None:
+    """Say something on standard error, beside what a command prints."""
+    sys.stderr.write(f"gtm: {line}\n")
+
+
 def exit_code(error: BaseException) -> int | None:
     """The documented exit code of an error of ours, or None for a fault of the program."""
     match error:

@@ -2,7 +2,8 @@
 """`gtm xds status|config|bootstrap`: the gateways' side. Owns their tables; never talks xDS itself."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -23,6 +24,7 @@ from gtm.cli.output import (
     dial_address,
     emit,
     make_table,
+    remark,
     show,
     sync_command,
 )
@@ -46,6 +48,9 @@ from gtm.xds.resource import SECRET
 Held = Mapping[tuple[str, str], HeldResource]
 
 _ADMIN_S = 10.0
+# As deploy/systemd/agent.yaml has them.
+_AGENT = "unix:/run/gtm/xds.sock"
+_IDENTITY = "/etc/gtm/identity/gateway"
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -158,7 +163,8 @@ async def _config_dump(admin: str) -> dict[str, Any]:
 
 
 FolderOption = Annotated[
-    Path | None, typer.Option("--identity", metavar="DIR", help="The gateway's identity folder.")
+    Path | None,
+    typer.Option("--identity", metavar="DIR", help=f"The gateway's identity folder; none = {_IDENTITY}."),
 ]
 MountedOption = Annotated[
     bool, typer.Option("--mounted-secret", help="The folder is a mounted Secret: tls.crt, tls.key, ca.crt.")
@@ -171,88 +177,124 @@ SpireOption = Annotated[
         help="Instead of a folder, a SPIRE agent's socket: Envoy takes its identity there, and each renewal.",
     ),
 ]
+NodeOption = Annotated[
+    str, typer.Option("--node", help="The gateway's name in agent.yaml; none = CLUSTER-gw-1.")
+]
+DomainOption = Annotated[
+    str,
+    typer.Option("--trust-domain", help="The cluster's; none = the identity's, or else CLUSTER.example.com."),
+]
+AgentOption = Annotated[
+    str, typer.Option("--agent", metavar="ADDRESS:PORT", help=f"The agent's xds.listen; none = {_AGENT}.")
+]
+AdminOption = Annotated[str, typer.Option("--admin", metavar="ADDRESS:PORT", help="Envoy's admin.")]
+SecretsOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--secrets",
+        metavar="DIR",
+        help="Write there the two files through which Envoy follows the renewal of its identity.",
+    ),
+]
+LoadOption = Annotated[
+    bool, typer.Option(help="Have it report its load. An Envoy older than 1.37 doesn't start with it.")
+]
+MetricsOption = Annotated[
+    str,
+    typer.Option(
+        "--metrics",
+        metavar="ADDRESS:PORT",
+        help="Where Prometheus may ask for /metrics, in plaintext and for nothing else; none = nowhere.",
+    ),
+]
 
 
 @app.command()
 @sync_command
 def bootstrap(
-    node: Annotated[str, typer.Option("--node", help="The gateway's name in agent.yaml.")],
-    cluster: Annotated[str, typer.Option("--cluster", help="Its cluster.")],
-    trust_domain: Annotated[str, typer.Option("--trust-domain", help="The cluster's trust domain.")],
-    agent: Annotated[str, typer.Option("--agent", metavar="ADDRESS:PORT", help="The agent's xds.listen.")],
-    region: Annotated[str, typer.Option("--region", help="Its region.")],
+    cluster: Annotated[str, typer.Option("--cluster", help="The gateway's cluster.")],
+    node: NodeOption = "",
+    trust_domain: DomainOption = "",
+    agent: AgentOption = "",
+    region: Annotated[str, typer.Option("--region", help="Its region; none = the cluster's name.")] = "",
     identity: FolderOption = None,
     mounted: MountedOption = False,
     spire: SpireOption = None,
     zone: Annotated[str, typer.Option("--zone", help="Its zone.")] = "",
-    admin: Annotated[
-        str, typer.Option("--admin", metavar="ADDRESS:PORT", help="Envoy's admin.")
-    ] = "127.0.0.1:9901",
-    secrets: Annotated[
-        Path | None,
-        typer.Option(
-            "--secrets",
-            metavar="DIR",
-            help="Write there the two files through which Envoy follows the renewal of its identity.",
-        ),
-    ] = None,
-    load_reports: Annotated[
-        bool,
-        typer.Option(help="Have it report its load. An Envoy older than 1.40 may not start with it."),
-    ] = True,
-    metrics: Annotated[
-        str,
-        typer.Option(
-            "--metrics",
-            metavar="ADDRESS:PORT",
-            help="Where Prometheus may ask for /metrics, in plaintext and for nothing else; none = nowhere.",
-        ),
-    ] = "",
+    admin: AdminOption = "127.0.0.1:9901",
+    secrets: SecretsOption = None,
+    load_reports: LoadOption = True,
+    metrics: MetricsOption = "",
 ) -> None:
-    """Print an Envoy bootstrap that gets everything from the cluster's agent.
+    """Print an Envoy bootstrap that gets everything from the cluster's agent; stderr tells what is assumed.
 
     With neither --secrets nor --spire, Envoy keeps the identity it started with until it is restarted.
 
-    Examples:
-
-    gtm xds bootstrap --node eu-gw-1 --cluster eu --trust-domain eu.example.com --region eu
-    --agent 10.0.0.8:18001 --identity /etc/gtm/gateway --secrets /etc/gtm/envoy-secrets > envoy.json
-
-    gtm xds bootstrap --node eu-gw-1 --cluster eu --trust-domain eu.example.com --region eu
-    --agent 10.0.0.8:18001 --spire /run/spire/agent.sock > envoy.json
+    Example: gtm xds bootstrap --cluster eu --secrets /etc/gtm/envoy-secrets > envoy.json
     """
-    try:
+    source = _source(identity, spire, filed=mounted or secrets is not None)
+    trust_domain = trust_domain or _trust_domain(source, cluster)
+    with _addresses_checked():
         text = render_bootstrap(
-            node_id=node,
+            node_id=node or _assume("--node", f"{cluster}-gw-1"),
             cluster=cluster,
             trust_domain=trust_domain,
-            locality=Locality(region, zone),
-            agent_address=agent,
-            identity=_source(identity, spire, filed=mounted or secrets is not None),
+            locality=Locality(region or _assume("--region", cluster), zone),
+            agent_address=agent or _assume("--agent", _AGENT),
+            identity=source,
             mounted=mounted,
             admin=admin,
             secrets=secrets,
             load_reports=load_reports,
             metrics=metrics,
         )
+    _write_secrets(secrets, source, cluster, trust_domain, mounted=mounted)
+    emit(text)
+
+
+@contextmanager
+def _addresses_checked() -> Iterator[None]:
+    try:
+        yield
     except ValueError as error:
         raise ConfigError([f"--agent, --admin, --metrics: {error}"]) from error
-    if identity is not None and secrets is not None:
-        files = render_file_secrets(
-            cluster=cluster, trust_domain=trust_domain, identity=identity, mounted=mounted
-        )
-        secrets.mkdir(parents=True, exist_ok=True)
-        for name, content in files.items():
-            (secrets / name).write_text(content)
-    emit(text)
+
+
+def _write_secrets(
+    folder: Path | None, source: Path | SpireAgent, cluster: str, trust_domain: str, *, mounted: bool
+) -> None:
+    if folder is None or isinstance(source, SpireAgent):
+        return
+    files = render_file_secrets(cluster=cluster, trust_domain=trust_domain, identity=source, mounted=mounted)
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, content in files.items():
+        (folder / name).write_text(content)
+
+
+def _assume(option: str, value: str, note: str = "") -> str:
+    remark(f"assuming {option} {value}" + (f" ({note})" if note else ""))
+    return value
+
+
+def _trust_domain(source: Path | SpireAgent, cluster: str) -> str:
+    """That of the identity, where it can be read: a bootstrap may be made for another machine."""
+    why = "SPIRE isn't asked"
+    if isinstance(source, Path):
+        try:
+            found = IdentityFiles(source).load().spiffe_id
+        except ConfigError:
+            why = f"no usable identity is in {source}"
+        else:
+            return _assume("--trust-domain", found.trust_domain, f"of the certificate in {source}")
+    note = f"a guess, since {why}; with a wrong one Envoy refuses its agent"
+    return _assume("--trust-domain", f"{cluster}.example.com", note)
 
 
 def _source(identity: Path | None, spire: Path | None, *, filed: bool) -> Path | SpireAgent:
     """Where the identity is; `filed`: other options say something of its files."""
     if spire is None:
-        if identity is None:
-            raise ConfigError(["--identity: name the gateway's identity folder, or a SPIRE agent by --spire"])
-        return identity
+        note = "Envoy follows its renewal only with --secrets"
+        return identity or Path(_assume("--identity", _IDENTITY, note))
     if identity is not None or filed:
         raise ConfigError(["--spire: needs no files; leave out --identity, --secrets and --mounted-secret"])
     return SpireAgent(spire)

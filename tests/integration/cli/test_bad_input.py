@@ -155,10 +155,7 @@ async def test_nobody_answers(gtm: Command, pki: LabPki) -> None:
 
 async def test_a_gateway_has_its_identity_from_one_place(gtm: Command) -> None:
     words = "xds bootstrap --node g --cluster eu --trust-domain eu.test --region eu --agent 127.0.0.1:1"
-    none, both = await asyncio.gather(
-        gtm(*words.split()), gtm(*words.split(), "--spire", "agent.sock", "--secrets", "secrets")
-    )
-    told(none, 2, "--identity: name", "--spire")
+    both = await gtm(*words.split(), "--spire", "agent.sock", "--secrets", "secrets")
     told(both, 2, "--spire: needs no files")
 
 

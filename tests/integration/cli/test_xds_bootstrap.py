@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm xds bootstrap` needs a cluster alone, and says what it assumes."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.support.command import Command
+from tests.support.envoy import get_envoy_path
+
+pytestmark = pytest.mark.integration
+
+FOLDER = "/etc/gtm/identity/gateway"
+
+
+async def test_envoy_takes_what_is_assumed_and_a_certificate_gives_the_trust_domain(tmp_path: Path) -> None:
+    gtm, authority, identity = Command(tmp_path), str(tmp_path / "ca"), str(tmp_path / "gateway")
+    await gtm("ca", "init", authority, "europe.test")
+    await gtm("ca", "issue", authority, "gateway", "eu", "--out", identity)
+    bare = await gtm("xds", "bootstrap", "--cluster", "eu")
+    assert bare.code == 0
+    for words in ("node eu-gw-1", "region eu", "agent unix:/run/gtm/xds.sock", f"identity {FOLDER}", "trust"):
+        assert f"assuming --{words}" in bare.err
+    arguments = ("--mode", "validate", "--config-yaml", bare.out.replace(FOLDER, identity))
+    envoy = await asyncio.create_subprocess_exec(get_envoy_path(), *arguments)
+    assert await envoy.wait() == 0
+    named = await gtm("xds", "bootstrap", "--cluster", "eu", "--identity", identity)
+    assert "spiffe://europe.test/gtm/agent/eu" in named.out
+    assert "--identity" not in named.err
