@@ -4,12 +4,18 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import zip_longest
 from typing import cast
 
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
 from gtm.settings.fault import render_path
 from gtm.settings.text import Path, Raw
+
+_LONGEST = 120
+"""Characters of a value that are shown."""
+_CONTEXT = 30
+"""Those of them before the first difference."""
 
 
 class Verb(StrEnum):
@@ -29,7 +35,9 @@ class FieldChange:
     new: Raw = None
 
     def __str__(self) -> str:
-        return f"{self.path}: {_text(self.old)} -> {_text(self.new)}"
+        old, new = _text(self.old), _text(self.new)
+        start = max(0, _alike(old, new) - _CONTEXT) if max(len(old), len(new)) > _LONGEST else 0
+        return f"{self.path}: {_cut(old, start)} -> {_cut(new, start)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,8 +81,33 @@ def _fields(path: Path, old: Raw, new: Raw) -> Iterator[FieldChange]:
             yield from _fields((*path, key), old.get(key), new.get(key))
     elif isinstance(old, list) and isinstance(new, list) and all(_named(item) for item in [*old, *new]):
         yield from _named_items(path, old, new)
+    elif isinstance(old, list) and isinstance(new, list) and not (_is_brief(old) and _is_brief(new)):
+        yield from _items(path, old, new)
     else:
         yield FieldChange(path=render_path(path), old=old, new=new)
+
+
+def _is_brief(items: list[Raw]) -> bool:
+    """A few plain values read best as a whole."""
+    return not any(isinstance(item, dict | list) for item in items) and len(_text(items)) <= _LONGEST
+
+
+def _items(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
+    """By position, without the end that both share: one insertion isn't a change of all that follow."""
+    shared = _alike(old[::-1], new[::-1])
+    for index, (before, after) in enumerate(zip_longest(old[: len(old) - shared], new[: len(new) - shared])):
+        yield from _fields((*path, index), before, after)
+
+
+def _alike(old: Sequence[object], new: Sequence[object]) -> int:
+    """How far both begin the same."""
+    differing = (index for index, (one, other) in enumerate(zip(old, new, strict=False)) if one != other)
+    return next(differing, min(len(old), len(new)))
+
+
+def _cut(text: str, start: int) -> str:
+    end = start + _LONGEST
+    return ("..." if start else "") + text[start:end] + ("..." if len(text) > end else "")
 
 
 def _named(item: Raw) -> bool:
@@ -86,7 +119,7 @@ def _named_items(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldCh
     before = _by_name(old)
     after = _by_name(new)
     if len(before) != len(old) or len(after) != len(new):
-        yield FieldChange(path=render_path(path), old=old, new=new)
+        yield from _items(path, old, new)
         return
     parent = (*path[:-1], str(path[-1]) if path else "")
     for name in [*before, *(name for name in after if name not in before)]:
@@ -103,8 +136,8 @@ def _text(value: Raw) -> str:
     if value is None:
         return "absent"
     if isinstance(value, dict):
-        told = [f"{key}: {_text(item)}" for key, item in value.items() if item is not None]
+        told = [f"{key}: {_text(item)}" for key, item in value.items() if item not in (None, "", [])]
         return "{" + ", ".join(told) + "}"
     if isinstance(value, list):
         return "[" + ", ".join(_text(item) for item in value) + "]"
-    return str(value).lower() if isinstance(value, bool) else str(value)
+    return str(value).lower() if isinstance(value, bool) else str(value).replace("\n", "\\n")

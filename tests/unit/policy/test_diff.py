@@ -66,3 +66,32 @@ def test_documents_survive_being_written_down() -> None:
     body = BASE.replace("strategy: weighted", "strategy: weighted, ramp: {step: 12.5%, every: 1500ms}")
     [document] = read(body + "  timeouts: {perTry: 700ms}\n")
     assert read(json.dumps(document.model_dump(mode="json"))) == [document]
+
+
+def _scripts(*codes: str) -> list[Document]:
+    lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
+    values = [{"name": "lua", "typed_config": {"@type": lua, "inline_code": code}} for code in codes]
+    patches = [
+        {"applyTo": "HTTP_FILTER", "patch": {"operation": "INSERT_FIRST", "value": each}} for each in values
+    ]
+    head = {"apiVersion": "networking.istio.io/v1alpha3", "kind": "EnvoyFilter"}
+    body = {"metadata": {"namespace": "shop", "name": "lua"}, "spec": {"configPatches": patches}}
+    return load_documents(json.dumps(head | body))[0]
+
+
+def test_of_a_long_value_in_a_list_the_place_that_differs_is_shown() -> None:
+    filler = "-- nothing\n" * 50
+    [change] = diff(_scripts("a", f"{filler}x = 1{filler}"), _scripts("a", f"{filler}x = 2{filler}"))
+    [field] = change.fields
+    assert field.path == "spec.configPatches[1].patch.value.typed_config.inline_code"
+    old, new = str(field).split(" -> ")
+    assert "\\nx = 1" in old
+    assert "\\nx = 2" in new
+    assert len(str(field)) < 350
+
+
+def test_an_insertion_is_one_change_without_empty_defaults() -> None:
+    [change] = diff(_scripts("a", "c", "d"), _scripts("a", "b", "c", "d"))
+    [field] = change.fields
+    assert str(field).startswith("spec.configPatches[1]: absent -> {applyTo: HTTP_FILTER")
+    assert ": ," not in str(field)
