@@ -5,26 +5,34 @@ What counts as lacking is gtm.xds.catalog's, which leads gateways by it. What no
 is never an error. No change is refused for any of this: endpoints come and go.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from gtm.health.liveness import liveness
-from gtm.model.document import DestinationRule, GlobalService
-from gtm.model.document.istio import SubsetTreatment, by_host, rules_for, treatment_of
+from gtm.model.document import DestinationRule, GlobalService, ServiceEntry
+from gtm.model.document.istio import SubsetTreatment, acts, by_host, rules_for, treatment_of
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Liveness
-from gtm.model.report import ServiceReport
+from gtm.model.report import Nack, ServiceReport
 from gtm.model.traffic import Destination
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, rule_id
+from gtm.policy.outside import outside_services
 from gtm.policy.shadow import Seen
 from gtm.xds.catalog import lacking
 from gtm.xds.policies import read_policies
+from gtm.xds.resource import CLUSTER
+from gtm.xds.resources.names import service_of, subset_of
 from gtm.xds.resources.policy import ServicePolicy
 
 _NAMED = 3
 """Routes, clusters or gateways that one finding names."""
+_ENVOY_CLUSTER = re.compile(r"(?<!\S)(\S+\|(?:egress|local)): ")
+"""In Envoy's `Error adding/updating cluster(s) shop/web|egress: why, shop/web|local: why`."""
+_IN_FORCE = "former settings stay in force, but a gateway that starts anew has none"
 Way = tuple[str, Destination]
 """A route as people know it, and one place where it sends traffic."""
 
@@ -184,19 +192,59 @@ def ports_unserved(fleet: Reported) -> Iterator[Finding]:
                 )
 
 
+def _treated_at(world: World, words: str) -> list[tuple[str, str]]:
+    """Document and path of the traffic policies of the EnvoyClusters that a refusal names."""
+    own, rules = world.global_services(), by_host(world.destination_rules())
+    entries = [each for each in world.documents.values() if isinstance(each, ServiceEntry)]
+    entries.sort(key=lambda entry: (world.created.get(entry.key, 0), entry.key))
+    services = {**own, **outside_services(entries, own.values())}
+    refused: dict[ServiceKey, set[str]] = defaultdict(set)
+    for name in _ENVOY_CLUSTER.findall(words):
+        with suppress(ValueError):  # no name of ours
+            refused[service_of(name)].add(subset_of(name))
+    return [
+        place
+        for key in sorted(refused.keys() & services.keys())
+        # Subsets inherit what is refused of the whole service.
+        for subset in ([""] if "" in refused[key] else sorted(refused[key]))
+        if (place := _policy_at(rules_for(services[key], rules.of(services[key])), subset))
+    ]
+
+
+def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str] | None:
+    """The subset's own policy, or else the one that counts for the service."""
+    defined = [
+        (rule, index, part)
+        for rule in rules
+        for index, part in enumerate(rule.spec.subsets or ())
+        if part.name == subset
+    ]
+    for rule, index, part in defined[:1]:
+        if part.traffic_policy is not None:
+            return str(rule.key), f"spec.subsets[{index}].trafficPolicy"
+    return next(((str(rule.key), "spec.trafficPolicy") for rule in rules if acts(rule)), None)
+
+
+def _answering(world: World, nack: Nack) -> list[tuple[str, str]]:
+    """Document and path of what answers for a refusal; both empty where nothing does."""
+    if nack.documents:
+        return [(name, "spec.configPatches") for name in nack.documents]
+    return (_treated_at(world, nack.message) if nack.type_url == CLUSTER else []) or [("", "")]
+
+
 def gateways_refuse(fleet: Reported) -> Iterator[Finding]:
-    """No gateway refuses what it is sent. A refusal is told of the EnvoyFilter that answers for it, and is no
-    error where the files change that one."""
-    refusing: dict[tuple[str, str], list[str]] = defaultdict(list)
+    """No gateway refuses what it is sent. A refusal is told of the EnvoyFilter that answers for it, or else
+    of a refused EnvoyCluster's DestinationRule, and is no error where the files change that document."""
+    refusing: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for cluster, nodes in sorted(fleet.stored.gateways.items()):
         for node, status in sorted(nodes.items()):
             for nack in status.nacks if status.connected else ():
-                for name in nack.documents or ("",):
-                    refusing[name, nack.message].append(f"{node} of {cluster}")
+                for name, path in _answering(fleet.stored, nack):
+                    refusing[name, path, nack.message].append(f"{node} of {cluster}")
     changed = {
         str(key) for key, each in fleet.wanted.documents.items() if fleet.stored.documents.get(key) != each
     }
-    for (name, words), gateways in refusing.items():
+    for (name, path, words), gateways in refusing.items():
         severity, what, hint = Severity.ERROR, "is", "mend the document, or delete it"
         if not name:
             what, hint = "configuration is", "see `gtm xds config NODE --diff`"
@@ -206,10 +254,12 @@ def gateways_refuse(fleet: Reported) -> Iterator[Finding]:
                 "as it is stored, it is",
                 "no gateway has tried this one yet",
             )
+        elif path.endswith("trafficPolicy"):
+            hint = f"{_IN_FORCE}: {hint}"
         yield Finding(
             severity=severity,
             document=name,
-            path="spec.configPatches" if name else "",
+            path=path,
             message=f"{what} refused by {_some(gateways)}: {words}",
             hint=hint,
         )

@@ -12,6 +12,7 @@ from gtm.model.report import GatewayStatus, LocalityHealth, Nack, ServicePort, S
 from gtm.model.world import World
 from gtm.policy.finding import described
 from gtm.policy.load import load_documents
+from gtm.xds.resource import CLUSTER
 from tests.support.records import envoy_filter, heartbeat, service_entry
 
 SERVICE = """---
@@ -148,3 +149,30 @@ def test_of_a_document_that_cannot_be_read_the_stored_one_is_judged_without_a_li
         ("document-refused", 6),
         ("subsets-without-endpoints", None),
     ]
+
+
+TREATED = """  - {name: v3, labels: {version: v3}, trafficPolicy: {tls: {mode: SIMPLE, caCertificates: /ca}}}
+  trafficPolicy: {tls: {mode: MUTUAL, caCertificates: /ca, clientCertificate: /own, privateKey: /key}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("names", "path"),
+    [
+        ("shop/web|egress shop/web|local shop/web|v3|local", "spec.trafficPolicy"),
+        ("shop/web@81|v1|egress", "spec.trafficPolicy"),
+        ("5432._.web.shop.tcp.gtm.internal|local", "spec.trafficPolicy"),
+        ("shop/web|v3|local", "spec.subsets[2].trafficPolicy"),
+        ("shop/other|local foreign|local", ""),
+    ],
+)
+def test_a_refused_envoy_cluster_is_told_of_its_destination_rule(names: str, path: str) -> None:
+    words = ", ".join(f"{name}: Invalid path: /ca" for name in names.split())
+    nack = Nack(type_url=CLUSTER, message=f"Error adding/updating cluster(s) {words}", since_s=1.0)
+    gateways = Map({"eu": Map({"a": GatewayStatus(connected=True, nacks=(nack,))})})
+    world = _world(SERVICE + SUBSETS + TREATED, eu=counted(v2=1, v3=1)).evolve(gateways=gateways)
+    (found,) = _found(world)
+    assert (found.severity, found.path) == ("error", path)
+    assert found.document == ("DestinationRule/shop/web" if path else "")
+    assert ("former settings stay in force" in found.hint) == bool(path)
+    assert [each.severity for each in _found(world, SUBSETS)] == ["info" if path else "error"]
