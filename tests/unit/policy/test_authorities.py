@@ -1,0 +1,18 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The authorities that docs/traffic-policy.md tells callers to send."""
+
+import pytest
+
+from gtm.api.preparation import laid_over
+from gtm.model.world import World
+from gtm.policy.load import load_documents
+from gtm.xds.policies import read_policies
+from tests.unit.api.test_analysis import CANARY, SERVICE, SUBSETS
+
+
+@pytest.mark.parametrize("host", ["web", "web.shop", "web.shop.svc", "web.shop.svc.cluster.local"])
+def test_a_name_that_documents_understand_is_no_authority(host: str) -> None:
+    documents, _ = load_documents(SERVICE + SUBSETS + CANARY.replace("[web]", f"[{host}]"))
+    (policy,), _ = read_policies(laid_over(World(), documents))
+    assert policy.traffic
+    assert (*policy.domains, *policy.guests) == ("web.shop.global", "web.shop.svc.clusterset.local")
