@@ -174,6 +174,8 @@ def _faults(
     ports = [port for key in named for port in services[key].spec.ports if route in _routes(document, port)]
     for index, each in enumerate(route.route):
         part, where = each.destination, f"{path}.route[{index}].destination"
+        if not ports and directory.find(part.host, document.metadata.namespace or ""):
+            continue  # that nobody reads the route is told, and is no fault of its destination
         if not any(_reached(part, document, port, directory, services) for port in ports):
             message = f"{part.host} names no GlobalService of protocol TCP or TLS: its connections are closed"
             yield Severity.WARNING, document, f"{where}.host", message, ""

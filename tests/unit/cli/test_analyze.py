@@ -46,3 +46,8 @@ def test_subsets_may_be_deleted_before_their_routes() -> None:
 def test_a_warning_fails_only_where_that_is_asked_for(level: str, code: int) -> None:
     copies = routes(f"http: [{{route: [{{destination: {{host: web}}}}], mirrors: [{{{V2}}}]}}]")
     assert _code(SERVICE + copies, "--fail-on", level) == code
+
+
+def test_a_sound_destination_of_a_route_that_nobody_reads_is_no_error() -> None:
+    unread = routes("tcp: [{route: [{destination: {host: web}}]}]").replace("[web]", "[other]")
+    assert _code(SERVICE + unread) == 0
