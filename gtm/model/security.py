@@ -4,10 +4,12 @@
 Owns conditions and their simplest form; never knows whose syntax they came from, nor Envoy's.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Literal
+
+from gtm.model.document.traffic_parts import OWN_PREFIX
 
 
 class Of(Enum):
@@ -58,6 +60,8 @@ class Not:
 
 Condition = Check | All | AnyOf | Not
 ALWAYS, NEVER = All(), AnyOf()
+_CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-service-cluster"})
+"""Where an ingress writes who calls."""
 
 
 def every(parts: Iterable[Condition]) -> Condition:
@@ -91,6 +95,23 @@ def narrowed(condition: Condition, of: Of, known: Condition = NEVER) -> Conditio
         return no(narrowed(condition.part, of, known))
     parts = [narrowed(part, of, known) for part in condition.parts]
     return every(parts) if isinstance(condition, All) else some(parts)
+
+
+def assumed(condition: Condition, unknown: Callable[[Check], bool], *, fits: bool) -> Condition:
+    """What is left of a condition where each unknown check comes out so that the whole fits, or doesn't."""
+    if isinstance(condition, Check):
+        return (ALWAYS if fits else NEVER) if unknown(condition) else condition
+    if isinstance(condition, Not):
+        return no(assumed(condition.part, unknown, fits=not fits))
+    parts = [assumed(part, unknown, fits=fits) for part in condition.parts]
+    return every(parts) if isinstance(condition, All) else some(parts)
+
+
+def _is_of_caller(check: Check) -> bool:
+    """Whether it looks at what an ingress learns from the calling gateway, headers of gateways included."""
+    if check.of is Of.HEADER:
+        return check.key[0].startswith(OWN_PREFIX) or check.key[0] in _CALLER_HEADERS
+    return check.of in {Of.IDENTITY, Of.PEER_ADDRESS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +179,8 @@ class ServiceSecurity:
         def asked(held: "ServiceSecurity") -> object:
             allow = [each.when for each in held.allow] if held.allow is not None else [ALWAYS]
             needed = [source for source in held.tokens if source.required]
-            return {each.when for each in held.deny}, {ALWAYS} if ALWAYS in allow else {*allow}, needed
+            deny = {each.when for each in held.deny} - {NEVER}
+            return deny, {ALWAYS} if ALWAYS in allow else {*allow}, needed
 
         return asked(self) in (asked(ServiceSecurity()), asked(other))
 
@@ -190,6 +212,21 @@ class ServiceSecurity:
     def for_clients(self) -> "ServiceSecurity":
         """The same at a side that asks nobody for a certificate; Envoy, asked who it is, would refuse all."""
         return self._narrowed(Of.IDENTITY)
+
+    def whoever_calls(self, *, connections: bool = False) -> "ServiceSecurity":
+        """The same at an egress side: what asks who calls is taken in the caller's favour.
+
+        Of `connections` an ingress doesn't learn the client's address either.
+        """
+
+        def unknown(check: Check) -> bool:
+            return _is_of_caller(check) or (connections and check.of is Of.CLIENT_ADDRESS)
+
+        def each(policies: tuple[Access, ...], *, fits: bool = False) -> tuple[Access, ...]:
+            return tuple(replace(one, when=assumed(one.when, unknown, fits=fits)) for one in policies)
+
+        allow = each(self.allow, fits=True) if self.allow is not None else None
+        return replace(self, deny=each(self.deny), allow=allow, audit=each(self.audit))
 
     def _narrowed(self, of: Of, known: Condition = NEVER) -> "ServiceSecurity":
         def each(policies: tuple[Access, ...]) -> tuple[Access, ...]:

@@ -50,11 +50,24 @@ def policies_missed(
                 hint = "nobody gets in; check tokens by documents for istio: ingressgateway"
                 yield Severity.WARNING, document, path, message, hint
         for path, key, ways in _copies(document, directory):
-            inside = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
-            clients = not inside and any(each in services and services[each].spec.hosts for each in ways)
-            if clients and not all(held(key).admits_all_of(held(each)) for each in ways):
-                message = f"clients' requests aren't copied to {key}: policies of its own hold for it alone"
+            public = any(each in services and services[each].spec.hosts for each in ways)
+            if whose := _uncopied(document, held(key), [held(each) for each in ways], public=public):
+                message = f"{whose} aren't copied to {key}: policies of its own hold for it alone"
                 yield Severity.WARNING, document, path, message, "have the same hold for both services"
+
+
+def _uncopied(
+    document: VirtualService | RouteDocument,
+    there: ServiceSecurity,
+    ways: Sequence[ServiceSecurity],
+    *,
+    public: bool,
+) -> str:
+    """Which requests aren't copied to where `there` holds; '' = all are."""
+    if not all(there.whoever_calls().admits_all_of(each.whoever_calls()) for each in ways):
+        return "requests"
+    inside = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
+    return "clients' requests" if public and not inside and not all(map(there.admits_all_of, ways)) else ""
 
 
 def _uncounted(

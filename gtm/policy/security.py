@@ -346,7 +346,7 @@ def securities_unfit(
             yield from _reaching_far(document, homes)
     for policy, named in access.among(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
-            message = "has no rule, so nobody gets in but whom other policies allow"
+            message = f"has no rule, so nobody gets in but whom other policies allow{_unless_led(named)}"
             yield policy, "spec.rules", message, "write what is allowed, if that isn't meant"
         yield from _unreachable(policy, partners)
         yield from _domains_unknown(policy, domains) if ours else ()
@@ -354,6 +354,13 @@ def securities_unfit(
             yield from _never(policy, service, checks.of(service))
     for service in services:
         yield from _locked_out(service, access.of(service))
+
+
+def _unless_led(services: Iterable[GlobalService]) -> str:
+    """What is to be added to "nobody gets in" where there are connections."""
+    if any(port.protocol in {"TCP", "TLS"} for service in services for port in service.spec.ports):
+        return "; connections of a route to other services or ports are judged only between clusters"
+    return ""
 
 
 def _reaching_far(document: Policy, homes: set[str]) -> Iterator[Told]:
@@ -384,6 +391,10 @@ def _unreachable(policy: AuthorizationPolicy, partners: Collection[str]) -> Iter
                     "at an ingress a caller is its cluster's gateway, in no namespace, and clients have no "
                     f"identity: {found[0]} {named if wanted else excepted} but those a Federation lists"
                 )
+                if (policy.action, wanted) in {("ALLOW", True), ("DENY", False)} and not is_for_entrance(
+                    policy
+                ):
+                    message += ", and all callers whose requests stay in their cluster"
                 yield policy, f"spec.rules[{index}].{path}", message, hint
 
 
@@ -450,10 +461,11 @@ def _locked_out(service: GlobalService, policies: Sequence[AuthorizationPolicy])
     allow = [policy for policy in policies if policy.action == "ALLOW"]
     for policy in deny:
         if all(_access(policy, alone).when == ALWAYS for alone in service.by_port()):
-            message = f"nobody gets in to {service.service}: it denies every request"
+            message = f"nobody gets in to {service.service}: it denies every request{_unless_led([service])}"
             yield policy, "spec.rules", message, "write what is denied"
     if allow and all(_access(each, alone).when == NEVER for each in allow for alone in service.by_port()):
         for policy in allow:
             if policy.spec.rules:
                 message = f"nobody gets in to {service.service}: no rule that allows ever fits"
+                message += _unless_led([service])
                 yield policy, "spec.rules", message, "write what is allowed"

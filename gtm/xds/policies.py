@@ -295,13 +295,22 @@ def _leading(policy: ServicePolicy, *reached: ServicePolicy) -> ServicePolicy:
         for each in (known[key], *known[key].others)
         if any(each.waits != mine.waits for mine in (policy, *policy.others))
     )
-    if not (elsewhere or copied or hashes or patience):
+    by_port = tuple(each for key in sorted(ways) if known[key].others for each in _by_port(known[key]))
+    if not (elsewhere or copied or by_port or hashes or patience):
         return policy
     first, *others = (
-        replace(each, elsewhere=elsewhere, copied=copied, hashes=hashes, patience=patience)
+        replace(each, elsewhere=elsewhere, copied=copied, by_port=by_port, hashes=hashes, patience=patience)
         for each in (policy, *policy.others)
     )
     return replace(first, others=tuple(others))
+
+
+def _by_port(policy: ServicePolicy) -> Iterator[tuple[str, ServiceSecurity]]:
+    """What holds for requests by EnvoyCluster, where a service's ports differ in that."""
+    if any(each.security != policy.security for each in policy.others):
+        for each in (policy, *policy.others):
+            for subset in ("", *policy.subsets):
+                yield names.egress_cluster(policy.service, subset, each.beyond), each.security
 
 
 def _hashes(policy: ServicePolicy) -> Iterator[tuple[str, ConsistentHashPart]]:

@@ -217,7 +217,7 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
     theirs = partners.egress_hosts(catalog.partners, cluster, taken)
     doors = [one for parts in services for one in parts.entrances]
     inside, outside = (
-        listeners.egress(cluster, told),
+        listeners.egress(cluster, secured, told),
         listeners.public(cluster, catalog.clients, entered, told),
     )
     listening = [

@@ -58,7 +58,7 @@ def share(patches: Patches, policies: Sequence[ServicePolicy]) -> SharedPatches:
     secured, told = [policy.security for policy in policies], FleetTelemetry()
     entered = [held for policy in policies for held in policy.at_entrances]
     for resource in (
-        listeners.egress("cluster", told),
+        listeners.egress("cluster", secured, told),
         listeners.public("cluster", Clients(), entered, told),
         listeners.ingress("cluster", ["spiffe://domain/gateway"], secured, told, plaintext=True),
     ):

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """What a service's policies come to for requests that a route changes on their way to it. Pure.
 
-Policies speak of requests as endpoints get them, as in Istio, where the endpoint's own proxy asks. A public
-side asks before it changes anything. What policies say of a header or path that always becomes the same is
+Policies speak of requests as endpoints get them, as in Istio, where the endpoint's own proxy asks. The first
+gateway asks before it changes anything. What policies say of a header or path that always becomes the same is
 decided here; all others are made ahead, see gtm.xds.resources.foreseen.
 """
 

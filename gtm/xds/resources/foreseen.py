@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What a route will make of a request, told ahead of that to whoever judges requests. Pure.
 
-Envoy changes paths and headers as it sends a request on, behind all filters. So two filters of a public side
+Envoy changes paths and headers as it sends a request on, behind all filters. So two filters of a gateway
 do it before access is checked, on copies: one makes headers and takes the path without its query, the other
 changes that path as the route will. They act only for routes that ask for it.
 """

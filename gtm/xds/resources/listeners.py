@@ -166,9 +166,13 @@ def public(
     )
 
 
-def egress(cluster: ClusterName, told: FleetTelemetry) -> Resource:
+def egress(cluster: ClusterName, services: Iterable[ServiceSecurity], told: FleetTelemetry) -> Resource:
     """Plaintext for callers inside the cluster."""
-    manager = _manager(ListenerName.EGRESS, [_health_check(), *_ruled(), limits.limiter()])
+    checks = security.filters(services, last=False)
+    sharing, fault = _ruled()
+    manager = _manager(ListenerName.EGRESS, [_health_check(), sharing, *checks, fault, limits.limiter()])
+    # As at an ingress, or /a/../admin would pass policies here that refuse it there.
+    manager.normalize_path.value = True
     manager.use_remote_address.value = True
     # Callers inside find their requests by the IDs that they gave them.
     manager.preserve_external_request_id = True

@@ -67,7 +67,7 @@ class ServicePolicy:
     `security` holds for requests, `connections` for what gateways don't see as requests. `entrance` holds for
     clients beside it, `elsewhere` for those whom rules lead to other services, `copied` for those services
     that rules send copies to. `hashes` say what of a request picks endpoints of services that rules lead to,
-    by EnvoyCluster.
+    by EnvoyCluster; `by_port` in the same way what holds there, where that depends on the port.
     `ways` are rules for connections in order; one that fits none goes to the service itself.
     `traffic` are the rules that people wrote for some or all of the authorities, the first for one counts;
     `longest_s` the longest that anybody's rule waits for an answer of this service (0 = without end, None =
@@ -101,6 +101,7 @@ class ServicePolicy:
     entrance: ServiceSecurity = ServiceSecurity()
     elsewhere: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     copied: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
+    by_port: tuple[tuple[str, ServiceSecurity], ...] = ()
     hashes: tuple[tuple[str, ConsistentHashPart], ...] = ()
     limits: ServiceLimits = ServiceLimits()
     connections: ServiceSecurity = ServiceSecurity()
@@ -145,22 +146,33 @@ class ServicePolicy:
         own = (part.policy for part in self.treatment.subsets if part.name == subset)
         return next(own, self.treatment.policy)
 
-    def for_clients(self, key: ServiceKey | None = None, change: Change = UNCHANGED) -> ServiceSecurity:
+    def for_clients(
+        self, key: ServiceKey | None = None, change: Change = UNCHANGED, cluster: str = ""
+    ) -> ServiceSecurity:
         """What holds at public sides; for those whom a rule leads to another service that one's policies.
-        `change` is what becomes of their requests on the way."""
+        `change` is what becomes of their requests on the way, `cluster` the EnvoyCluster at its end."""
         if not self.is_guarded:
             return self.security
         if change == UNCHANGED:
-            return _as_they_come(self._held(key), self.entrance)
-        return change.before(self._held(key)).joined(self.entrance).for_clients()
+            return _as_they_come(self._held(key, cluster), self.entrance)
+        return change.before(self._held(key, cluster)).joined(self.entrance).for_clients()
+
+    def for_callers(
+        self, key: ServiceKey | None = None, change: Change = UNCHANGED, cluster: str = ""
+    ) -> ServiceSecurity:
+        """The same at egress sides, which don't know who calls and stand for no ingress gateway."""
+        held = self._held(key, cluster)
+        return _as_they_call(held) if change == UNCHANGED else change.before(held.whoever_calls())
 
     @property
     def is_guarded(self) -> bool:
         """Whether any policy holds for its clients, here or where rules lead them."""
         own = (self.security, self.entrance)
-        return bool(self.elsewhere) or any(each.restricts or each.tokens for each in own)
+        return bool(self.elsewhere or self.by_port) or any(each.restricts or each.tokens for each in own)
 
-    def _held(self, key: ServiceKey | None) -> ServiceSecurity:
+    def _held(self, key: ServiceKey | None, cluster: str = "") -> ServiceSecurity:
+        if (found := dict(self.by_port).get(cluster)) is not None:
+            return found
         rest = self.security if key == self.service else ServiceSecurity()
         return self.security if key is None else dict(self.elsewhere).get(key, rest)
 
@@ -169,6 +181,11 @@ class ServicePolicy:
         one's policies about them, as its endpoints' own cluster would."""
         there = dict(self.copied).get(to, ServiceSecurity())
         return all(there.admits_all_of(self._held(key)) for key in ways)
+
+    def may_copy_inside(self, to: ServiceKey, ways: Collection[ServiceKey]) -> bool:
+        """The same for an egress side."""
+        there = dict(self.copied).get(to, ServiceSecurity()).whoever_calls()
+        return all(there.admits_all_of(self._held(key).whoever_calls()) for key in ways)
 
     @property
     def astray(self) -> "ServicePolicy":
@@ -181,7 +198,10 @@ class ServicePolicy:
     def at_entrances(self) -> tuple[ServiceSecurity, ...]:
         """All that may hold for its clients, at any port."""
         ports = (self, *self.others)
-        return tuple(each.for_clients(key) for each in ports for key in (None, *dict(each.elsewhere)))
+        found = [each.for_clients(key) for each in ports for key in (None, *dict(each.elsewhere))]
+        for name, _ in self.by_port:
+            found += [each.for_clients(cluster=name) for each in ports]
+        return tuple(found)
 
     def local_cluster(self, subset: str = "") -> str:
         """Name of the EnvoyCluster of its endpoints, or of a subset's, in the own cluster."""
@@ -214,6 +234,12 @@ class ServicePolicy:
 def _as_they_come(held: ServiceSecurity, entrance: ServiceSecurity) -> ServiceSecurity:
     """What holds for clients' requests that nothing changes; asked for every way of a service."""
     return UNCHANGED.before(held).joined(entrance).for_clients()
+
+
+@lru_cache(maxsize=1 << 6)
+def _as_they_call(held: ServiceSecurity) -> ServiceSecurity:
+    """The same for requests of callers inside."""
+    return UNCHANGED.before(held.whoever_calls())
 
 
 def read_policy(

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName
+from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import Way
 from gtm.model.traffic import Destination, Field, Match, PortChoice, Rule, Text
 from gtm.xds.resource import ROUTE, Resource, resource_of
@@ -89,7 +90,7 @@ def _of_guest(policy: ServicePolicy, host: str) -> route_components_pb2.VirtualH
     if host not in policy.strays:
         return _for_clients(policy, (host,), host)
     found = _for_clients(policy.astray, (host,), host)
-    if any(key == policy.service for key, *_ in _ways(found)):
+    if any(names.service_of(name) == policy.service for name, *_ in _ways(found)):
         # Somebody's rule for every host leads there from this one, too.
         limits.restrict(found, policy.limits, "public")
     return found
@@ -108,13 +109,13 @@ def _guests(policy: ServicePolicy) -> list[str]:
 
 def _ways(
     host: route_components_pb2.VirtualHost,
-) -> Iterator[tuple[ServiceKey, changed.Way, changed.Change]]:
-    """Every way of a virtual host, with the service that it leads to and what becomes of requests."""
+) -> Iterator[tuple[str, changed.Way, changed.Change]]:
+    """Every way of a virtual host, with the EnvoyCluster that it leads to and what becomes of requests."""
     for route in host.routes:
         if route.route.cluster:
-            yield names.service_of(route.route.cluster), route, changed.change_of(route, route)
+            yield route.route.cluster, route, changed.change_of(route, route)
         for part in route.route.weighted_clusters.clusters:
-            yield names.service_of(part.name), part, changed.change_of(route, part)
+            yield part.name, part, changed.change_of(route, part)
 
 
 _Hosts = tuple[route_components_pb2.VirtualHost, ...]
@@ -127,6 +128,10 @@ def _of_port(policy: ServicePolicy) -> _Hosts:
         return _elsewhere(policy)
     inside = _outward(policy, policy.domains, ListenerName.EGRESS)
     inside.routes.insert(0, loop_guard())
+    if policy.is_guarded:
+        _protect_inside(inside, policy)
+    if policy.copied:
+        rules.withhold_copies(inside, policy.may_copy_inside)
     outside = _for_clients(policy, policy.public_domains, str(policy.service))
     outside.virtual_clusters.extend(clients.virtual_clusters(policy.localities))
     arriving = _inward(policy)
@@ -142,6 +147,19 @@ def _of_port(policy: ServicePolicy) -> _Hosts:
     return inside, outside, arriving
 
 
+def _protect_inside(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
+    """Have an egress side refuse what an ingress would, whoever calls: own endpoints are behind none."""
+    held = policy.for_callers()
+    security.protect(host, held)
+    for cluster, way, change in _ways(host):
+        if (there := policy.for_callers(names.service_of(cluster), change, cluster)) != held:
+            security.protect_way(way, there, held, change)
+    for route in host.routes:
+        if not route.HasField("route"):
+            # What a rule answers itself reaches no ingress. Claims may still lead to another rule.
+            security.protect_way(route, ServiceSecurity(tokens=held.tokens), held, changed.UNCHANGED)
+
+
 def _for_clients(
     policy: ServicePolicy, domains: tuple[str, ...], name: str
 ) -> route_components_pb2.VirtualHost:
@@ -150,8 +168,8 @@ def _for_clients(
     host.name = name
     held = policy.for_clients()
     security.protect(host, held)
-    for key, way, change in _ways(host) if policy.is_guarded else ():
-        if (there := policy.for_clients(key, change)) != held:
+    for cluster, way, change in _ways(host) if policy.is_guarded else ():
+        if (there := policy.for_clients(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
     rules.withhold_copies(host, policy.may_copy)
     limits.restrict(host, policy.limits, "public")

@@ -4,7 +4,7 @@
 The filters stand in listeners and do nothing by themselves: virtual hosts tell them what holds, so a change
 of an AuthorizationPolicy drains no listener. Issuers must stand in the listener (Envoy's jwt_authn has them
 nowhere else), one filter for each set of RequestAuthentications that some service has: a change of one drains
-the connections of ingress and public sides, and those that are open meanwhile go on by what held before.
+the connections of all sides, and those that are open meanwhile go on by what held before.
 """
 
 import re

@@ -21,6 +21,7 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.type.v3 import hash_policy_pb2
 from google.protobuf.message import Message
 
+from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import Way
 from gtm.model.traffic import ConnectionRule, Destination, PortChoice
 from gtm.xds.resource import LISTENER, Resource, make_resource, resource_of
@@ -116,7 +117,7 @@ def _ways(policy: ServicePolicy, domains: Sequence[str], *, public: bool) -> lis
             if new:
                 match = _match([name for name in new if name], block, rule.source)
                 filters = [
-                    *_checks(policy, public=public),
+                    *(_checks(policy) if public else _checks_inside(policy, rule.destinations)),
                     _outward(policy, rule.destinations, public=public),
                 ]
                 name = f"{policy.label} {len(found)}"
@@ -161,14 +162,14 @@ def _passing(policy: ServicePolicy, subset: str) -> FilterChain:
             server_names=[f"outbound_.{policy.port}_.{subset}_.{host}" for host in hosts],
             transport_protocol="tls",
         ),
-        filters=[*_checks(policy, public=True), _inward(policy, subset)],
+        filters=[*_checks(policy), _inward(policy, subset)],
     )
 
 
 def _guarded(policy: ServicePolicy, subset: str, callers: Collection[str]) -> FilterChain:
     """As `arriving`, for one service that has policies."""
     host = names.tcp_host(policy.service, policy.port, subset)
-    checks = _checks(policy, public=True, certified=True)
+    checks = _checks(policy, certified=True)
     return _from_gateways(host, callers, [*checks, _inward(policy, subset)])
 
 
@@ -205,13 +206,25 @@ def _from_gateways(host: str, callers: Collection[str], filters: list[Filter]) -
     )
 
 
-def _checks(policy: ServicePolicy, *, public: bool, certified: bool = False) -> list[Filter]:
+def _checks(policy: ServicePolicy, *, certified: bool = False) -> list[Filter]:
     """Policies act where callers from outside come in, as they do for HTTP; `certified`: they prove who they
     are."""
-    if not public or not policy.connections.restricts:
+    if not policy.connections.restricts:
         return []
     held = policy.connections if certified else policy.connections.for_clients()
     return [_filter("rbac", security.for_connections(held))]
+
+
+def _checks_inside(policy: ServicePolicy, destinations: Sequence[Destination]) -> list[Filter]:
+    """What an ingress refuses whoever calls; not where a rule leads elsewhere, where other policies hold."""
+    if not policy.connections.restricts or any(
+        each.service is not None and (each.service, each.port.number) != (policy.service, policy.beyond)
+        for each in destinations
+    ):
+        return []
+    held = policy.connections.whoever_calls(connections=True)
+    # A changed chain ends callers' connections, so it has no filter that would refuse nobody.
+    return [] if held.admits_all_of(ServiceSecurity()) else [_filter("rbac", security.for_connections(held))]
 
 
 def _inward(policy: ServicePolicy, subset: str) -> Filter:

@@ -15,6 +15,7 @@ from gtm.policy.load import load_documents
 from tests.integration.gateways import mesh as gateways
 from tests.integration.gateways.mesh import Mesh, Site, running_mesh
 from tests.integration.gateways.streams import GrpcBackend
+from tests.integration.gateways.test_security import access
 from tests.support.envoy import Backend
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import LabPki
@@ -229,6 +230,28 @@ async def test_access_is_by_port(mesh: Mesh) -> None:
         assert (await web(eu, 80, side), await web(eu, 8081, side))[1] == "403"
         assert (await web(eu, 80, side)).startswith("us/")
         assert (await call(eu, side)).endswith(":rpc")
+
+
+async def test_an_ingress_judges_by_port_what_only_it_can_know(mesh: Mesh) -> None:
+    rules = "[{from: [{source: {principals: ['*']}}], to: [{operation: {ports: ['8081']}}]}]"
+    mesh.publish(policies=(access(rules, "DENY"),))
+    mesh.route(WEB, *AWAY)
+    await mesh.settle()
+    assert await web(mesh.sites["eu"], 8081, "egress") == "403"
+    assert (await web(mesh.sites["eu"], 80, "egress")).startswith("us/")
+
+
+async def test_access_is_by_the_port_that_a_rule_leads_to(mesh: Mesh) -> None:
+    led = documents("""apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {namespace: shop, name: web}
+spec: {hosts: [web], http: [{route: [{destination: {host: web, port: {number: 8081}}}]}]}
+""")
+    for action, wanted in (("DENY", "403"), ("ALLOW", "eu/")):
+        mesh.publish(policies=(*led, access("[{to: [{operation: {ports: ['8081']}}]}]", action)))
+        await mesh.settle()
+        for side in ("egress", "public"):
+            assert (await web(mesh.sites["eu"], 80, side)).startswith(wanted), side
 
 
 async def test_a_port_that_comes_or_goes_costs_no_request_of_another(mesh: Mesh) -> None:

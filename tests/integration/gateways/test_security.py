@@ -84,8 +84,8 @@ async def hold(mesh: Mesh, *documents: Document) -> None:
     await mesh.settle()
 
 
-async def tokens_checked(mesh: Mesh, changes: int = 1, listeners: int = 2) -> None:
-    """New connections come to listeners (ingress and public side, or that alone) with so many changes of
+async def tokens_checked(mesh: Mesh, changes: int = 1, listeners: int = 3) -> None:
+    """New connections come to listeners (all sides, or the public one alone) with so many changes of
     issuers."""
 
     async def replaced() -> bool:
@@ -290,7 +290,7 @@ async def test_claims_of_tokens_lead_requests(
         "apiVersion: networking.istio.io/v1\nkind: VirtualService\nmetadata: {namespace: shop, name: web}\n"
     )
     await hold(mesh, tokens, policy_document(f"{head}spec: {json.dumps(spec)}"))
-    await tokens_checked(mesh, listeners=1 if labels else 2)
+    await tokens_checked(mesh, listeners=1 if labels else 3)
     for claims, wanted in (
         ({"groups": "beta"}, 430),
         ({"groups": ["alpha", "beta"]}, 430),

@@ -177,7 +177,11 @@ async def test_policies_that_speak_of_callers_addresses_and_ports_act(tcp_mesh: 
     assert not await passes(policies=(access("ALLOW", get),))
     assert not await passes(policies=(access("DENY", get),))
     within = {DB: (route("eu", {"eu": 100}), route("us", {"us": 100}))}
-    assert await passes(routes=within), "no policy holds between own callers and own endpoints"
+    assert not await passes(policies=(access("DENY", here),)), "by the ingress, which knows the address"
+    assert await passes(routes=within), "addresses are taken in own callers' favour"
+    assert await passes(policies=(access("ALLOW", gateway_of("us")),))
+    assert not await passes(policies=(access("ALLOW", "[]"),))
+    assert not await passes(policies=(access("DENY", get),))
     assert not await passes(services=public)
     assert await passes(policies=(access("ALLOW", here),))
     assert not await passes(policies=(access("DENY", here),))

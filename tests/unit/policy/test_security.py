@@ -279,6 +279,8 @@ def test_copies_for_a_service_with_policies_of_its_own_are_told() -> None:
         return [each.path for each in analyze(served) if "aren't copied to shop/copy" in each.message]
 
     assert found(shut) == ["spec.http[0].mirror"]
+    inside = analyze(load(other, copies, shut))
+    assert any(each.message.startswith("requests aren't copied") for each in inside)
     assert found(own) == found(text("AuthorizationPolicy", f"{{{some}}}")) == found() == []
 
 

@@ -25,7 +25,7 @@ def loggers(resource: Resource) -> list[str]:
 
 
 def test_only_what_an_envoy_lacks_is_left_out() -> None:
-    egress = listeners.egress("eu", TOLD)
+    egress = listeners.egress("eu", (), TOLD)
     snapshot = XdsSnapshot(resources={LISTENER: {"egress": egress}})
     file, stats = "envoy.access_loggers.file", "envoy.access_loggers.stats"
     assert loggers(egress) == ["file", "stats"]

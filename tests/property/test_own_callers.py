@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An egress side refuses what an ingress would refuse whoever calls, and nothing that it would let in."""
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gtm.model.security import Access, All, AnyOf, Check, Condition, Not, Of, ServiceSecurity
+from gtm.xds.resources.names import CALLER_HEADER
+
+OF_CALLER = (
+    Check(Of.HEADER, "present", "", (CALLER_HEADER,)),
+    Check(Of.IDENTITY, "prefix", "spiffe://a"),
+    Check(Of.PEER_ADDRESS, "exact", "10.0.0.0/8"),
+    Check(Of.HEADER, "exact", "eu", ("x-gtm-source",)),
+)
+OF_REQUEST = (
+    Check(Of.PATH, "prefix", "/admin"),
+    Check(Of.HEADER, "exact", "red", ("x-team",)),
+    Check(Of.CLAIM, "exact", "ann", ("sub",)),
+    Check(Of.CLIENT_ADDRESS, "exact", "10.0.0.0/8"),
+)
+CALLERS = [set(each) for count in range(len(OF_CALLER) + 1) for each in combinations(OF_CALLER, count)]
+
+
+def _nested(inner: st.SearchStrategy[Condition]) -> st.SearchStrategy[Condition]:
+    parts = st.lists(inner, max_size=3).map(tuple)
+    return st.one_of(inner.map(Not), parts.map(All), parts.map(AnyOf))
+
+
+CONDITIONS = st.recursive(st.sampled_from(OF_CALLER + OF_REQUEST), _nested, max_leaves=6)
+POLICIES = st.lists(st.builds(Access, st.just("one"), CONDITIONS), max_size=2).map(tuple)
+
+
+def fits(condition: Condition, true: set[Check]) -> bool:
+    if isinstance(condition, Check):
+        return condition in true
+    if isinstance(condition, Not):
+        return not fits(condition.part, true)
+    return (all if isinstance(condition, All) else any)(fits(part, true) for part in condition.parts)
+
+
+def admission(held: ServiceSecurity) -> Condition:
+    allowed = All() if held.allow is None else AnyOf(tuple(each.when for each in held.allow))
+    return All((allowed, *(Not(each.when) for each in held.deny)))
+
+
+def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[Check, int]]:
+    if isinstance(condition, Check):
+        yield condition, sign
+    elif isinstance(condition, Not):
+        yield from signs(condition.part, -sign)
+    else:
+        for part in condition.parts:
+            yield from signs(part, sign)
+
+
+@given(POLICIES, st.none() | POLICIES, st.sets(st.sampled_from(OF_REQUEST)))
+def test_a_request_passes_if_some_caller_would_get_in_with_it(
+    deny: tuple[Access, ...], allow: tuple[Access, ...] | None, asked: set[Check]
+) -> None:
+    held = ServiceSecurity(deny=deny, allow=allow)
+    ingress, egress = admission(held), admission(held.whoever_calls())
+    assert not any(check in OF_CALLER for check, _ in signs(egress))
+    if any(fits(ingress, asked | caller) for caller in CALLERS):
+        assert fits(egress, asked)
+    elif not any({(check, 1), (check, -1)} <= set(signs(ingress)) for check in OF_CALLER):
+        # What speaks both for and against a caller is taken in his favour both times.
+        assert not fits(egress, asked)
