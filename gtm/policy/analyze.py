@@ -6,51 +6,30 @@ Each rule is one function from the fleet to findings, listed in RULES; docs/refe
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import ip_address
 from itertools import starmap
 
 from gtm.model.document import (
     AllDownFallback,
-    AuthorizationPolicy,
-    ClientMap,
-    Cluster,
-    DestinationRule,
-    DnsPublication,
-    DnsZone,
     Document,
-    Federation,
-    Gateway,
     GlobalService,
-    GRPCRoute,
-    HTTPRoute,
-    PeerAuthentication,
-    ReferenceGrant,
-    RegionTable,
-    RequestAuthentication,
-    ServiceEntry,
-    TCPRoute,
-    Telemetry,
-    TelemetryProviders,
-    TLSRoute,
-    VirtualService,
-    Witness,
 )
 from gtm.model.ids import DocumentKey
 from gtm.policy.connection_routes import connection_routes_unfit, connection_rules
 from gtm.policy.connections import policies_of_connections
 from gtm.policy.delegation import put_together
 from gtm.policy.destination import treatments_unfit
-from gtm.policy.egress_gateways import straightened
 from gtm.policy.federation import domains_shared, federations_unfit
 from gtm.policy.finding import Finding, Severity, gravest_first, rule_id
+from gtm.policy.fleet import Fleet, fleet_of
 from gtm.policy.gateway_connections import gateway_connections_unfit
 from gtm.policy.gateway_findings import routes_unfit
 from gtm.policy.istio import unread
-from gtm.policy.mixer import Mixer, read_mixer
 from gtm.policy.mixer_findings import quotas_unfit
 from gtm.policy.outside import entries_unfit, outside_services
 from gtm.policy.owners import owners_of
+from gtm.policy.path_findings import paths_passed
 from gtm.policy.peer_authentication import mutual_unmet, peers_unfit
 from gtm.policy.placement import ceilings_idle, minima_unmet, places_of, policies_unfit, tables_unfit
 from gtm.policy.policies_missed import policies_missed
@@ -71,33 +50,6 @@ from gtm.policy.zone_findings import (
 from gtm.settings.fault import nearest
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fleet:
-    """All documents by kind, oldest first."""
-
-    clusters: Mapping[str, Cluster]
-    witnesses: Mapping[str, Witness]
-    services: Sequence[GlobalService]
-    zones: Sequence[DnsZone]
-    client_maps: Sequence[ClientMap]
-    tables: Sequence[RegionTable]
-    publications: Sequence[DnsPublication] = ()
-    rules: Sequence[DestinationRule] = ()
-    virtual_services: Sequence[VirtualService] = ()
-    gateway_routes: Sequence[HTTPRoute | GRPCRoute] = ()
-    gateway_connections: Sequence[TCPRoute | TLSRoute] = ()
-    gateways: Sequence[Gateway] = ()
-    grants: Sequence[ReferenceGrant] = ()
-    entries: Sequence[ServiceEntry] = ()
-    peers: Sequence[PeerAuthentication] = ()
-    policies: Sequence[AuthorizationPolicy] = ()
-    tokens: Sequence[RequestAuthentication] = ()
-    mixer: Mixer = Mixer()
-    telemetries: Sequence[Telemetry] = ()
-    providers: Sequence[TelemetryProviders] = ()
-    federations: Sequence[Federation] = ()
-
-
 def analyze(documents: Sequence[Document], created: Mapping[DocumentKey, int] | None = None) -> list[Finding]:
     """Findings across `documents`, errors first.
 
@@ -106,34 +58,7 @@ def analyze(documents: Sequence[Document], created: Mapping[DocumentKey, int] | 
     """
     age = created or {}
     ordered = sorted(documents, key=lambda document: (age.get(document.key, 1 << 62), document.key))
-    fleet = Fleet(
-        clusters={doc.metadata.name: doc for doc in ordered if isinstance(doc, Cluster)},
-        witnesses={doc.metadata.name: doc for doc in ordered if isinstance(doc, Witness)},
-        services=[doc for doc in ordered if isinstance(doc, GlobalService)],
-        zones=[doc for doc in ordered if isinstance(doc, DnsZone)],
-        client_maps=[doc for doc in ordered if isinstance(doc, ClientMap)],
-        tables=[doc for doc in ordered if isinstance(doc, RegionTable)],
-        publications=[doc for doc in ordered if isinstance(doc, DnsPublication)],
-        rules=[doc for doc in ordered if isinstance(doc, DestinationRule)],
-        virtual_services=straightened(
-            [doc for doc in ordered if isinstance(doc, VirtualService)],
-            [doc for doc in ordered if isinstance(doc, Gateway)],
-        ),
-        gateway_routes=[doc for doc in ordered if isinstance(doc, HTTPRoute | GRPCRoute)],
-        gateway_connections=[doc for doc in ordered if isinstance(doc, TCPRoute | TLSRoute)],
-        gateways=[doc for doc in ordered if isinstance(doc, Gateway)],
-        grants=[doc for doc in ordered if isinstance(doc, ReferenceGrant)],
-        entries=[doc for doc in ordered if isinstance(doc, ServiceEntry)],
-        peers=[doc for doc in ordered if isinstance(doc, PeerAuthentication)],
-        policies=[doc for doc in ordered if isinstance(doc, AuthorizationPolicy)],
-        tokens=[doc for doc in ordered if isinstance(doc, RequestAuthentication)],
-        mixer=read_mixer(ordered),
-        telemetries=[doc for doc in ordered if isinstance(doc, Telemetry)],
-        providers=sorted(
-            (doc for doc in ordered if isinstance(doc, TelemetryProviders)), key=lambda doc: doc.key
-        ),
-        federations=[doc for doc in ordered if isinstance(doc, Federation)],
-    )
+    fleet = fleet_of(ordered)
     return gravest_first(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))
 
 
@@ -322,6 +247,12 @@ def security_unfit(fleet: Fleet) -> Iterator[Finding]:
         yield _tell(Severity.WARNING, *told)
 
 
+def slashes_unmerged(fleet: Fleet) -> Iterator[Finding]:
+    """Where policies keep requests out by path, an EnvoyFilter sees to doubled and escaped slashes."""
+    for told in paths_passed(fleet.policies, fleet.filters):
+        yield _tell(Severity.INFO, *told)
+
+
 def quotas_retired(fleet: Fleet) -> Iterator[Finding]:
     """Mixer's documents still limit requests; each is told what to write instead, and what has no effect."""
     for told in quotas_unfit(fleet.services, fleet.mixer):
@@ -475,6 +406,7 @@ RULES: tuple[Callable[[Fleet], Iterator[Finding]], ...] = (
     traffic_rules_unfit,
     service_entries_unfit,
     security_unfit,
+    slashes_unmerged,
     quotas_retired,
     telemetry_unfit,
     groups_of_one,
