@@ -39,6 +39,8 @@ def foresee(way: Way, change: Change) -> None:
     steps = taken.mutations.request_mutations
     for name, found in sorted(change.made.items()):
         copy = new_header(name)
+        # Envoy writes nothing for a header that is missing: what the request brought would count.
+        steps.add(remove=copy)
         steps.add().append.CopyFrom(_option(copy, f"%REQ({name})%", _OVERWRITE))
         for each in found:
             if each.value is None:

@@ -333,6 +333,7 @@ async def test_headers_that_a_route_makes_of_others_are_judged_as_endpoints_get_
         ("/named", {"x-org": "red"}, 200),
         ("/named", {"x-org": "blue", "x-team": "red"}, 403),
         ("/named", {"x-org": "blue", "x-gtm-new-x-team": "red"}, 403),
+        ("/named", {"x-gtm-new-x-team": "red"}, 403),
         ("/added", {}, 200),
         ("/added", {"x-team": "blue"}, 403),
     ):
