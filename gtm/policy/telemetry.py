@@ -165,6 +165,8 @@ def telemetry_of(
 ) -> ServiceTelemetry:
     """All that holds for a service; `documents` are oldest first."""
     found = [document for document, _ in levels(documents, service)]
+    if not found:
+        return _alike(ServiceTelemetry())
     return _alike(ServiceTelemetry(**{way.value.lower(): _told(found, providers, way) for way in Way}))
 
 

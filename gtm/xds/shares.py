@@ -33,7 +33,8 @@ _MAX_LEVELS = 120
 
 Priorities = Sequence[Sequence[Share]]
 Places = Mapping[ClusterName, Locality]
-Doors = Mapping[ClusterName, Mapping[str, tuple[GatewayAddress, ...]]]
+Edge = tuple[tuple[str, tuple[GatewayAddress, ...]], ...]
+Doors = Mapping[ClusterName, Edge]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -54,11 +55,11 @@ def read_ways(
 ) -> Ways:
     """The ways to one service, the same for all callers. `proved`: clusters whose identity can be proved."""
     peers = {}
-    for name in proved if planned is not None else ():
-        gateways = _addresses(doors, planned, name) if planned is not None else ()
-        if gateways:
-            place = places.get(name, Locality())
-            peers[name] = peer_place(name, place.region, place.zone, gateways)
+    for name in proved:
+        part = planned.clusters.get(name) if planned is not None else None
+        place = part and _behind(name, places.get(name), doors.get(name, ()), part.ingress_gateways)
+        if place:
+            peers[name] = place
     addresses = [place.addresses for place in peers.values()]
     repeated = len(frozenset[GatewayAddress]().union(*addresses)) < sum(map(len, addresses))
     return Ways(planned=planned, peers=peers, shares_doors=repeated)
@@ -133,29 +134,28 @@ def read_doors(plan: RoutingPlan) -> Doors:
     refuse all that it stands in.
     """
     return {
-        name: {
-            gateway.name: tuple(
-                GatewayAddress(address, gateway.ports.ingress)
-                for address in gateway.addresses
-                if usable(address, gateway.ports.ingress) and "%" not in address
+        name: tuple(
+            (
+                gateway.name,
+                tuple(
+                    GatewayAddress(address, gateway.ports.ingress)
+                    for address in gateway.addresses
+                    if usable(address, gateway.ports.ingress) and "%" not in address
+                ),
             )
             for gateway in sorted(verdict.gateways, key=lambda gateway: gateway.name)
             if gateway.name in verdict.ingress_gateways
-        }
+        )
         for name, verdict in plan.clusters.items()
     }
 
 
-def _addresses(doors: Doors, planned: ServicePlan, cluster: ClusterName) -> tuple[GatewayAddress, ...]:
-    part = planned.clusters.get(cluster)
-    if part is None:
-        return ()
-    return tuple(
-        address
-        for name, addresses in doors.get(cluster, {}).items()
-        if name in part.ingress_gateways
-        for address in addresses
-    )
+@lru_cache(maxsize=1 << 12)
+def _behind(cluster: ClusterName, at: Locality | None, edge: Edge, serving: tuple[str, ...]) -> Place | None:
+    """A peer behind those of its gateways that serve a service; None where others may address none."""
+    gateways = tuple(address for name, addresses in edge if name in serving for address in addresses)
+    at = at or Locality()
+    return peer_place(cluster, at.region, at.zone, gateways) if gateways else None
 
 
 def _left_out(route: Route, cluster: ClusterName) -> Why:

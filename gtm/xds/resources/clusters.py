@@ -16,7 +16,7 @@ from google.protobuf import struct_pb2
 
 from gtm.model.document.destination import ClientTlsPart
 from gtm.model.ids import ClusterName
-from gtm.xds.resource import CLUSTER, Resource, make_resource
+from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_of
 from gtm.xds.resources import names, outside, transport, treatment
 from gtm.xds.resources.policy import ServicePolicy
 from gtm.xds.resources.wrap import boolean, from_stream, pack, seconds, uint32
@@ -52,11 +52,12 @@ def egress(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = ""
     protocols = ("h2",) if _speaks_http2(policy, subset) else ()
     host = "" if policy.speaks == "http" else names.tcp_host(policy.service, policy.port, subset)
     cluster.transport_socket.CopyFrom(transport.to_nobody())
-    cluster.MergeFromString(b"".join([_to_peer(peer, protocols, host) for peer in peers]))
     tls = _tls(policy, subset)
     own = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
     _match(cluster, own, names.LOCAL_ZONE, transport.to_endpoint(tls, _protocols(policy, subset)))
-    return make_resource(CLUSTER, name, cluster)
+    # Joined without parsing: serialised messages one behind the other are their merger.
+    ways = [_to_peer(peer, protocols, host) for peer in peers]
+    return resource_of(CLUSTER, name, b"".join([*ways, cluster.SerializeToString(deterministic=True)]))
 
 
 @lru_cache(maxsize=1 << 12)

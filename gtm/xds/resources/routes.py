@@ -7,11 +7,12 @@ priorities aren't routing's business but the load assignment's.
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
-from gtm.model.ids import ClusterName
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import Way
 from gtm.model.traffic import Destination, Field, Match, PortChoice, Rule, Text
@@ -39,7 +40,7 @@ from gtm.xds.resources.names import (
     UNSERVED_HEADER,
     ListenerName,
 )
-from gtm.xds.resources.policy import ServicePolicy
+from gtm.xds.resources.policy import ServicePolicy, Waits
 from gtm.xds.resources.wrap import boolean
 
 _LOOP = 508
@@ -171,7 +172,8 @@ def _for_clients(
     for cluster, way, change in _ways(host) if policy.is_guarded else ():
         if (there := policy.for_clients(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
-    rules.withhold_copies(host, policy.may_copy)
+    if policy.copied:
+        rules.withhold_copies(host, policy.may_copy)
     limits.restrict(host, policy.limits, "public")
     observe.mark(host, policy.telemetry.of(Way.CLIENT))
     _hash(host, policy)
@@ -314,8 +316,19 @@ def _outward(
             host.routes.append(unmatched)
         if not only:
             return host
-    host.routes.extend(_ruled(policy, _PLAIN, Match(), []))
+    for route in map(route_components_pb2.Route.FromString, _unruled(policy.waits, policy.beyond)):
+        route.route.cluster = names.egress_cluster(policy.service, "", policy.beyond)
+        host.routes.append(route)
     return host
+
+
+@lru_cache(maxsize=1 << 8)
+def _unruled(waits: Waits, beyond: int) -> tuple[bytes, ...]:
+    """Serialised routes where nobody wrote a rule. Services differ in the EnvoyCluster alone."""
+    some = ServicePolicy(
+        service=ServiceKey("", ""), domains=(), waits=waits, port=beyond, further=bool(beyond)
+    )
+    return tuple(route.SerializeToString() for route in _ruled(some, _PLAIN, Match(), []))
 
 
 def _is_seen(match: Match, side: ListenerName, port: int) -> bool:
