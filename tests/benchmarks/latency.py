@@ -165,8 +165,10 @@ async def arrived(lab: Lab, speaker: "Speaker") -> None:
 
 
 async def taken_up(api: ApiClient) -> bool:
-    """Whether gateways have acknowledged all that their agents want of them; eu has none any more."""
-    return all(each["state"] == "SYNCED" for each in await api.get("gateways") if each["cluster"] != "eu")
+    """Whether every cluster has an assignment, and gateways hold theirs; eu has no agent any more."""
+    status = await api.get("status")
+    built = len(status["digests"]["assignments"]) == len(status["clusters"])
+    return built and all(each["state"] == "SYNCED" for each in status["gateways"] if each["cluster"] != "eu")
 
 
 @asynccontextmanager
