@@ -2,13 +2,10 @@
 """One endpoint change to 500 connected delta clients: from its publication to its arrival at each of them.
 
     python -m tests.benchmarks.xds_fanout [--streams 500] [--pushes 40] [--endpoints 1] [--unshared]
-    python -m tests.benchmarks.xds_fanout --streams 20 --processes 20 --troubled
 
 One server, the product's; clients in processes of their own, each stream with a TCP connection of its own,
 subscribed to all clusters and endpoints by the wildcard, and acknowledging everything. The machine's
-monotonic clock is common to all. The next change comes once all have acknowledged the one before. With
-`--troubled` the first process of clients is stopped (SIGSTOP) and the first client of the second one refuses
-every change: the figures are those of all others.
+monotonic clock is common to all. The next change comes once all have acknowledged the one before.
 """
 
 import argparse
@@ -16,14 +13,12 @@ import asyncio
 import json
 import multiprocessing
 import os
-import signal
 import time
 from collections import Counter
 from multiprocessing.connection import Connection
 
 import grpc
 from envoy.service.discovery.v3 import ads_pb2_grpc, discovery_pb2
-from google.rpc import status_pb2
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import Position
@@ -65,11 +60,8 @@ class Held:
                 await self._changed.wait()
 
 
-async def follow(target: str, number: int, arrivals: Arrivals, *, refuses: bool) -> None:
-    """One client: takes all, acknowledges all, notes when each version of the endpoints came.
-
-    If it `refuses`, it takes no change of them.
-    """
+async def follow(target: str, number: int, arrivals: Arrivals) -> None:
+    """One client: takes all, acknowledges all, notes when each version of the endpoints came."""
     options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
     async with grpc.aio.insecure_channel(target, options=options) as channel:
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(channel).DeltaAggregatedResources()
@@ -86,14 +78,11 @@ async def follow(target: str, number: int, arrivals: Arrivals, *, refuses: bool)
                 type_url=response.type_url, response_nonce=response.nonce
             )
             if response.type_url == ENDPOINT and len(response.resources) == 1:
-                if refuses:
-                    answer.error_detail.CopyFrom(status_pb2.Status(code=3, message="s0 is no good"))
-                else:
-                    arrivals.append((response.resources[0].version, time.monotonic()))
+                arrivals.append((response.resources[0].version, time.monotonic()))
             await call.write(answer)
 
 
-def clients(pipe: Connection, target: str, numbers: list[int], refusing: int | None) -> None:
+def clients(pipe: Connection, target: str, numbers: list[int]) -> None:
     """A process of clients, until it is told to say what came."""
     arrivals: Arrivals = []
 
@@ -101,10 +90,7 @@ def clients(pipe: Connection, target: str, numbers: list[int], refusing: int | N
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
         loop.add_reader(pipe.fileno(), done.set)
-        following = [
-            asyncio.create_task(follow(target, number, arrivals, refuses=number == refusing))
-            for number in numbers
-        ]
+        following = [asyncio.create_task(follow(target, number, arrivals)) for number in numbers]
         await done.wait()
         for task in following:
             task.cancel()
@@ -136,18 +122,13 @@ async def measure(chosen: argparse.Namespace) -> dict[str, float]:
     for number in range(chosen.processes):
         ours, theirs = context.Pipe()
         mine = list(range(number, streams, chosen.processes))
-        refusing = 1 if chosen.troubled else None
-        process = context.Process(target=clients, args=(theirs, f"127.0.0.1:{port}", mine, refusing))
+        process = context.Process(target=clients, args=(theirs, f"127.0.0.1:{port}", mine))
         process.start()
         pipes.append(ours)
         started.append(process)
     began = time.monotonic()
     await held.until(last.version, streams)
     connected_s = time.monotonic() - began
-    stopped = started[0].pid if chosen.troubled else None
-    if stopped is not None:
-        os.kill(stopped, signal.SIGSTOP)
-        streams -= len(range(0, streams, chosen.processes)) + 1
     published: dict[str, float] = {}
     cpu = time.process_time()
     for revision in range(2, pushes + 2):
@@ -156,13 +137,10 @@ async def measure(chosen: argparse.Namespace) -> dict[str, float]:
         publish(revision, last)
         await held.until(last.version, streams)
     cpu = time.process_time() - cpu
-    if stopped is not None:
-        os.kill(stopped, signal.SIGCONT)
     found: Arrivals = []
     for pipe, process in zip(pipes, started, strict=True):
         pipe.send("done")
-        came = await asyncio.to_thread(pipe.recv)
-        found += came if process.pid != stopped else []
+        found += await asyncio.to_thread(pipe.recv)
         await asyncio.to_thread(process.join)
     serialised = registry.get_sample_value("gtm_xds_server_serialised_total") or 0.0
     await server.stop()
@@ -186,7 +164,6 @@ def main() -> None:
     parser.add_argument("--pushes", type=int, default=40)
     parser.add_argument("--processes", type=int, default=2)
     parser.add_argument("--endpoints", type=int, default=1, help="of the service that changes")
-    parser.add_argument("--troubled", action="store_true", help="one process is stopped, one client refuses")
     parser.add_argument("--unshared", action="store_true", help="serialise for each stream, to compare")
     chosen = parser.parse_args()
     if chosen.unshared:
