@@ -22,6 +22,7 @@ from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, rule_id
 from gtm.policy.outside import outside_services
 from gtm.policy.shadow import Seen
+from gtm.xds import issuers
 from gtm.xds.catalog import lacking
 from gtm.xds.policies import read_policies
 from gtm.xds.resource import CLUSTER
@@ -228,12 +229,15 @@ def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str]
 def _answering(world: World, nack: Nack) -> list[tuple[str, str]]:
     """Document and path of what answers for a refusal; both empty where nothing does."""
     if nack.documents:
-        return [(name, "spec.configPatches") for name in nack.documents]
+        return [
+            (name, "spec.jwtRules" if name.startswith(issuers.KIND) else "spec.configPatches")
+            for name in nack.documents
+        ]
     return (_treated_at(world, nack.message) if nack.type_url == CLUSTER else []) or [("", "")]
 
 
 def gateways_refuse(fleet: Reported) -> Iterator[Finding]:
-    """No gateway refuses what it is sent. A refusal is told of the EnvoyFilter that answers for it, or else
+    """No gateway refuses what it is sent. A refusal is told of the document that answers for it, or else
     of a refused EnvoyCluster's DestinationRule, and is no error where the files change that document."""
     refusing: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for cluster, nodes in sorted(fleet.stored.gateways.items()):

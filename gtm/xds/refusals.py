@@ -3,7 +3,7 @@
 
 Pure. One gateway's memory: what it last accepted of each type, and which patched content it refused. That
 content is replaced by what was accepted before until it changes, so that other services' routes go on, and a
-gateway that restarts gets what it had. Refusals of anything that no patch is in are none of its business.
+gateway that restarts gets what it had. The same for an issuer's keys; other refusals aren't its business.
 
 Envoy doesn't say which patch it refuses. Where several are new, all are replaced, and then tried one by one.
 """
@@ -16,9 +16,10 @@ from envoy.config.core.v3 import base_pb2
 from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
+from gtm.xds import issuers, scoped_filters
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.names import PATCHES_METADATA
-from gtm.xds.scoped_filters import as_before, documents_in
+from gtm.xds.resources.security import guarded_as
 from gtm.xds.status import ClientStatus
 from gtm.xds.tables import Host, Table, read_table, write_table
 
@@ -28,7 +29,7 @@ _KINDS = {
     ROUTE: route_pb2.RouteConfiguration,
 }
 Unit = tuple[str, str, str]
-"""Type, resource, and the virtual host in it or whose HTTP filters ('' = the resource itself)."""
+"""Type, resource, and the virtual host, issuer or document's filters in it ('' = the resource itself)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,16 +95,37 @@ def _take_refusal(memory: Memory, resource: Resource, message: str, *, holds: bo
             nothing = write_table(read_table(resource), {}).resource
             memory = replace(memory, accepted={**memory.accepted, kind: {**known, name: nothing}})
         return replace(memory, blamed={**memory.blamed, **found})
-    now, old = _marks(kind, resource.body), _marks(kind, before.body) if before else {}
-    if kind == LISTENER and (before is not None or not holds):
-        new = [document for document in sorted(now) if now[document] != old.get(document)]
-        sure = before is not None and len(new) == 1
-        for document in filter(documents_in(resource).__contains__, new):
-            blame = Blame(content=now[document].encode(), message=message, documents=(document,), sure=sure)
-            found[kind, name, document] = blame
-    if now and not found:
-        found[kind, name, ""] = Blame(content=resource.body, message=message, documents=_new_marks(now, old))
+    if kind == LISTENER:
+        found = dict(_blame_issuers(resource, message))
+        if not found and (before is not None or not holds):
+            found = dict(_blame_filters(resource, before, message))
+    if not found:
+        # It is refused with all stand-ins in it, so who was blamed for parts of it may be innocent.
+        found = {
+            unit: replace(one, sure=False)
+            for unit, one in memory.blamed.items()
+            if unit[:2] == (kind, name) and unit[2]
+        }
+        documents = _new_marks(_marks(kind, resource.body), _marks(kind, before.body) if before else {})
+        if documents:
+            found[kind, name, ""] = Blame(content=resource.body, message=message, documents=documents)
     return replace(memory, blamed={**memory.blamed, **found})
+
+
+def _blame_issuers(listener: Resource, message: str) -> Iterator[tuple[Unit, Blame]]:
+    for issuer in sorted(issuers.named_in(message)):
+        if content := issuers.content(listener, issuer):
+            blame = Blame(content=content, message=message, documents=(issuer.rpartition("/")[0],))
+            yield (LISTENER, listener.name, issuer), blame
+
+
+def _blame_filters(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
+    now, old = _marks(LISTENER, listener.body), _marks(LISTENER, before.body) if before else {}
+    new = [document for document in sorted(now) if now[document] != old.get(document)]
+    sure = before is not None and len(new) == 1
+    for document in filter(scoped_filters.documents_in(listener).__contains__, new):
+        blame = Blame(content=now[document].encode(), message=message, documents=(document,), sure=sure)
+        yield (LISTENER, listener.name, document), blame
 
 
 def _among_suspects(found: Mapping[Unit, Blame]) -> dict[Unit, Blame]:
@@ -172,6 +194,7 @@ def stand_in(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
         kept[unit] = blame
         before = memory.accepted.get(kind, {}).get(name)
         if kind == LISTENER and part:
+            as_before = issuers.as_before if part.startswith(issuers.KIND) else scoped_filters.as_before
             resources[kind][name] = as_before(resource, part, before)
         elif kind != ROUTE and before is not None:
             resources[kind][name] = before
@@ -186,6 +209,8 @@ def stand_in(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
 
 def _content(resource: Resource, unit: Unit) -> bytes | None:
     kind, _, part = unit
+    if kind == LISTENER and part.startswith(issuers.KIND):
+        return issuers.content(resource, part)
     if kind != ROUTE:
         return _marks(kind, resource.body).get(part, "").encode() if part else resource.body
     if not part:
@@ -195,13 +220,14 @@ def _content(resource: Resource, unit: Unit) -> bytes | None:
 
 
 def _mixed(table: Table, before: Table, refused: list[str]) -> Resource:
-    """The route configuration with refused virtual hosts as they were, or out where they were not."""
+    """The route configuration with refused virtual hosts as they were but for who may ask, or else out."""
     hosts = {name: host for name, host in table.hosts.items() if name not in refused}
     claimed = {domain for host in hosts.values() for domain in host.domains}
     for name in refused:
         old = before.hosts.get(name)
-        if old is not None and not old.domains & claimed:
-            hosts[name] = old
+        body = guarded_as(old.body, table.hosts[name].body) if old is not None else None
+        if old is not None and body is not None and not old.domains & claimed:
+            hosts[name] = replace(old, body=body)
     return write_table(before if "" in refused else table, hosts).resource
 
 
@@ -211,7 +237,7 @@ def refused_resources(memory: Memory) -> Mapping[tuple[str, str], str]:
 
 
 def blamed_documents(memory: Memory, kind: str) -> tuple[str, ...]:
-    """EnvoyFilters that answer for what is refused of a type."""
+    """Documents that answer for what is refused of a type."""
     blames = [blame for unit, blame in memory.blamed.items() if unit[0] == kind]
     named = [blame for blame in blames if blame.sure] or blames
     return tuple(sorted({name for blame in named for name in blame.documents}))

@@ -18,13 +18,14 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
 
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.names import PATCHES_METADATA
+from gtm.xds.resources.tcp import OWN_FILTER
 from gtm.xds.resources.wrap import pack
 
 
 def documents_in(listener: Resource) -> set[str]:
     """EnvoyFilters that have such filters there."""
-    managers = _managers(listener_pb2.Listener.FromString(listener.body))
-    return {_document(each) for _, manager in managers for each in manager.http_filters} - {""}
+    found = managers(listener_pb2.Listener.FromString(listener.body))
+    return {_document(each) for _, manager in found for each in manager.http_filters} - {""}
 
 
 @lru_cache(maxsize=64)
@@ -36,8 +37,8 @@ def as_before(listener: Resource, document: str, before: Resource | None) -> Res
     """
     message = listener_pb2.Listener.FromString(listener.body)
     old = listener_pb2.Listener.FromString(before.body if before else b"")
-    former = next(filter(None, (_brought(manager, document) for _, manager in _managers(old))), [])
-    for carrier, manager in _managers(message):
+    former = next(filter(None, (_brought(manager, document) for _, manager in managers(old))), [])
+    for carrier, manager in managers(message):
         others = former if before else [_closed(each.name) for each in _brought(manager, document)]
         _exchange(manager, document, others)
         carrier.typed_config.CopyFrom(pack(manager))
@@ -48,9 +49,10 @@ def as_before(listener: Resource, document: str, before: Resource | None) -> Res
     return make_resource(LISTENER, listener.name, message)
 
 
-def _managers(
+def managers(
     message: listener_pb2.Listener,
 ) -> Iterator[tuple[listener_components_pb2.Filter, HttpConnectionManager]]:
+    """Each connection manager of a listener, unpacked, with the filter that carries it."""
     for chain in message.filter_chains:
         for carrier in chain.filters:
             manager = HttpConnectionManager()
@@ -61,7 +63,7 @@ def _managers(
 def _document(part: HttpFilter) -> str:
     """Whose it is; '' = it is no such filter."""
     _, space, key = part.name.rpartition(" ")
-    return f"EnvoyFilter/{key}" if space and part.disabled else ""
+    return f"EnvoyFilter/{key}" if space and part.disabled and not part.name.startswith(OWN_FILTER) else ""
 
 
 def _brought(manager: HttpConnectionManager, document: str) -> list[HttpFilter]:
@@ -72,9 +74,10 @@ def _exchange(manager: HttpConnectionManager, document: str, others: Sequence[Ht
     """One for one, so that each keeps its place among the rest; the last place takes all that are left."""
     places = [index for index, each in enumerate(manager.http_filters) if _document(each) == document]
     for number, index in reversed(list(enumerate(places))):
-        del manager.http_filters[index]
+        name = manager.http_filters.pop(index).name
         for other in reversed(others[number : None if index == places[-1] else number + 1]):
             manager.http_filters.insert(index, other)
+            manager.http_filters[index].name = name  # by which virtual hosts switch it on now
 
 
 def _closed(name: str) -> HttpFilter:

@@ -52,6 +52,9 @@ def _fetched(value: str) -> str:
         raise ValueError(
             f"{value!r} is no https URL, and gateways fetch keys no other way: or write them into jwks"
         )
+    port = value.split("/")[2].partition(":")[2]
+    if port and not 0 < int(port) < 1 << 16:
+        raise ValueError(f"has port {port}; ports are 1 to 65535")
     return value
 
 

@@ -155,6 +155,7 @@ def _protect_inside(host: route_components_pb2.VirtualHost, policy: ServicePolic
     for cluster, way, change in _ways(host):
         if (there := policy.for_callers(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
+            security.prepare_for(host, there)
     for route in host.routes:
         if not route.HasField("route"):
             # What a rule answers itself reaches no ingress. Claims may still lead to another rule.
@@ -172,6 +173,7 @@ def _for_clients(
     for cluster, way, change in _ways(host) if policy.is_guarded else ():
         if (there := policy.for_clients(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
+            security.prepare_for(host, there)
     if policy.copied:
         rules.withhold_copies(host, policy.may_copy)
     limits.restrict(host, policy.limits, "public")

@@ -99,8 +99,47 @@ def _token_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[h
             # Rules for clients may ask for claims, which are known only now.
             config.providers[source.name].clear_route_cache = not last
         config.requirement_map[_REQUIREMENT].CopyFrom(_asked(sources))
-        parts.append(hcm_pb2.HttpFilter(name=_token_filter(sources), typed_config=pack(config)))
+        name, off = _token_filter(sources), _writes_headers(sources)
+        parts.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=off))
     return parts
+
+
+def _writes_headers(sources: Iterable[TokenSource]) -> bool:
+    """Envoy takes such headers off every request that passes the filter, so it is on only where named."""
+    return any(source.payload_header or source.claims for source in sources)
+
+
+def prepare_for(host: route_components_pb2.VirtualHost, security: ServiceSecurity) -> None:
+    """Have a filter on that a way of this host needs: claims may lead there after filters are chosen."""
+    name = _token_filter(security.tokens)
+    if _writes_headers(security.tokens) and name not in host.typed_per_filter_config:
+        host.typed_per_filter_config[name].CopyFrom(pack(jwt_pb2.PerRouteConfig(disabled=True)))
+
+
+def guarded_as(former: bytes, wanted: bytes) -> bytes | None:
+    """A former virtual host with the policies of the one that is wanted now, both serialised.
+
+    None where single ways differ in theirs: which of the former routes they are for isn't known.
+    """
+    old, new = map(route_components_pb2.VirtualHost.FromString, (former, wanted))
+    if _guards_of_ways(old) != _guards_of_ways(new):
+        return None
+    for name in _guards(old):
+        del old.typed_per_filter_config[name]
+    for name in _guards(new):
+        old.typed_per_filter_config[name].CopyFrom(new.typed_per_filter_config[name])
+    return bytes(old.SerializeToString(deterministic=True))
+
+
+def _guards(part: route_components_pb2.VirtualHost | Way) -> dict[str, bytes]:
+    names = (JWT_FILTER, ACCESS_FILTER, peers.PARTNERS_FILTER)
+    return {name: told.value for name, told in part.typed_per_filter_config.items() if name.startswith(names)}
+
+
+def _guards_of_ways(host: route_components_pb2.VirtualHost) -> set[tuple[str, bytes]]:
+    onward = [route for route in host.routes if route.HasField("route")]
+    ways = [*onward, *(part for route in onward for part in route.route.weighted_clusters.clusters)]
+    return {item for way in ways for item in _guards(way).items()}
 
 
 def protect(part: route_components_pb2.VirtualHost | Way, security: ServiceSecurity) -> None:

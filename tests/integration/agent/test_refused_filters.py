@@ -26,6 +26,15 @@ kind: EnvoyFilter
 metadata: {namespace: %s, name: own}
 spec:
   configPatches:%s"""
+TOKENS = """apiVersion: security.istio.io/v1
+kind: RequestAuthentication
+metadata: {namespace: %s, name: own}
+spec: {jwtRules: [{issuer: x, jwks: '{"keys": [%s]}', outputPayloadToHeader: x-user}]}"""
+GOOD_KEY, BAD_KEY = '{"kty": "oct", "alg": "HS256", "k": "c2VjcmV0"}', '{"kty": "RSA", "e": "AQAB"}'
+NOBODY = """apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {namespace: shop, name: own}
+spec: {}"""
 
 
 class Teams:
@@ -33,14 +42,19 @@ class Teams:
 
     def __init__(self, eu: Stage, manager: SmallManager) -> None:
         self.eu, self._manager = eu, manager
+        self.headers: dict[str, str] = {}
+        self.arrived: dict[str, dict[str, str]] = {}
 
     async def write(self, **patches: str) -> None:
-        documents, findings = load_documents("\n---\n".join(FILTER % each for each in patches.items()))
+        await self.apply(*(FILTER % each for each in patches.items()))
+
+    async def apply(self, *texts: str) -> None:
+        documents, findings = load_documents("\n---\n".join(texts))
         assert not findings
         puts = [Put(keys.document(each.key), encode(each)) for each in documents]
         await self._manager.store.commit((), puts)
 
-    async def come_to(self, shop: str | int, pay: str, *blamed: str) -> None:
+    async def come_to(self, shop: str | int, pay: str | int, *blamed: str) -> None:
         """Wait until clients get these words of the teams' scripts, or this status."""
 
         async def so() -> bool:
@@ -51,9 +65,13 @@ class Teams:
         await eventually(so, f"shop {shop}, pay {pay}, blamed {blamed}")
 
     async def _ask(self, team: str) -> str | int:
-        url, headers = f"http://127.0.0.1:{self.eu.public}/", {"host": f"web.{team}.example.com"}
+        url, headers = (
+            f"http://127.0.0.1:{self.eu.public}/",
+            {"host": f"web.{team}.example.com", **self.headers},
+        )
         try:
             async with aiohttp.ClientSession() as session, session.get(url, headers=headers) as answer:
+                self.arrived[team] = (await answer.json())["headers"] if answer.ok else {}
                 return answer.headers.get("x-lua", answer.status) if answer.ok else answer.status
         except aiohttp.ClientError:
             return 0
@@ -105,3 +123,37 @@ async def test_a_filter_that_was_never_accepted_is_left_out(teams: Teams) -> Non
         await teams.come_to(200, "first")
         await teams.write(shop=BAD_SCRIPT, pay=lua("second"))
         await teams.come_to(200, "second", "EnvoyFilter/shop/own")
+
+
+async def test_a_former_filter_acts_on_though_the_refused_one_has_another_name(teams: Teams) -> None:
+    await teams.write(shop=lua("first"))
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to("first", 200)
+        renamed = BAD_SCRIPT.replace("name: envoy.filters.http.lua", "name: guard")
+        await teams.write(shop=renamed, pay=lua("second"))
+        await teams.come_to("first", "second", "EnvoyFilter/shop/own")
+
+
+async def test_a_policy_acts_while_former_routes_stand_in(teams: Teams) -> None:
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, 200)
+        await teams.write(shop=BAD_ROUTE)
+        await teams.come_to(200, 200, "EnvoyFilter/shop/own")
+        await teams.apply(NOBODY)
+        await teams.come_to(403, 200, "EnvoyFilter/shop/own")
+
+
+async def test_an_issuer_touches_no_other_service_be_its_keys_refused(teams: Teams) -> None:
+    blamed = "RequestAuthentication/shop/own"
+    await teams.apply(TOKENS % ("shop", BAD_KEY), FILTER % ("pay", lua("first")))
+    async with teams.eu.agent(), teams.eu.envoy():
+        teams.headers = {"x-user": "alice"}
+        await teams.come_to(200, "first", blamed)
+        assert [teams.arrived[team].get("x-user") for team in ("shop", "pay")] == [None, "alice"]
+        await teams.eu.answered_by("b0", "b1")
+        teams.headers = {"authorization": "Bearer junk"}
+        await teams.come_to(401, "first", blamed)
+        await teams.apply(TOKENS % ("pay", GOOD_KEY))
+        await teams.come_to(401, 401, blamed)
+        await teams.apply(TOKENS % ("shop", GOOD_KEY))
+        await teams.come_to(401, 401)

@@ -131,6 +131,7 @@ KEYS = '{"keys": [{"kty": "EC"}]}'
         ("AuthorizationPolicy", "{rules: [{when: [{key: source.ip, values: [a]}]}]}", "'a' is no address"),
         ("AuthorizationPolicy", "{rules: [{from: [{source: {ipBlocks: [x]}}]}]}", "'x' is no address"),
         ("AuthorizationPolicy", "{targetRefs: [{kind: ServiceEntry, name: a}]}", "kind"),
+        ("RequestAuthentication", "{jwtRules: [{issuer: a, jwksUri: 'https://a:99999/k'}]}", "1 to 65535"),
         ("RequestAuthentication", "{jwtRules: [{issuer: a}]}", "jwks: give it or jwksUri"),
         (
             "RequestAuthentication",
