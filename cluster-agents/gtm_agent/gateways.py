@@ -17,7 +17,7 @@ from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.xds.fitting import fit
 from gtm.xds.phases import Acknowledged, PhaseState, Waiting, services_served, step
-from gtm.xds.refusals import Memory, blamed_documents, refused_resources, remember, stand_in
+from gtm.xds.refusals import Memory, blamed_documents, refused_hosts, refused_resources, remember, stand_in
 from gtm.xds.resource import ASSIGNMENT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.closing import is_closing
 from gtm.xds.resources.names import ListenerName
@@ -146,7 +146,7 @@ class GatewayDesk:
         loop = asyncio.get_running_loop()
         acknowledged: Acknowledged = self._client.acknowledged
         target, self.memory = stand_in(self._target, self.memory)
-        done = step(self._state, target, acknowledged, loop.time())
+        done = step(self._state, target, acknowledged, loop.time(), refused_hosts(self.memory))
         self._state = done.state
         if done.publish is not self._published:
             self._published = done.publish

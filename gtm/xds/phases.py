@@ -120,9 +120,19 @@ class Served:
     public: frozenset[ServiceKey]
 
 
-def step(state: PhaseState, target: XdsSnapshot, acknowledged: Acknowledged, now: float) -> Step:
-    """Decide anew. To be called when the target changes, when the gateway acknowledges, and at `next_at`."""
+def step(
+    state: PhaseState,
+    target: XdsSnapshot,
+    acknowledged: Acknowledged,
+    now: float,
+    refused: Collection[bytes] = (),
+) -> Step:
+    """Decide anew. To be called when the target changes, when the gateway acknowledges, and at `next_at`.
+
+    `refused` are serialised virtual hosts with which no routes would be accepted: none of them stays.
+    """
     closing = frozenset(name for name, listener in target.of(LISTENER).items() if is_closing(listener))
+    state = _without(state, refused) if refused else state
     target = _as_held(state, target, closing - state.closing)
     withdrawn = _withdrawn(state, target, now)
     routes: dict[str, RouteState] = {}
@@ -151,6 +161,14 @@ def step(state: PhaseState, target: XdsSnapshot, acknowledged: Acknowledged, now
         published=publish, routes=routes, waiting=waiting, withdrawn=withdrawn, closing=closing
     )
     return Step(state=after, publish=publish, late=late, next_at=min(due, default=None))
+
+
+def _without(state: PhaseState, refused: Collection[bytes]) -> PhaseState:
+    routes = {}
+    for name, one in state.routes.items():
+        hosts = {key: host for key, host in one.published.hosts.items() if host.body not in refused}
+        routes[name] = replace(one, published=replace(one.published, hosts=hosts))
+    return replace(state, routes=routes)
 
 
 def _as_held(state: PhaseState, target: XdsSnapshot, begun: Collection[str]) -> XdsSnapshot:

@@ -6,7 +6,6 @@ are known by how gtm.xds.patches puts them in: switched off, and named after the
 """
 
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from http import HTTPStatus
 
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
@@ -16,8 +15,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
     HttpFilter,
 )
 
-from gtm.xds.resource import LISTENER, Resource, make_resource
-from gtm.xds.resources.names import PATCHES_METADATA
+from gtm.xds.resource import Resource
 from gtm.xds.resources.tcp import OWN_FILTER
 from gtm.xds.resources.wrap import pack
 
@@ -28,25 +26,18 @@ def documents_in(listener: Resource) -> set[str]:
     return {_document(each) for _, manager in found for each in manager.http_filters} - {""}
 
 
-@lru_cache(maxsize=64)
-def as_before(listener: Resource, document: str, before: Resource | None) -> Resource:
-    """The listener with a document's filters as they were `before`, or without them where there were none.
+def undo(listener: listener_pb2.Listener, document: str, before: listener_pb2.Listener | None) -> None:
+    """Make a document's filters what they were `before`, or take them out where there were none.
 
     `before` None = it isn't known what they were. They may have kept somebody out, so the services that they
     are for answer 503.
     """
-    message = listener_pb2.Listener.FromString(listener.body)
-    old = listener_pb2.Listener.FromString(before.body if before else b"")
-    former = next(filter(None, (_brought(manager, document) for _, manager in managers(old))), [])
-    for carrier, manager in managers(message):
+    olds = managers(before) if before else ()
+    former = next(filter(None, (_brought(manager, document) for _, manager in olds)), [])
+    for carrier, manager in managers(listener):
         others = former if before else [_closed(each.name) for each in _brought(manager, document)]
         _exchange(manager, document, others)
         carrier.typed_config.CopyFrom(pack(manager))
-    marks, old_marks = (each.metadata.filter_metadata[PATCHES_METADATA].fields for each in (message, old))
-    del marks[document]
-    if document in old_marks:
-        marks[document].CopyFrom(old_marks[document])
-    return make_resource(LISTENER, listener.name, message)
 
 
 def managers(

@@ -212,6 +212,7 @@ class Stream:
         clean = Refusal(message=redact(refusal.message), version=refusal.version, resources=refusal.resources)
         self._state = self._state.put(subscription.refused(clean))
         self._on_refusal(clean, type_url)
+        self._report()  # at once: the next refusal of this type takes its place
 
     async def _accept(self) -> bool:
         """Begin to serve, once there is something fit to be served; the client learns it by the metadata."""

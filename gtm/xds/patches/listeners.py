@@ -15,6 +15,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 
 from gtm.model.document.envoy_filter import FilterChainMatchPart
 from gtm.policy.envoy_types import current_filter
+from gtm.xds import footprints
 from gtm.xds.patches.filters import change_manager, filter_name, merge_filter, place, write_filters
 from gtm.xds.patches.guard import listener_fault
 from gtm.xds.patches.merge import merge_packed
@@ -43,11 +44,9 @@ def amend_listener(
     if not found:
         return resource
     message = before = listener_pb2.Listener.FromString(resource.body)
-    where, acting = f"listener {side}", []
+    where, acting, touched = f"listener {side}", [], dict[str, set[str]]()
     for wanted, step in _steps(side):
-        for patch in found:
-            if not wanted(patch):
-                continue
+        for patch in filter(wanted, found):
             if not patch.whole and not patch.scoped:
                 tally.refuse(patch, where, _SHARED)
                 continue
@@ -61,10 +60,14 @@ def amend_listener(
             )
             if changed is not message:
                 acting.append(patch)
+            if changed is not message and patch.whole:
+                touched.setdefault(str(patch.document), set()).update(footprints.between(message, changed))
             message = changed
     if message is before:
         return resource
     mark(message.metadata, acting)
+    for document, footprint in touched.items():
+        footprints.write(message, document, footprint)
     return make_resource(LISTENER, resource.name, message)
 
 

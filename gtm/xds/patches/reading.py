@@ -151,7 +151,8 @@ def _inline(patches: Sequence[Patch], tally: Tally) -> Iterator[Patch]:
             tally.refuse(patch, "all gateways", reason)
             continue
         tally.act(source)
-        yield replace(patch, value=_with_config(patch.value, source.value))
+        value = _with_config(patch.value, source.value)
+        yield replace(patch, value=value, edition=patch.edition + source.edition)
 
 
 def _with_config(value: hcm_pb2.HttpFilter, source: Message | None) -> hcm_pb2.HttpFilter:

@@ -56,7 +56,7 @@ def as_held(listener: Resource, held: Resource, *, begins: bool) -> Resource:
         return listener
     message = listener_pb2.Listener.FromString(listener.body)
     for chain in message.filter_chains:
-        chain.name = names[_plain(chain.name)]
+        chain.name = names[undrained_name(chain.name)]
     return make_resource(LISTENER, listener.name, message)
 
 
@@ -64,14 +64,15 @@ def as_held(listener: Resource, held: Resource, *, begins: bool) -> Resource:
 def _names(listener: Resource) -> Mapping[str, str]:
     """Names of its filter chains, by what they are without a drain."""
     chains = listener_pb2.Listener.FromString(listener.body).filter_chains
-    return {_plain(chain.name): chain.name for chain in chains}
+    return {undrained_name(chain.name): chain.name for chain in chains}
 
 
 def _marked(name: str) -> str:
     return f"{_MARK} {name}"
 
 
-def _plain(name: str) -> str:
+def undrained_name(name: str) -> str:
+    """What a filter chain is called without a drain."""
     return name.removeprefix(_marked(""))
 
 

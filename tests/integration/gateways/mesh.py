@@ -31,7 +31,7 @@ from gtm.xds.faults import Settings, with_faults
 from gtm.xds.fitting import fit
 from gtm.xds.local import EndpointHealth, GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for_gateway
 from gtm.xds.phases import PhaseState, Served, services_served, step
-from gtm.xds.refusals import Memory, remember, stand_in
+from gtm.xds.refusals import Memory, refused_hosts, remember, stand_in
 from gtm.xds.server import ClientStatus, XdsServer
 from gtm.xds.snapshot import build_snapshot, check_snapshot
 from gtm.xds.wire import NodeInfo
@@ -149,7 +149,13 @@ class Site:
 
     def _step(self) -> None:
         target, self.memory = stand_in(self.target, self.memory)
-        done = step(self.state, target, self.status.acknowledged, asyncio.get_running_loop().time())
+        done = step(
+            self.state,
+            target,
+            self.status.acknowledged,
+            asyncio.get_running_loop().time(),
+            refused_hosts(self.memory),
+        )
         self.state, self.late = done.state, done.late
         self.board.publish(self.name, with_faults(done.publish, self.faults))
 

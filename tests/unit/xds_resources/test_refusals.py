@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What a gateway refused, whom it is laid to, and what it is given instead."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -11,14 +12,14 @@ from gtm.model.document import Document
 from gtm.xds.board import SnapshotBoard
 from gtm.xds.inspection import ERROR, SYNCED, Row, with_refused
 from gtm.xds.refusals import Memory, blamed_documents, remember, stand_in
-from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, XdsSnapshot
+from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.snapshot import build_snapshot
-from gtm.xds.status import ClientStatus
+from gtm.xds.status import ClientStatus, Versions
 from gtm.xds.subscription import Refusal
 from gtm.xds.tables import read_table
 from gtm_agent.replicas import GatewayReplicas
 from tests.support.gateway_world import Fleet, service_document
-from tests.unit.xds_resources.patched import LIMIT, SERVICE, envoy_filter, patch
+from tests.unit.xds_resources.patched import LIMIT, LISTENS, LUA, SERVICE, SIDES, envoy_filter, patch
 
 WHOLE = dict.fromkeys((CLUSTER, LISTENER, ROUTE), "1")
 SLOW = {"route": {"timeout": "3s"}}
@@ -59,12 +60,12 @@ def test_what_was_accepted_before_stands_in_until_the_content_changes(
     memory = hear(memory, bad, without(kind), refusal(bad, kind, name))
     assert blamed_documents(memory, kind) == ("EnvoyFilter/istio-system/one",)
     sent, memory = stand_in(bad, memory)
-    assert sent.of(kind)[name] is plain.of(kind)[name]
+    assert sent.of(kind)[name] == plain.of(kind)[name]
     others = {other: found for other, found in sent.of(kind).items() if other != name}
     assert others == {other: found for other, found in bad.of(kind).items() if other != name}
     # The gateway has nothing to complain of now; the document still isn't in force.
     memory = hear(memory, sent, WHOLE, {})
-    assert stand_in(bad, memory)[0].of(kind)[name] is plain.of(kind)[name]
+    assert stand_in(bad, memory)[0].of(kind)[name] == plain.of(kind)[name]
     mended, memory = stand_in(plain, memory)
     assert mended is not bad
     assert memory.blamed == {}
@@ -96,7 +97,7 @@ def test_the_document_that_is_new_is_blamed_and_none_where_no_patch_is(fleet: Fl
     assert hear(Memory(), plain, {}, refusal(plain, LISTENER, "public")).blamed == {}
 
 
-def test_a_gateway_whose_routes_are_unknown_is_left_to_keep_them(fleet: Fleet) -> None:
+def test_a_gateway_keeps_its_unknown_routes_where_a_patch_of_all_is_refused(fleet: Fleet) -> None:
     bad = snapshot(fleet, envoy_filter(patch("HTTP_ROUTE", "MERGE", SLOW)))
     memory = hear(Memory(), bad, {}, refusal(bad, ROUTE, "egress"))
     assert blamed_documents(memory, ROUTE) == ("EnvoyFilter/istio-system/one",)
@@ -114,51 +115,115 @@ async def test_what_something_else_stands_in_for_is_shown_with_the_gateways_word
     gateway.take_status("gw", ClientStatus(connected=True, versions=without(LISTENER), nacks=nacks))
     sent = board.get("gw")
     assert sent is not None
-    assert sent.of(LISTENER)["public"] is plain.of(LISTENER)["public"]
+    assert sent.of(LISTENER)["public"] == plain.of(LISTENER)["public"]
     rows = [Row(type_url=LISTENER, name=name, state=SYNCED) for name in ("egress", "public")]
     shown = with_refused(rows, gateway.refused("gw"))
     assert [(row.state, row.error) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
     gateway.close()
 
 
-def script(name: str, text: str) -> Document:
-    config = {"@type": "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua", "inline_code": text}
-    brought = patch("HTTP_FILTER", "INSERT_FIRST", {"name": "lua", "typed_config": config})
-    return envoy_filter(brought, name=name, namespace="shop")
+def script(name: str, text: str, namespace: str = "shop") -> Document:
+    brought = patch(
+        "HTTP_FILTER", "INSERT_FIRST", {"name": "lua", "typed_config": {**LUA, "inline_code": text}}
+    )
+    return envoy_filter(brought, name=name, namespace=namespace)
 
 
-def settled(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
-    """What a gateway comes to hold that refuses every listener with a broken script."""
-    last = None
-    for _ in range(20):
-        sent, memory = stand_in(target, memory)
-        if sent == last:
-            return sent, memory
-        refused = {name: one.version for name, one in sent.of(LISTENER).items() if b"broken" in one.body}
-        nacks = {LISTENER: Refusal(message="no", version="", resources=refused)} if refused else {}
-        status = ClientStatus(connected=True, versions=without(LISTENER) if refused else WHOLE, nacks=nacks)
-        last, memory = sent, remember(memory, sent, status)
-    raise AssertionError("the trials don't end")
+def header(name: str, text: str, namespace: str) -> Document:
+    value = {"response_headers_to_add": [{"header": {"key": "x", "value": text}}]}
+    return envoy_filter(patch("VIRTUAL_HOST", "MERGE", value), name=name, namespace=namespace)
+
+
+class Gateway:
+    """Refuses each listener and route configuration in which `broken` stands; `taken` are all others."""
+
+    def __init__(self) -> None:
+        self.memory = Memory()
+        self.held: dict[str, dict[str, Resource]] = {LISTENER: {}, ROUTE: {}}
+        self.taken: list[Resource] = []
+
+    def settle(self, target: XdsSnapshot) -> None:
+        last = None
+        for _ in range(40):
+            sent, self.memory = stand_in(target, self.memory)
+            if sent == last:
+                return
+            last = sent
+            for kind in self.held:
+                self._answer(sent, kind)
+        raise AssertionError("the trials don't end")
+
+    def _answer(self, sent: XdsSnapshot, kind: str) -> None:
+        sound = {name: one for name, one in sent.of(kind).items() if b"broken" not in one.body}
+        self.held[kind] |= sound
+        self.taken += sound.values()
+        status = ClientStatus(connected=True, acknowledged={kind: Versions(self.held[kind])})
+        told = [
+            replace(status, nacks=refusal(sent, kind, name)) for name in sent.of(kind) if name not in sound
+        ]
+        for each in told or [replace(status, versions={kind: "1"})]:
+            self.memory = remember(self.memory, sent, each)
 
 
 SCRIPTS = st.dictionaries(st.sampled_from("abcd"), st.sampled_from(["one", "two", "broken", "broken too"]))
+WITH_FLEET = settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-@given(steps=st.lists(SCRIPTS, min_size=1, max_size=3))
+@WITH_FLEET
+@given(steps=st.lists(SCRIPTS, min_size=1, max_size=3), for_all=st.sets(st.sampled_from("abcd")))
 def test_each_document_has_its_last_sound_script_and_only_broken_ones_are_blamed(
-    fleet: Fleet, steps: list[dict[str, str]]
+    fleet: Fleet, steps: list[dict[str, str]], for_all: set[str]
 ) -> None:
-    memory, sound = Memory(), dict[str, str]()
+    gateway, sound = Gateway(), dict[str, str]()
+    homes = {name: "istio-system" if name in for_all else "shop" for name in "abcd"}
+    if for_all:
+        gateway.settle(snapshot(fleet))
     for written in steps:
-        broken = sorted(name for name, text in written.items() if "broken" in text)
+        broken = {
+            name: f"EnvoyFilter/{homes[name]}/{name}" for name, text in written.items() if "broken" in text
+        }
         sound = {
             name: sound.get(name, "") if name in broken else f"{name}: {text}"
             for name, text in written.items()
         }
-        target = snapshot(fleet, *(script(name, f"{name}: {text}") for name, text in written.items()))
-        held, memory = settled(target, memory)
-        assert blamed_documents(memory, LISTENER) == tuple(f"EnvoyFilter/shop/{name}" for name in broken)
-        for listener in held.of(LISTENER).values():
-            assert b"broken" not in listener.body
-            assert all(text.encode() in listener.body for text in sound.values())
+        documents = [script(name, f"{name}: {text}", homes[name]) for name, text in written.items()]
+        gateway.settle(snapshot(fleet, *documents))
+        assert set(blamed_documents(gateway.memory, LISTENER)) == set(broken.values())
+        for side in SIDES:
+            found = re.findall(rb"[abcd]: (?:one|two)", gateway.held[LISTENER][side].body)
+            assert set(found) == {text.encode() for text in sound.values() if text}
+
+
+@WITH_FLEET
+@given(broken=st.sets(st.sampled_from("abcd")), kind=st.sampled_from([LISTENER, ROUTE]))
+def test_no_sound_service_is_closed_for_a_moment_when_all_is_forgotten(
+    fleet: Fleet, broken: set[str], kind: str
+) -> None:
+    services = tuple(service_document(f"{name}/web", [f"{name}.example.com"]) for name in "abcd")
+    gateway, write = Gateway(), script if kind == LISTENER else header
+    fleet = replace(fleet, services=services)
+    gateway.settle(snapshot(fleet, *(write("own", "one", name) for name in "abcd")))
+    gateway.memory, gateway.taken = Memory(), []
+    texts = {name: "broken" if name in broken else f"{name}: two" for name in "abcd"}
+    gateway.settle(snapshot(fleet, *(write("own", text, name) for name, text in texts.items())))
+    assert set(blamed_documents(gateway.memory, kind)) == {f"EnvoyFilter/{name}/own" for name in broken}
+    taken = [one.body for one in gateway.taken if (one.type_url, one.name) == (kind, "public")]
+    assert taken
+    assert all(texts[name].encode() in body for body in taken for name in texts.keys() - broken)
+
+
+def test_a_listener_that_stays_refused_holds_up_no_trial_of_another(fleet: Fleet) -> None:
+    brought = envoy_filter(patch("LISTENER", "ADD", {**LISTENS, "name": "broken"}))
+    gateway = Gateway()
+    gateway.settle(snapshot(fleet, brought))
+    gateway.settle(snapshot(fleet, brought, script("a", "broken"), script("b", "sound")))
+    assert b"sound" in gateway.held[LISTENER]["public"].body
+
+
+def test_refused_routes_in_which_no_patch_is_cost_their_service_alone(fleet: Fleet) -> None:
+    gateway = Gateway()
+    gateway.settle(snapshot(fleet))
+    more = (*fleet.services, service_document("shop/broken"), service_document("shop/new"))
+    gateway.settle(snapshot(replace(fleet, services=more)))
+    assert set(read_table(gateway.held[ROUTE]["egress"]).hosts) == {"shop/cart", "shop/new", "shop/web"}
+    assert blamed_documents(gateway.memory, ROUTE) == ("GlobalService/shop/broken",)
