@@ -23,7 +23,7 @@ from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position
 from gtm.xds.assignment import Accumulated
 from gtm.xds.resource import ASSIGNMENT, PUSH_ORDER, Resource, XdsSnapshot
-from gtm.xds.wire import POSITION_KEY, SERVING_KEY
+from gtm.xds.wire import JOINED_FEATURE, POSITION_KEY, SERVING_KEY, WINDOW_OPTIONS
 
 _log = structlog.get_logger()
 
@@ -33,6 +33,7 @@ PATIENCE_FIRST_S = 2.0
 """With a manager that doesn't serve yet. Another one may: changes don't wait for who is slowest."""
 
 _OPTIONS = (
+    *WINDOW_OPTIONS,
     ("grpc.max_receive_message_length", -1),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
@@ -192,9 +193,7 @@ class AssignmentClient:
             serving = _position(served[SERVING_KEY])
             self._note(connected=True, target=target)
             while (response := await call.read()) is not grpc.aio.EOF:
-                accumulated = accumulated.apply(
-                    response.type_url, _resources(response), response.removed_resources
-                )
+                accumulated = _applied(accumulated, response)
                 refusal = None
                 if response.type_url == ASSIGNMENT and response.resources:
                     refusal = self._take_over(accumulated, serving, on_assignment, held())
@@ -213,7 +212,7 @@ class AssignmentClient:
                 await asyncio.gather(answering, return_exceptions=True)
 
     async def _subscribe(self, call: Any, accumulated: Accumulated, position: Position | None) -> None:
-        node = base_pb2.Node(id=self._node_id)
+        node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE])
         if position is not None:
             node.metadata.fields[POSITION_KEY].string_value = str(position)
         for type_url in PUSH_ORDER:
@@ -274,11 +273,18 @@ def _channel(target: str, credentials: Credentials, server_name: str) -> Any:
     return grpc.aio.secure_channel(target, made, options=options)
 
 
-def _resources(response: Any) -> list[Resource]:
-    return [
-        Resource(response.type_url, item.name, item.version, item.resource.value)
-        for item in response.resources
-    ]
+def _applied(accumulated: Accumulated, response: Any) -> Accumulated:
+    """A marker may have resources of another type before it."""
+    by_type: dict[str, list[Resource]] = {}
+    for item in response.resources:
+        type_url = item.resource.type_url if response.type_url == ASSIGNMENT else response.type_url
+        by_type.setdefault(type_url, []).append(
+            Resource(type_url, item.name, item.version, item.resource.value)
+        )
+    own = by_type.pop(response.type_url, [])
+    for type_url, resources in by_type.items():
+        accumulated = accumulated.apply(type_url, resources, ())
+    return accumulated.apply(response.type_url, own, response.removed_resources)
 
 
 def _position(text: str | bytes) -> Position:

@@ -42,6 +42,10 @@ class StreamState(msgspec.Struct, frozen=True, kw_only=True):
 
 def take(state: StreamState, request: Request) -> tuple[StreamState, Verdict]:
     """Take in one request of any type."""
+    for one in state.subscriptions.values() if request.type_url == ASSIGNMENT else ():
+        if one.type_url != ASSIGNMENT and any(sent.nonce == request.nonce for sent in one.in_flight):
+            # It went with the marker, see `closing_marker`. An agent refuses only whole assignments.
+            state, _ = take(state, Request(type_url=one.type_url, nonce=request.nonce))
     known = state.subscriptions.get(request.type_url)
     subscription, verdict = receive(known, request, state.variant, state.dialect)
     clusters = state.subscriptions.get(CLUSTER)
@@ -54,9 +58,11 @@ def take(state: StreamState, request: Request) -> tuple[StreamState, Verdict]:
 
 def may_owe(state: StreamState, view: View) -> bool:
     """Whether `next_response` has anything to look at, now or soon: after most requests it hasn't."""
-    return any(
-        not (one.answered and one.current(view.of(one.type_url))) for one in state.subscriptions.values()
-    )
+    return any(_is_behind(one, view) for one in state.subscriptions.values())
+
+
+def _is_behind(one: Subscription, view: View) -> bool:
+    return not (one.answered and one.current(view.of(one.type_url)))
 
 
 def next_response(state: StreamState, view: View, nonce: str) -> tuple[StreamState, Response | None]:
@@ -65,9 +71,9 @@ def next_response(state: StreamState, view: View, nonce: str) -> tuple[StreamSta
     while moved:
         moved = False
         for type_url in _order(state):
-            if not _may_send(state, view, type_url):
-                continue
             before = state.subscriptions[type_url]
+            if not _is_behind(before, view) or not _may_send(state, view, type_url):
+                continue
             after, response = respond(before, view, nonce=nonce, removals=_may_remove(state, view, type_url))
             if after is not before:
                 state = state.put(after)
@@ -80,6 +86,21 @@ def next_response(state: StreamState, view: View, nonce: str) -> tuple[StreamSta
                 before.recheck,
             )
     return state, None
+
+
+def closing_marker(state: StreamState, view: View, last: Response) -> tuple[StreamState, Response | None]:
+    """The marker, if it is all that is owed after `last`: both go in one message, under one nonce.
+
+    Messages are most of what a change costs a manager. Names that are taken away don't say their type, so
+    they go by themselves.
+    """
+    if last.removed or not last.resources or last.type_url == ASSIGNMENT:
+        return state, None
+    if not _may_send(state, view, ASSIGNMENT):
+        return state, None
+    after, marker = next_response(state, view, last.nonce)
+    fits = marker is not None and marker.type_url == ASSIGNMENT and marker.resources
+    return (after, marker) if fits else (state, None)
 
 
 def _order(state: StreamState) -> list[str]:

@@ -15,12 +15,12 @@ import grpc
 from gtm.model.ids import Position
 from gtm.xds.board import SnapshotBoard, Watch
 from gtm.xds.heartbeat import BEATS_A_LIFETIME, begins_lifetimes, heartbeat, shortest_ttl_s
-from gtm.xds.ordering import StreamState, may_owe, next_response, take
+from gtm.xds.ordering import StreamState, closing_marker, may_owe, next_response, take
 from gtm.xds.rendering import Renderings
 from gtm.xds.silence import give_up_waiting, go_on
 from gtm.xds.status import ClientStatus, redact, status_of
 from gtm.xds.subscription import Refusal, Response, Subscription, Variant, Verdict
-from gtm.xds.wire import SERVING_KEY, NodeInfo, read_request
+from gtm.xds.wire import JOINED_FEATURE, SERVING_KEY, NodeInfo, read_request
 
 HURRY_S = 0.25
 """How long what is newer waits for the answer to what was sent. Busy clients are sent less for it; those that
@@ -69,6 +69,7 @@ class Stream:
         self._renderings = renderings
         self._patience_s = patience_s
         self._with_ttl = node.understands_ttl(variant)
+        self._joins = variant is Variant.DELTA and JOINED_FEATURE in node.features
         self._renew_at_s: float | None = None
         self._written_at_s: dict[str, float] = {}
         self._gave_up_at_s: dict[str, float] = {}
@@ -235,10 +236,16 @@ class Stream:
             if response is None:
                 return
             self._sent += 1
-            octets = self._renderings.render(response, self._variant, with_ttl=self._with_ttl)
-            await self._send(response, octets)
-            due_at_s = max(changed_at_s, self._asked_at_s[response.type_url])
-            self._on_sent(response, self._written_at_s[response.nonce] - due_at_s)
+            marker = None
+            if self._joins:
+                self._state, marker = closing_marker(self._state, view, response)
+            sent = (response, marker) if marker else (response,)
+            # Serialised messages one behind the other are their merger, which has the type of the last.
+            parts = (self._renderings.render(one, self._variant, with_ttl=self._with_ttl) for one in sent)
+            await self._send(response, b"".join(parts))
+            for one in sent:
+                due_at_s = max(changed_at_s, self._asked_at_s[one.type_url])
+                self._on_sent(one, self._written_at_s[nonce] - due_at_s)
 
     async def _send(self, response: Response, octets: bytes) -> None:
         flying = {one.nonce for each in self._state.subscriptions.values() for one in each.in_flight}

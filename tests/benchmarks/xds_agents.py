@@ -199,6 +199,10 @@ def main() -> None:
     parser.add_argument("--services", type=int, default=40)
     parser.add_argument("--changes", type=int, default=40)
     chosen = parser.parse_args()
+    if chosen.changes >= (most := chosen.services * (EXPORTERS // 3)):
+        parser.error(f"--changes: fewer than {most} with {chosen.services} services")
+    # uvloop forks to start the manager, and gRPC's handler for that can abort the child among 500 channels.
+    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
     configure_logging("error", json=False)
     stay_responsive()
     load = os.getloadavg()[0]

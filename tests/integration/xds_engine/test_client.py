@@ -228,6 +228,20 @@ async def test_an_assignment_that_the_holder_refuses_is_shown_to_the_manager() -
             await manager.statuses.until("eu", lambda status: not status.nacks)
 
 
+@pytest.mark.parametrize("refuse", [False, True])
+async def test_what_goes_with_the_marker_is_accepted_by_its_answer(refuse: bool) -> None:
+    async with running() as manager:
+        holder = Holder()
+        manager.board.publish(VIEW, assignment(1, a="1"))
+        async with following(new_client(manager.target), holder):
+            await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.versions)
+            holder.refuse = refuse
+            manager.board.publish(VIEW, assignment(2, a="2"))
+            status = await manager.statuses.until("eu", lambda it: it.acknowledged[ENDPOINT] == {"a": "2"})
+            assert list(status.nacks) == ([ASSIGNMENT] if refuse else [])
+            assert (ASSIGNMENT in status.versions) is not refuse
+
+
 async def test_changes_in_quick_succession_are_taken_whole() -> None:
     async with running() as manager:
         holder = Holder()
