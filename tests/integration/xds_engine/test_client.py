@@ -28,6 +28,8 @@ from gtm.xds.snapshot import mark
 from tests.integration.xds_engine.harness import VIEW, running
 from tests.support.envoy import eventually
 from tests.support.pki import make_pki
+from tests.support.xds_client import open_stream
+from tests.unit.xds_engine.dialogue import resource
 
 pytestmark = pytest.mark.integration
 
@@ -39,9 +41,7 @@ def assignment(revision: int, **versions: str) -> XdsSnapshot:
 
 def assigned(position: Position, versions: Mapping[str, str]) -> XdsSnapshot:
     """The same at any position."""
-    resources = [
-        Resource(t, name, v, v.encode()) for name, v in versions.items() for t in (CLUSTER, ENDPOINT)
-    ]
+    resources = [resource(t, name, v) for name, v in versions.items() for t in (CLUSTER, ENDPOINT)]
     return mark(position, make_snapshot(position, resources).resources)
 
 
@@ -116,6 +116,16 @@ async def test_a_whole_assignment_arrives_and_follows_changes() -> None:
                 "the marker is acknowledged",
             )
         assert len(holder.taken) == 2
+
+
+async def test_endpoints_that_are_asked_for_after_their_clusters_were_sent_arrive() -> None:
+    """The order in which a busy machine has a client's subscriptions: the server then reads the clusters."""
+    async with running() as manager, open_stream(manager.target, delta=True) as stream:
+        manager.board.publish(VIEW, assignment(1, a="1"))
+        for type_url in (CLUSTER, ENDPOINT):
+            await stream.send(type_url, ["*"])
+            response = await stream.receive()
+            assert (response.type_url, [each.name for each in response.resources]) == (type_url, ["a"])
 
 
 async def test_an_unchanged_assignment_is_not_sent_to_a_holder_of_it() -> None:
