@@ -4,18 +4,23 @@
 import re
 import time
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import grpc
 import pytest
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
 from gtm.federation.grpc_tls import grpc_channel_credentials
 from gtm.model.report import GatewayStatus, Nack
 from gtm.store import codec, keys
+from gtm.store.etcd import EtcdStore
+from gtm.store.etcd_channel import EtcdOptions
 from gtm.store.protocol import Delete, Put
 from gtm.xds.resource import CLUSTER, LISTENER
 from tests.integration.agent.stage import GATEWAY
+from tests.integration.agent.stage import Stage as AgentStage
 from tests.integration.agent.stage import stage as agent_stage
 from tests.integration.manager.stage import Node, Stage, open_stage, running
 from tests.support.command import Command, Ran
@@ -111,3 +116,59 @@ async def test_what_a_gateway_left_unanswered_or_refused_is_the_difference(tmp_p
             others = await gateway.receive()
             await gateway.ack(others)
             await until_differing({"public": f"public: {REASON}"})
+
+
+@asynccontextmanager
+async def managed(eu: AgentStage) -> AsyncIterator[Command]:
+    """A whole manager where the agent looks for one; yields its operator's command line."""
+    store = EtcdStore(EtcdOptions(eu.etcd.endpoints), CollectorRegistry())
+    around = Stage(eu.etcd, eu.pki, eu.folder / "manager", store)
+    around.root.mkdir()
+    node = around.node("m1", dns=None, xds={"listen": f"127.0.0.1:{eu.manager_port}"})
+    identity = str(eu.pki.operator().folder)
+    try:
+        async with running(node):
+            yield Command(eu.folder, GTM_API=node.api, GTM_IDENTITY=identity, COLUMNS="200")
+    finally:
+        await store.close()
+
+
+async def until_shown(gtm: Command, state: str, lag_s: int = 0) -> Ran:
+    """`gtm xds status`, once the one gateway is in this state, and behind for so long at least."""
+    runs: list[Ran] = []
+
+    async def shown() -> bool:
+        runs.append(await gtm("xds", "status"))
+        rows = [row for row in cells(runs[-1]) if row[:3] == [GATEWAY, "eu", state]]
+        return any(int(row[3].strip("- s") or 0) >= lag_s for row in rows)
+
+    await eventually(shown, f"the gateway is {state}")
+    return runs[-1]
+
+
+async def test_a_frozen_envoy_is_behind_since_the_change_that_it_misses_and_by_that(tmp_path: Path) -> None:
+    async with agent_stage(tmp_path) as eu, managed(eu) as gtm, eu.agent(), eu.envoy() as envoy:
+        identity = str(eu.pki.gateway("eu").folder)
+        diff = ["xds", "config", GATEWAY, "--agent", eu.xds, "--identity", identity, "--diff"]
+
+        async def holds_all() -> bool:
+            return all([(await gtm(*diff, *more)).code == 0 for more in ((), ("--admin", eu.admin))])
+
+        await eu.answered_by("b0", "b1")
+        await eventually(holds_all, "no difference")
+        began_s = time.time()
+        assert (await until_shown(gtm, "SYNCED")).code == 0
+        envoy.stop()
+        eu.write_services(eu.backends[:1])
+        ran = await until_shown(gtm, "PENDING", lag_s=3)
+        assert ran.code == 1
+        assert int(cells(ran)[0][3].removesuffix(" s")) <= time.time() - began_s + 1
+        ran = await gtm(*diff)
+        assert ran.code == 1
+        behind = {(kind, name): (state, why) for kind, name, state, _, why in cells(ran)}
+        assert behind["ClusterLoadAssignment", "shop/web|local"] == ("STALE", "isn't acknowledged")
+        assert ("Secret", "gateway:certificate") not in behind
+        envoy.cont()
+        assert (await until_shown(gtm, "SYNCED")).code == 0
+        await eventually(holds_all, "no difference any more")
+        await eu.answered_by("b0")
