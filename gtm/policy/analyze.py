@@ -67,6 +67,10 @@ def _tell(severity: Severity, document: Document | None, path: str, message: str
     return Finding(severity=severity, document=name, path=path, message=message, hint=hint)
 
 
+def _found(told: Finding | tuple[Severity, Document, str, str, str]) -> Finding:
+    return told if isinstance(told, Finding) else _tell(*told)
+
+
 def hosts_claimed_twice(fleet: Fleet) -> Iterator[Finding]:
     """A host belongs to the oldest service that claims it."""
     owners: dict[str, GlobalService] = {}
@@ -206,13 +210,13 @@ def traffic_rules_unfit(fleet: Fleet) -> Iterator[Finding]:
     directory = directory_of(services, fleet.rules, fleet.gateways, routes, fleet.grants)
     owners = owners_of(whole, directory)
     for told in rules_unfit(fleet.virtual_services, directory, owners):
-        yield _tell(*told)
+        yield _found(told)
     known = {service.service: service for service in services}
     for unfit in connection_routes_unfit(fleet.virtual_services, directory, known):
-        yield _tell(*unfit)
+        yield _found(unfit)
     taken = connection_rules(fleet.virtual_services, directory, known)
     for unplaced in gateway_connections_unfit(fleet.gateway_connections, directory, known, taken):
-        yield _tell(*unplaced)
+        yield _found(unplaced)
     for unknown in claims_unknown(whole, directory, known, fleet.tokens):
         yield _tell(*unknown)
     written = [*fleet.virtual_services, *fleet.gateway_routes]
@@ -221,7 +225,7 @@ def traffic_rules_unfit(fleet: Fleet) -> Iterator[Finding]:
         *routes_unfit(fleet.gateway_routes, directory, owners),
         *policies_missed(written, directory, known, fleet.policies, fleet.tokens),
     ):
-        yield _tell(*other)
+        yield _found(other)
 
 
 def service_entries_unfit(fleet: Fleet) -> Iterator[Finding]:

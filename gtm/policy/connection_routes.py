@@ -19,9 +19,10 @@ from gtm.model.document.service import ServicePortPart
 from gtm.model.document.traffic import DestinationPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, PortChoice
+from gtm.policy.dead_ends import undefined
 from gtm.policy.delegation import Told
 from gtm.policy.directory import ANY, MESH, Directory, breadth
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity
 from gtm.policy.traffic import claims, number_of, resolve
 
 Services = Mapping[ServiceKey, GlobalService]
@@ -141,7 +142,7 @@ def _is_met(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
 
 def connection_routes_unfit(
     documents: Sequence[VirtualService], directory: Directory, services: Services
-) -> Iterator[Told]:
+) -> Iterator[Told | Finding]:
     """Routes that no service reads, or whose destinations aren't there."""
     owners = _owners(documents, directory, services)
     for document in documents:
@@ -169,7 +170,7 @@ def connection_routes_unfit(
 
 def _faults(
     document: VirtualService, route: TcpRoutePart, path: str, directory: Directory, services: Services
-) -> Iterator[Told]:
+) -> Iterator[Told | Finding]:
     named = claims(document, directory)
     ports = [port for key in named for port in services[key].spec.ports if route in _routes(document, port)]
     for index, each in enumerate(route.route):
@@ -178,10 +179,10 @@ def _faults(
             continue  # that nobody reads the route is told, and is no fault of its destination
         if not any(_reached(part, document, port, directory, services) for port in ports):
             message = f"{part.host} names no GlobalService of protocol TCP or TLS: its connections are closed"
-            yield Severity.WARNING, document, f"{where}.host", message, ""
+            yield undefined(document, f"{where}.host", message)
         elif resolve(part, document.metadata.namespace or "", directory) is None:
             message = f"no DestinationRule defines subset {part.subset}: its connections are closed"
-            yield Severity.WARNING, document, f"{where}.subset", message, ""
+            yield undefined(document, f"{where}.subset", message)
     for index, match in enumerate(route.match):
         where = f"{path}.match[{index}]"
         if isinstance(match, TlsMatchPart) and match.destination_subnets:

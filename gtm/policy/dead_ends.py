@@ -5,22 +5,29 @@ Rules warn of them: documents arrive in any order, and an error refuses a change
 there they are errors, as istioctl's IST0101. Copies that reach nobody fail no caller, and stay warnings.
 """
 
-import re
 from collections.abc import Iterable
 from dataclasses import replace
 
+from gtm.model.document import Document
 from gtm.policy.finding import Finding, Severity, gravest_first
 
-_DESTINATION = re.compile(r"\.route\[\d+\]\.destination\.|\.backendRefs\[\d+\]")
-_UNDEFINED = re.compile(r"names no GlobalService|no DestinationRule defines subset")
+
+def undefined(
+    document: Document, path: str, message: str, hint: str = "", *, copies: bool = False
+) -> Finding:
+    """The warning of a destination that no document defines: a dead end, unless only `copies` go there."""
+    return Finding(
+        severity=Severity.WARNING,
+        document=str(document.key),
+        path=path,
+        message=message,
+        hint=hint,
+        dead_end=not copies,
+    )
 
 
 def with_dead_ends_as_errors(findings: Iterable[Finding]) -> list[Finding]:
     """The findings of documents to which no more will come, errors first."""
     return gravest_first(
-        replace(each, severity=Severity.ERROR) if _is_dead_end(each) else each for each in findings
+        replace(each, severity=Severity.ERROR) if each.dead_end else each for each in findings
     )
-
-
-def _is_dead_end(finding: Finding) -> bool:
-    return bool(_DESTINATION.search(finding.path) and _UNDEFINED.search(finding.message))

@@ -20,6 +20,7 @@ class Finding:
 
     `path` is the field (`spec.ports[0].port`, '' = the whole document), `hint` what to do, `line` the line of
     the text that was read, from 1. `rule` names what found it in a fleet; '' = the document's own form.
+    `dead_end`: callers' traffic is led to a host or subset that no document defines.
     """
 
     severity: Severity
@@ -29,6 +30,7 @@ class Finding:
     hint: str = ""
     line: int | None = None
     rule: str = ""
+    dead_end: bool = False
 
     def __str__(self) -> str:
         """`error: GlobalService/shop/web: spec.ports[0].port: 70000 is above 65535 (…) [line 9]`."""

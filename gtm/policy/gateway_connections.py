@@ -13,8 +13,9 @@ from gtm.model.document.service import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, PortChoice
 from gtm.policy.connection_routes import Place, Services, narrower_first, reachable
+from gtm.policy.dead_ends import undefined
 from gtm.policy.directory import ANY, Directory
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity
 from gtm.settings.fault import nearest
 
 ConnectionDocument = TCPRoute | TLSRoute
@@ -127,7 +128,7 @@ def gateway_connections_unfit(
     directory: Directory,
     services: Mapping[ServiceKey, GlobalService],
     taken: Mapping[Place, object],
-) -> Iterator[Told]:
+) -> Iterator[Told | Finding]:
     """Routes for which nothing is done, or whose services aren't there; VirtualServices have `taken`."""
     first: dict[Place, ConnectionDocument] = {}
     for document in documents:
@@ -146,7 +147,7 @@ def gateway_connections_unfit(
             path, key = f"spec.rules[0].backendRefs[{index}]", directory.named_by(document, each)
             if key not in services:
                 hint = nearest(each.name, sorted({known.name for known in services}))
-                yield Severity.WARNING, document, path, f"{key} names no GlobalService: {_CLOSED}", hint
+                yield undefined(document, path, f"{key} names no GlobalService: {_CLOSED}", hint)
             elif not directory.may_refer(document, key):
                 message = f"no ReferenceGrant lets it lead to {key}: {_CLOSED}"
                 yield Severity.WARNING, document, path, message, f"write one in {key.namespace}"

@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 
 from gtm.model.document.gateway_api import BackendRefPart, HttpRouteRulePart, ParentRefPart
 from gtm.model.ids import ServiceKey
+from gtm.policy.dead_ends import undefined
 from gtm.policy.directory import STRAYS_ALONE, Directory
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity
 from gtm.policy.gateway_routes import Callers, RouteDocument, attached, precedence, translate_route
 from gtm.policy.owners import Owners
 from gtm.policy.shadow import Seen
@@ -21,7 +22,9 @@ Told = tuple[Severity, RouteDocument, str, str, str]
 """Severity, document, path, message, hint."""
 
 
-def routes_unfit(documents: Sequence[RouteDocument], directory: Directory, owners: Owners) -> Iterator[Told]:
+def routes_unfit(
+    documents: Sequence[RouteDocument], directory: Directory, owners: Owners
+) -> Iterator[Told | Finding]:
     """Everything that is hardly meant; `owners` are the VirtualServices that have authorities."""
     yield from _shadowed(documents, directory, owners)
     for document in documents:
@@ -34,7 +37,6 @@ def routes_unfit(documents: Sequence[RouteDocument], directory: Directory, owner
         if lost := sorted(found):
             message = f"{found[lost[0]].key} has {', '.join(lost[:5])}; this route isn't asked there"
             yield Severity.ERROR, document, "spec", message, "write both in one kind"
-        effect = "its calls get UNAVAILABLE" if document.kind == "GRPCRoute" else "its requests get a 500"
         for index, rule in enumerate(document.spec.rules):
             path = f"spec.rules[{index}]"
             if isinstance(rule, HttpRouteRulePart) and any(m.method == "CONNECT" for m in rule.matches):
@@ -42,11 +44,11 @@ def routes_unfit(documents: Sequence[RouteDocument], directory: Directory, owner
                 yield Severity.WARNING, document, f"{path}.matches", message, ""
             for number, each in enumerate(rule.backend_refs):
                 where = f"{path}.backendRefs[{number}]"
-                yield from _backend(document, each, where, effect, directory)
+                yield from _backend(document, each, where, directory)
             for number, part in enumerate(rule.filters):
                 mirror, where = part.request_mirror, f"{path}.filters[{number}].requestMirror.backendRef"
                 if mirror is not None:
-                    yield from _backend(document, mirror.backend_ref, where, "nobody gets copies", directory)
+                    yield from _backend(document, mirror.backend_ref, where, directory, copies=True)
 
 
 def _shadowed(documents: Sequence[RouteDocument], directory: Directory, owners: Owners) -> Iterator[Told]:
@@ -124,12 +126,14 @@ def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocumen
 
 
 def _backend(
-    document: RouteDocument, part: BackendRefPart, path: str, effect: str, directory: Directory
-) -> Iterator[Told]:
+    document: RouteDocument, part: BackendRefPart, path: str, directory: Directory, *, copies: bool = False
+) -> Iterator[Told | Finding]:
+    failure = "its calls get UNAVAILABLE" if document.kind == "GRPCRoute" else "its requests get a 500"
+    effect = "nobody gets copies" if copies else failure
     key = directory.named_by(document, part)
     if key not in directory.hosts:
         message = f"{key} names no GlobalService: {effect}"
-        yield Severity.WARNING, document, path, message, _hint(part.name, directory)
+        yield undefined(document, path, message, _hint(part.name, directory), copies=copies)
     elif not directory.may_refer(document, key):
         message = f"no ReferenceGrant lets it lead to {key}: {effect}"
         yield Severity.WARNING, document, path, message, f"write one in {key.namespace}"

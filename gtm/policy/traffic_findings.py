@@ -20,9 +20,10 @@ from gtm.model.document.traffic import DestinationPart, HttpRoutePart
 from gtm.model.document.traffic_parts import FaultPart, claim_path
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import Match, Text
+from gtm.policy.dead_ends import undefined
 from gtm.policy.delegation import Told, Whole, delegations_unfit, put_together
 from gtm.policy.directory import ANY, STRAYS_ALONE, Directory, Routes, read_directory
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity
 from gtm.policy.owners import Owners
 from gtm.policy.security import by_target, is_for_entrance
 from gtm.policy.shadow import Seen
@@ -32,7 +33,9 @@ from gtm.settings.fault import nearest
 _NO_PERCENTAGE = "has no percentage, which means no request, as in Istio"
 
 
-def rules_unfit(documents: Sequence[VirtualService], directory: Directory, owners: Owners) -> Iterator[Told]:
+def rules_unfit(
+    documents: Sequence[VirtualService], directory: Directory, owners: Owners
+) -> Iterator[Told | Finding]:
     """Everything that is hardly meant; `owners` are the documents that have authorities."""
     yield from delegations_unfit(documents)
     companies = owners.companies
@@ -118,15 +121,17 @@ def _hint(host: str, directory: Directory) -> str:
     return nearest(host, sorted(directory.by_name)) if "*" not in host else ""
 
 
-def _ways(document: VirtualService, route: HttpRoutePart, path: str, directory: Directory) -> Iterator[Told]:
+def _ways(
+    document: VirtualService, route: HttpRoutePart, path: str, directory: Directory
+) -> Iterator[Told | Finding]:
     parts = [(f"{path}.route[{index}]", each.destination) for index, each in enumerate(route.route)]
     copies = [(f"{path}.mirrors[{index}]", each.destination) for index, each in enumerate(route.mirrors)]
     if route.mirror is not None:
         copies.append((f"{path}.mirror", route.mirror))
     for where, destination in parts:
-        yield from _destination(document, destination, where, "its requests get a 503", directory)
+        yield from _destination(document, destination, where, directory)
     for where, destination in copies:
-        yield from _destination(document, destination, where, "nobody gets copies", directory)
+        yield from _destination(document, destination, where, directory, copies=True)
     yield from _idle_faults(document, route.fault or FaultPart(), f"{path}.fault")
     yield from weights_uneven(document, [each.weight for each in route.route], path)
     tries = route.retries
@@ -159,23 +164,20 @@ def _idle_faults(document: VirtualService, part: FaultPart, path: str) -> Iterat
 
 
 def _destination(
-    document: VirtualService, part: DestinationPart, path: str, effect: str, directory: Directory
-) -> Iterator[Told]:
+    document: VirtualService, part: DestinationPart, path: str, directory: Directory, *, copies: bool = False
+) -> Iterator[Told | Finding]:
+    effect = "nobody gets copies" if copies else "its requests get a 503"
     key = directory.find(part.host, document.metadata.namespace or "")
     if key is None:
         message = f"{part.host} names no GlobalService: {effect}"
-        yield Severity.WARNING, document, f"{path}.destination.host", message, _hint(part.host, directory)
+        hint = _hint(part.host, directory)
+        yield undefined(document, f"{path}.destination.host", message, hint, copies=copies)
         return
     known = directory.subsets.get(key, frozenset())
     if part.subset and part.subset not in known:
         message = f"no DestinationRule defines subset {part.subset} of {key}: {effect}"
-        yield (
-            Severity.WARNING,
-            document,
-            f"{path}.destination.subset",
-            message,
-            nearest(part.subset, sorted(known)),
-        )
+        hint = nearest(part.subset, sorted(known))
+        yield undefined(document, f"{path}.destination.subset", message, hint, copies=copies)
     if part.port is not None and part.port.number not in directory.ports[key]:
         message = f"{part.port.number} is no port of {key}; its first one is used"
         yield Severity.WARNING, document, f"{path}.destination.port.number", message, ""

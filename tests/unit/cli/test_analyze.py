@@ -51,3 +51,9 @@ def test_a_warning_fails_only_where_that_is_asked_for(level: str, code: int) -> 
 def test_a_sound_destination_of_a_route_that_nobody_reads_is_no_error() -> None:
     unread = routes("tcp: [{route: [{destination: {host: web}}]}]").replace("[web]", "[other]")
     assert _code(SERVICE + unread) == 0
+
+
+def test_copies_of_an_http_route_that_reach_nobody_are_a_warning() -> None:
+    mirror = "filters: [{type: RequestMirror, requestMirror: {backendRef: {name: wbe, port: 80}}}]"
+    text = SERVICE + ROUTE.replace("wbe, port: 80}]", f"web, port: 80}}], {mirror}")
+    assert (_code(text), _code(text, "--fail-on", "warning")) == (0, 1)
