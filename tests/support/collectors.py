@@ -23,11 +23,15 @@ class Span:
 
 
 class Collector:
-    """Keeps what arrives in `spans` and `logs` (the tags of each line)."""
+    """Keeps what arrives in `spans` and `logs` (the tags of each line, and its text as `body`).
+
+    `headers` are those of the latest OTLP request over HTTP.
+    """
 
     def __init__(self) -> None:
         self.spans: list[Span] = []
         self.logs: list[dict[str, str]] = []
+        self.headers: dict[str, str] = {}
         self.port = 0
         self._grpc: grpc.aio.Server | None = None
         self._http: web.AppRunner | None = None
@@ -89,11 +93,15 @@ class Collector:
     async def _take_logs(self, request: Any, _context: object) -> bytes:
         for group in request.resource_logs:
             for scope in getattr(group, _second(group)):
-                self.logs += [_tags(record.attributes) for record in getattr(scope, _second(scope))]
+                self.logs += [
+                    {**_tags(record.attributes), "body": record.body.string_value}
+                    for record in getattr(scope, _second(scope))
+                ]
         return b""
 
     async def _take_otlp(self, request: web.Request) -> web.Response:
         body = trace_service_pb2.ExportTraceServiceRequest.FromString(await request.read())
+        self.headers = {name.lower(): value for name, value in request.headers.items()}
         await self._take_spans(body, None)
         return web.Response()
 

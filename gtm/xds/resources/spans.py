@@ -91,8 +91,9 @@ def _opentelemetry(tracer: Tracer, cluster: str) -> opentelemetry_pb2.OpenTeleme
         cluster=collector_cluster(collector, http2=False),
         timeout=seconds(tracer.timeout_s),
     )
+    # Envoy reads values as formats, and refuses every listener for a lone percent sign.
     headers = [
-        base_pb2.HeaderValueOption(header=base_pb2.HeaderValue(key=name, value=value))
+        base_pb2.HeaderValueOption(header=base_pb2.HeaderValue(key=name, value=value.replace("%", "%%")))
         for name, value in tracer.headers
     ]
     config.http_service.CopyFrom(

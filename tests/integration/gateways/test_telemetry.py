@@ -243,6 +243,47 @@ async def test_one_trace_leads_over_both_gateways_to_an_otlp_collector(
     await eventually(lambda: any(span.trace == known for span in collector.spans), "the caller's own trace")
 
 
+async def test_otlp_over_http_brings_whole_traces_with_the_providers_headers(mesh: Mesh) -> None:
+    collector = await Collector().serve_http(NEAR)
+    try:
+        http = {"path": "/v1/traces", "timeout": "5s", "headers": [{"name": "x-tenant", "value": "a%20b"}]}
+        otel = providers(otel={"opentelemetry": {"service": NEAR, "port": collector.port, "http": http}})
+        traced = "{tracing: [{providers: [{name: otel}], randomSamplingPercentage: 100}]}"
+        await hold(mesh, otel, telemetry(traced))
+        await fresh(mesh.sites["eu"], 6)
+        await eventually(lambda: bool(whole(collector.spans)), "a whole trace")
+        chain = whole(collector.spans)[0]
+        assert [span.service for span in chain] == ["gateway.eu"] * 2 + ["gateway.us"] * 2
+        assert (chain[0].tags["gtm.service"], chain[0].tags["gtm.cluster"]) == ("shop/web", "us")
+        older = "envoy.access_loggers.stats" not in mesh.sites["eu"].extensions  # TEST_ENVOY
+        assert collector.headers["x-tenant"] == ("a%%20b" if older else "a%20b")
+    finally:
+        await collector.close()
+
+
+async def test_lines_reach_an_otlp_collector_while_documents_say_so(mesh: Mesh, collector: Collector) -> None:
+    where = {"service": NEAR, "port": collector.port}
+    form = {"text": "%REQ(:METHOD)% %PATH(NQ)% %RESPONSE_CODE%"}
+    both = providers(fields={"envoyOtelAls": where}, text={"envoyOtelAls": {**where, "logFormat": form}})
+    fleet = telemetry("{accessLogging: [{providers: [{name: fields}, {name: text}]}]}")
+    for path, disabled in (("/before", "false"), ("/off", "true"), ("/after", "false")):
+        await hold(mesh, both, fleet, telemetry(f"{{accessLogging: [{{disabled: {disabled}}}]}}", "shop"))
+        await fresh(mesh.sites["eu"], path=f"{path}?token=hidden")
+
+    def told(path: str) -> list[dict[str, str]]:
+        return [line for line in collector.logs if path in line.get("path", line["body"])]
+
+    await eventually(lambda: len(told("/before")) == 4 == len(told("/after")), "both forms of both gateways")
+    assert told("/off") == []
+    assert [line["body"] for line in told("/after") if "side" not in line] == ["GET /after 200"] * 2
+    by_side = {line.get("side"): line for line in told("/after")}
+    names = ("gateway", "service", "cluster", "region", "reason", "status")
+    wanted = ["eu-1", "shop/web", "us", "us-region", "weighted", "200"]
+    assert [by_side["egress"][name] for name in names] == wanted
+    assert (by_side["ingress"]["gateway"], by_side["ingress"]["source_cluster"]) == ("us-1", "eu")
+    assert "hidden" not in str(collector.logs)
+
+
 async def test_zipkin_gets_whole_traces_and_both_contexts_travel(mesh: Mesh) -> None:
     collector = await Collector().serve_http(NEAR)
     try:
