@@ -212,6 +212,7 @@ def _bound(gateway: GatewaySettings) -> LocalGateway:
         ingress=gateway.ingress,
         public=gateway.public,
         http3=gateway.http3,
+        public_secret=gateway.public_secret or "",
     )
 
 

@@ -120,12 +120,15 @@ class GatewaySettings(SettingsPart):
     public: OptionalPort = 0
     """Port for clients that DNS sent."""
     public_certificate: FilePath | None = None
-    """Certificate chain for clients (PEM); without it the public side speaks plain HTTP."""
+    """Certificate chain for clients (PEM); without it or `public_secret` they are served plain HTTP."""
     public_key: FilePath | None = None
     """Private key of `public_certificate`."""
+    public_secret: Annotated[str, Field(min_length=1)] | None = None
+    """Instead of these files: the key pair's name at an SDS server that Envoy asks itself, the one of
+    `gtm xds bootstrap --public-sds`."""
     http3: bool = False
     """Whether the public side speaks HTTP/3 too: over UDP at the same port, which answers advertise
-    (`alt-svc`). Needs `public_certificate`."""
+    (`alt-svc`). Needs `public_certificate` or `public_secret`."""
     zone: str = ""
     """Zone within the cluster's region."""
     requests_per_s: Annotated[float, Field(gt=0, le=1e9)] | None = None
@@ -153,14 +156,21 @@ class GatewaySettings(SettingsPart):
             faults.append("uses one port for two sides; give each its own")
         if (self.public_certificate is None) != (self.public_key is None):
             faults.append("public_key: goes together with public_certificate; set both or neither")
-        if self.external and (self.egress or self.public_certificate or self.http3):
+        if self.public_secret and self.public_certificate:
+            faults.append("public_secret: takes the place of public_certificate; set one of them")
+        if self.public_secret and not self.public:
+            faults.append("public_secret: is for the public side, which has no port; set public")
+        has_tls = self.public_certificate or self.public_secret
+        if self.external and (self.egress or has_tls or self.http3):
             faults.append("external: goes with address, ingress and public alone; the rest is its own affair")
         if self.connect_only and (self.ingress or not self.external):
             faults.append(
                 "connect_only: goes with external and public alone; an ingress must prove who it is"
             )
-        if self.http3 and not (self.public and self.public_certificate):
-            faults.append("http3: needs public and public_certificate, for there is no HTTP/3 without TLS")
+        if self.http3 and not (self.public and has_tls):
+            faults.append(
+                "http3: there is none without TLS; set public, and public_certificate or public_secret"
+            )
         if faults:
             raise ValueError("\n".join(faults))
         return self

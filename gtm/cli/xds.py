@@ -112,8 +112,9 @@ async def configuration(
     shown = [_shown(row, held) for row in rows]
     if held is not None:
         known = {(row.type_url, row.name) for row in rows}
+        # Secrets come from files and other servers too: those differ only while they are missing.
         shown += [
-            _beyond(type_url, name) for type_url, name in sorted(held.keys() - known) if type_url != SECRET
+            _beyond(*key) for key in sorted(held.keys() - known) if key[0] != SECRET or held[key].warming
         ]
     if diff:
         shown = [entry for entry in shown if entry["differs"]]
@@ -141,6 +142,8 @@ def _shown(row: Row, held: Held | None) -> dict[str, str]:
 def _beyond(type_url: str, name: str) -> dict[str, str]:
     kind = type_url.rpartition(".")[2]
     differs = "is held, but wasn't sent on this stream"
+    if type_url == SECRET:
+        differs = "hasn't come from its SDS server: see that it runs, has this name and is in the bootstrap"
     return {"type": kind, "name": name, "state": "", "sent": "", "wanted": "", "differs": differs}
 
 
@@ -175,6 +178,14 @@ SpireOption = Annotated[
         "--spire",
         metavar="SOCKET",
         help="Instead of a folder, a SPIRE agent's socket: Envoy takes its identity there, and each renewal.",
+    ),
+]
+PublicSdsOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--public-sds",
+        metavar="SOCKET",
+        help="The socket of an SDS server that has the key pair for clients: public_secret in agent.yaml.",
     ),
 ]
 NodeOption = Annotated[
@@ -225,6 +236,7 @@ def bootstrap(
     secrets: SecretsOption = None,
     load_reports: LoadOption = True,
     metrics: MetricsOption = "",
+    public_sds: PublicSdsOption = None,
 ) -> None:
     """Print an Envoy bootstrap that gets everything from the cluster's agent; stderr tells what is assumed.
 
@@ -247,6 +259,7 @@ def bootstrap(
             secrets=secrets,
             load_reports=load_reports,
             metrics=metrics,
+            public_sds=public_sds,
         )
     _write_secrets(secrets, source, cluster, trust_domain, mounted=mounted)
     emit(text)

@@ -16,7 +16,7 @@ from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.xds.faults import FAULTS
 from gtm.xds.load_reports import render_sink
-from gtm.xds.resources.names import agent_id, gateway_id
+from gtm.xds.resources.names import PUBLIC_SDS, agent_id, gateway_id
 from gtm.xds.wire import TTL_FEATURE
 
 _MAX_PROGRAM = 32768
@@ -91,6 +91,7 @@ def render_bootstrap(
     secrets: PurePath | None = None,
     load_reports: bool = True,
     metrics: str = "",
+    public_sds: PurePath | None = None,
 ) -> str:
     """Envoy's bootstrap as JSON.
 
@@ -100,8 +101,8 @@ def render_bootstrap(
     the files of `render_file_secrets`: then Envoy follows their renewal. A SPIRE agent needs neither. Without
     `load_reports` the agent learns no load from this gateway: Envoy 1.36 lacks a message that they need
     (SinkConfig.DropAction) and wouldn't start. Whoever reaches `metrics` (an address as the others; '' =
-    nobody) reads the gateway's metrics there, and nothing else of its admin interface. Raises ValueError on
-    an unreadable address."""
+    nobody) reads the gateway's metrics there, and nothing else of its admin interface. `public_sds` is the
+    socket of an SDS server with the key pair for clients. Raises ValueError on an unreadable address."""
     spire: list[Json] = []
     if isinstance(identity, SpireAgent):
         common, spire = _issued_identity(cluster, trust_domain), [_http2(_SPIRE, f"unix:{identity.socket}")]
@@ -113,11 +114,7 @@ def render_bootstrap(
         "node": {
             "id": node_id,
             "cluster": cluster,
-            "locality": {
-                "region": locality.region,
-                "zone": locality.zone,
-                "sub_zone": locality.sub_zone,
-            },
+            "locality": {"region": locality.region, "zone": locality.zone, "sub_zone": locality.sub_zone},
             "client_features": [TTL_FEATURE],
         },
         "admin": {"address": _address(admin)},
@@ -137,6 +134,7 @@ def render_bootstrap(
             "clusters": [
                 _agent(agent_address, _tls(common)),
                 *spire,
+                *([_http2(PUBLIC_SDS, f"unix:{public_sds}")] if public_sds else []),
                 *([_upstream(_ADMIN, admin)] if metrics else []),
             ],
             **({"listeners": [_scraped(metrics)]} if metrics else {}),

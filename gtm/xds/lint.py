@@ -37,6 +37,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources.clusters import PEER_LABEL
 from gtm.xds.resources.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import AGENT_SECRETS, LOCAL_ZONE, is_local_cluster
+from gtm.xds.resources.public_sds import is_from_outside
 from gtm.xds.tables import read_hosts
 
 MAX_PRIORITY = 128
@@ -379,7 +380,8 @@ def _named_in(type_url: str, body: bytes) -> tuple[str, ...]:
     for kind in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
         if type_url.endswith(f"/{kind.DESCRIPTOR.full_name}"):
             common = kind.FromString(body).common_tls_context
-            found += [part.name for part in common.tls_certificate_sds_secret_configs]
+            pairs = common.tls_certificate_sds_secret_configs
+            found += [part.name for part in pairs if not is_from_outside(part)]
             if common.HasField("validation_context_sds_secret_config"):
                 found.append(common.validation_context_sds_secret_config.name)
     return tuple(found)

@@ -26,7 +26,7 @@ from gtm.xds.resource import (
     XdsSnapshot,
     make_resource,
 )
-from gtm.xds.resources import http3, names, secrets
+from gtm.xds.resources import http3, names, public_sds, secrets
 from gtm.xds.resources.clusters import Selection, selection_of
 from gtm.xds.resources.endpoints import (
     EndpointHealth,
@@ -68,7 +68,8 @@ class LocalEndpoint:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalGateway:
     """One gateway: where its listeners bind. Port 0 = this side isn't offered. `http3`: its public side
-    speaks HTTP/3 too, where it has a key pair."""
+    speaks HTTP/3 too, where it has a key pair. `public_secret`: the name under which Envoy asks somebody
+    else's SDS server for that pair; '' = it doesn't."""
 
     name: str
     address: str
@@ -76,6 +77,7 @@ class LocalGateway:
     ingress: int
     public: int
     http3: bool = False
+    public_secret: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -201,7 +203,7 @@ def for_gateway(filled: Filled, gateway: LocalGateway, keys: GatewayKeys) -> Xds
     """What one gateway is to be given, at the assignment's position and without its marker."""
     assignment = filled.assignment
     trusted = {name: one for name, one in assignment.of(SECRET).items() if name not in names.AGENT_SECRETS}
-    sides = _bind(assignment, gateway, public_tls=_has_public(keys))
+    sides = _bind(assignment, gateway, public_tls=_has_public(keys) or bool(gateway.public_secret))
     return XdsSnapshot(
         position=assignment.position,
         resources={
@@ -250,6 +252,8 @@ def _side(resource: Resource, gateway: LocalGateway, port: int, *, public_tls: b
     """The listeners of one side; a change of endpoints leaves them as they are."""
     listener, beside = listener_pb2.Listener.FromString(resource.body), []
     listener.address.CopyFrom(socket_address(gateway.address, port))
+    if resource.name == ListenerName.PUBLIC and gateway.public_secret:
+        public_sds.ask_for(listener, gateway.public_secret)
     if resource.name == ListenerName.PUBLIC and not public_tls:
         for chain in listener.filter_chains:
             chain.ClearField("transport_socket")

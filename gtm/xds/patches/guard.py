@@ -23,6 +23,7 @@ from gtm.xds.resources import names
 from gtm.xds.resources.limits import LIMIT_FILTER
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.peers import CALLERS_FILTER
+from gtm.xds.resources.public_sds import is_from_outside
 from gtm.xds.resources.rules import CORS_FILTER, FAULT_FILTER
 from gtm.xds.resources.tcp import OWN_FILTER
 from gtm.xds.tables import clusters_of
@@ -65,6 +66,7 @@ def _value_faults(message: Message) -> Iterator[str]:
         yield f"sets the header {message.key}, which gateways tell each other"
     if isinstance(message, secret_pb2.SdsSecretConfig):
         known = message.name in names.AGENT_SECRETS or message.name.startswith("trust:")
+        known = known or is_from_outside(message)
         if known or not message.HasField("sds_config") or message.sds_config.HasField("ads"):
             yield f"asks for the secret {message.name}, which is gateways' own; name files of the gateway"
     if isinstance(message, hcm_pb2.HttpConnectionManager.UpgradeConfig) and message.filters:

@@ -64,6 +64,9 @@ GATEWAY_CERTIFICATE = "gateway:certificate"
 PUBLIC_CERTIFICATE = "public:certificate"
 """Key pair that clients of the public side see; only the agent has it."""
 
+PUBLIC_SDS = "gtm-public-sds"
+"""The bootstrap's EnvoyCluster for somebody else's SDS server, which has that key pair instead."""
+
 AGENT_SECRETS = frozenset({GATEWAY_CERTIFICATE, PUBLIC_CERTIFICATE})
 
 INGRESS_TRUST = "trust:ingress"

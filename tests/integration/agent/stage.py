@@ -113,6 +113,7 @@ class Stage:
         self.admin = f"127.0.0.1:{free_port()}"
         self.egress, self.ingress, self.public = free_port(), free_port(), free_port()
         self.external = False
+        self.public_sds: Path | None = None
         self.allow: list[str] = []
         self.callers = ""
         """Where gRPC clients ask; '' = nowhere."""
@@ -224,6 +225,7 @@ class Stage:
             admin=admin,
             secrets=secrets,
             load_reports=REPORTS_LOAD,
+            public_sds=self.public_sds,
         )
         envoy = await Envoy.start(self.folder / f"envoy{replica}", bootstrap, admin)
         try:

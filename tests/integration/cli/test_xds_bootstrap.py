@@ -28,3 +28,10 @@ async def test_envoy_takes_what_is_assumed_and_a_certificate_gives_the_trust_dom
     named = await gtm("xds", "bootstrap", "--cluster", "eu", "--identity", identity)
     assert "spiffe://europe.test/gtm/agent/eu" in named.out
     assert "--identity" not in named.err
+
+
+async def test_the_sds_server_of_the_public_side_is_named_by_its_socket(tmp_path: Path) -> None:
+    ran = await Command(tmp_path)("xds", "bootstrap", "--cluster", "eu", "--public-sds", "/run/sds.sock")
+    clusters = {each["name"]: each for each in ran.json()["static_resources"]["clusters"]}
+    (server,) = clusters["gtm-public-sds"]["load_assignment"]["endpoints"][0]["lb_endpoints"]
+    assert server["endpoint"]["address"] == {"pipe": {"path": "/run/sds.sock"}}

@@ -202,6 +202,20 @@ def test_gateways_are_checked_together(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("beside", "fault"),
+    [
+        ("public: 1, public_certificate: c, public_key: k", "public_secret: takes the place of"),
+        ("ingress: 1", "public_secret: is for the public side"),
+        ("public: 1, external: true", "external: goes with"),
+    ],
+)
+def test_a_public_secret_that_would_do_nothing_is_refused(tmp_path: Path, beside: str, fault: str) -> None:
+    gateways = f"gateways: [{{name: a, address: 127.0.0.1, public_secret: web, {beside}}}]"
+    (told,) = faults_of(AgentSettings, written(tmp_path, AGENT.rpartition("gateways:")[0] + gateways))
+    assert fault in told
+
+
 def test_a_source_is_one_of_two(tmp_path: Path) -> None:
     def told(source: str) -> list[str]:
         return faults_of(

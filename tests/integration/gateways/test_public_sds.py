@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The certificate for clients, from an SDS server that isn't the agent to a real gateway's handshakes."""
+
+import asyncio
+import json
+import ssl
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import yaml
+from aioquic.asyncio.client import connect
+from aioquic.quic.configuration import QuicConfiguration
+from prometheus_client import CollectorRegistry
+
+from gtm.federation.ceremony import init_trust_domain
+from gtm.model.ids import Position
+from gtm.xds.resource import make_snapshot
+from gtm.xds.resources.secrets import key_pair
+from gtm.xds.server import SnapshotBoard, XdsServer
+from tests.integration.agent.stage import Stage, stage
+from tests.integration.agent.test_agent import xds_config
+from tests.integration.gateways.test_partners import status_of
+from tests.support.envoy import eventually
+from tests.support.pki import Leaf, forge
+
+pytestmark = pytest.mark.integration
+
+HOST, SECRET = "web.shop.example.com", "shop-certificate"
+
+
+class Issuer:
+    """An authority with an SDS server, and clients that trust it. Certificates are numbered by a name."""
+
+    def __init__(self, eu: Stage) -> None:
+        self._eu = eu
+        self._anchors = init_trust_domain(eu.folder / "authority", "public.test").bundle().pem()
+        self._board = SnapshotBoard()
+
+    def issue(self, number: int) -> None:
+        pair = forge(self._eu.folder / "authority", Leaf(dns_names=(HOST, f"n{number}.example.com")))
+        self._board.publish("all", make_snapshot(Position(1, number), [key_pair(SECRET, *pair)]))
+
+    @asynccontextmanager
+    async def serving(self) -> AsyncIterator[None]:
+        server = XdsServer(self._board, identify=lambda _peer, _node: "all", registry=CollectorRegistry())
+        await server.start(f"unix:{self._eu.public_sds}", None)
+        try:
+            yield
+        finally:
+            await server.stop()
+
+    @asynccontextmanager
+    async def connection(self, name: str) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+        tls = ssl.create_default_context(cadata=self._anchors.decode())
+        both = await asyncio.open_connection("127.0.0.1", self._eu.public, ssl=tls, server_hostname=name)
+        try:
+            yield both
+        finally:
+            both[1].transport.abort()
+
+    async def is_shown(self, number: int) -> bool:
+        """Whether handshakes over TCP and over QUIC prove this certificate's name."""
+        name = f"n{number}.example.com"
+        quic = QuicConfiguration(
+            alpn_protocols=["h3"], server_name=name, cadata=self._anchors, idle_timeout=5
+        )
+        try:
+            async with (
+                self.connection(name) as tcp,
+                connect("127.0.0.1", self._eu.public, configuration=quic),
+            ):
+                return await status_of(tcp, HOST) == 200
+        except OSError:
+            return False
+
+
+@pytest.fixture
+async def eu(tmp_path: Path) -> AsyncIterator[Stage]:
+    """With a manager, and an agent whose gateway names a secret."""
+    async with stage(tmp_path) as made:
+        settings = yaml.safe_load(made.config.read_text())
+        settings["gateways"][0] |= {"public_secret": SECRET, "http3": True}
+        made.config.write_text(yaml.safe_dump(settings))
+        with tempfile.TemporaryDirectory() as short:  # as a socket's path must be
+            made.public_sds = Path(short, "sds.sock")
+            async with made.manager(), made.agent():
+                yield made
+
+
+async def differences(eu: Stage) -> dict[str, str]:
+    """What `gtm xds config --diff --admin` tells, by name."""
+    _, out, _ = await xds_config(eu, "--diff", "--admin", eu.admin, "--output", "json")
+    return {row["name"]: row["differs"] for row in json.loads(out)}
+
+
+async def test_a_secret_is_shown_and_renewed_and_outlasts_its_server(eu: Stage) -> None:
+    async def holds_all() -> bool:
+        return not await differences(eu)
+
+    issuer = Issuer(eu)
+    issuer.issue(1)
+    async with eu.envoy():
+        async with issuer.serving():
+            await eventually(lambda: issuer.is_shown(1), "the first certificate")
+            async with issuer.connection(HOST) as kept:
+                assert await status_of(kept, HOST) == 200
+                issuer.issue(2)
+                await eventually(lambda: issuer.is_shown(2), "the second certificate")
+                assert await status_of(kept, HOST) == 200
+        assert (await issuer.is_shown(1), await issuer.is_shown(2)) == (False, True)
+        assert await eu.metric("gtm_relay_faults") == 0
+        await eventually(holds_all, "no difference")
+
+
+async def test_until_the_server_is_there_only_the_public_side_serves_nobody(eu: Stage) -> None:
+    issuer = Issuer(eu)
+    issuer.issue(1)
+    async with eu.envoy():
+        await eu.answered_by("b0", "b1")
+        assert not await issuer.is_shown(1)
+        assert await eu.ask(eu.public, HOST) == 0, "nor in plaintext"
+        assert SECRET in await differences(eu)
+        async with issuer.serving():
+            await eventually(lambda: issuer.is_shown(1), "the certificate")
+
+
+async def test_an_envoy_that_knows_no_such_server_lacks_the_secret_and_serves_its_other_sides(
+    eu: Stage,
+) -> None:
+    eu.public_sds = None
+    async with eu.envoy():
+        await eu.answered_by("b0", "b1")
+        assert "hasn't come from its SDS server" in (await differences(eu))[SECRET]
+        assert await eu.ask(eu.public, HOST) == 0
