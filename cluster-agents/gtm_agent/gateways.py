@@ -17,13 +17,24 @@ from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.xds.fitting import fit
 from gtm.xds.phases import Acknowledged, PhaseState, Waiting, services_served, step
-from gtm.xds.refusals import Memory, blamed_documents, refused_hosts, refused_resources, remember, stand_in
+from gtm.xds.refusals import (
+    Memory,
+    blamed_documents,
+    doubt,
+    refused_hosts,
+    refused_resources,
+    remember,
+    stand_in,
+)
 from gtm.xds.resource import ASSIGNMENT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.closing import is_closing
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.status import ClientStatus
 
 _log = structlog.get_logger()
+
+_MOST_NACKS = 32
+"""They stand in one record of the store."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +74,6 @@ class GatewayDesk:
         self._heard: set[Side] = set()
         self._late: tuple[Waiting, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
-        self._nacks: Mapping[str, Nack] = {}
         self._unsound = ""
         self._sides: Mapping[str, SideTraffic] = {}
         self._status = GatewayStatus(connected=False, since_s=round(time.time(), 3))
@@ -105,6 +115,7 @@ class GatewayDesk:
 
     def greet(self, extensions: frozenset[str]) -> None:
         """The gateway says what its Envoy was built with, before it is given anything."""
+        self.memory = doubt(self.memory)
         if extensions != self._extensions:
             self._extensions = extensions
             if self._wish is not None:
@@ -185,21 +196,24 @@ class GatewayDesk:
         snapshot = self._target if self._state.waiting else self._published or self._target
         return snapshot.digest() if snapshot else ""
 
-    def _nack(self, type_url: str, message: str, now: float) -> Nack:
-        documents = blamed_documents(self.memory, type_url)
-        known = self._nacks.get(type_url)
-        if known is not None and (known.message, known.documents) == (message, documents):
-            return known
-        return Nack(type_url=type_url, message=message, since_s=now, documents=documents)
+    def _nacks(self, now: float) -> tuple[Nack, ...]:
+        """One for each reason. What something stands in for is refused still, silent as the gateway is."""
+        found: dict[tuple[str, str], list[str]] = {(ASSIGNMENT, self._unsound): []} if self._unsound else {}
+        blamed = self.refused
+        for type_url, refusal in self._client.nacks.items():
+            if not any((type_url, name) in blamed for name in refusal.resources):
+                found[type_url, refusal.message] = []
+        for type_url in sorted({type_url for type_url, _ in blamed}):
+            for document, message in blamed_documents(self.memory, type_url).items():
+                found.setdefault((type_url, message), []).append(document)
+        since = {(nack.type_url, nack.message): nack.since_s for nack in self._status.nacks}
+        return tuple(
+            Nack(type_url=key[0], message=key[1], since_s=since.get(key, now), documents=tuple(found[key]))
+            for key in sorted(list(found)[:_MOST_NACKS])
+        )
 
     def _describe(self) -> GatewayStatus:
         now = round(time.time(), 3)
-        # What something else stands in for is refused still, though the gateway has nothing to complain of.
-        refused = {unit[0]: blame.message for unit, blame in self.memory.blamed.items()}
-        refused |= {type_url: refusal.message for type_url, refusal in self._client.nacks.items()}
-        if self._unsound:
-            refused[ASSIGNMENT] = self._unsound
-        self._nacks = {type_url: self._nack(type_url, message, now) for type_url, message in refused.items()}
         settled = bool(self._client.versions) and all(
             type_url in self._client.versions for type_url in self._client.acknowledged
         )
@@ -208,7 +222,7 @@ class GatewayDesk:
             applied_digest=self._published.digest() if settled and self._published else "",
             wanted_digest=self._wanted(),
             versions={_short(url): version for url, version in sorted(self._client.versions.items())},
-            nacks=tuple(self._nacks[type_url] for type_url in sorted(self._nacks)),
+            nacks=self._nacks(now),
             since_s=self._status.since_s,
             remaining=dict(self._sides) if self._is_drained() else {},
         )

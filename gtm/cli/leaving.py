@@ -21,6 +21,7 @@ _TOLD_S = 15.0
 """How long to wait for gateways' word of what remains, which they give every five seconds if at all."""
 _QUIET_S = 6.0
 """How long nothing may come before it is gone: longer than gateways take from one word to the next."""
+_WITH_SHARES = ("ClusterLoadAssignment", "Assignment")
 _CLIENTS = "clients:"
 _SIDES = {"public": "clients", "ingress": "other clusters"}
 
@@ -101,10 +102,11 @@ class Leaving:
             await asyncio.sleep(_POLL_S)
 
     async def _behind(self, *, refusing_only: bool) -> list[str]:
-        """Connected gateways that refuse their configuration, or don't hold all of it yet."""
-        states = ("NACK",) if refusing_only else ("NACK", "PENDING")
+        """Connected gateways that don't hold all yet, or only those that refuse what shares come by."""
         rows: list[_Row] = await self._client.get("gateways")
-        return [f"{row['gateway']} ({row['state']})" for row in rows if row["state"] in states]
+        if refusing_only:
+            rows = [row for row in rows if any(nack["type"] in _WITH_SHARES for nack in row["nacks"])]
+        return [f"{row['gateway']} ({row['state']})" for row in rows if row["state"] in ("NACK", "PENDING")]
 
     def _say(self, text: str) -> None:
         if text != self._told and not self._quiet:

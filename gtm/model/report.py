@@ -179,8 +179,8 @@ class LoadReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Nack(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A resource type that a gateway refused; `message` is truncated and carries no secret. `documents` are
-    the EnvoyFilters that answer for it."""
+    """One reason for which a gateway refused something of a resource type; `message` is truncated and carries
+    no secret. `documents` answer for it."""
 
     type_url: str
     message: str

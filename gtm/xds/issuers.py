@@ -19,7 +19,7 @@ from gtm.xds.resources.wrap import pack
 from gtm.xds.scoped_filters import managers
 
 KIND = "RequestAuthentication/"
-_NAMED = re.compile(r"Provider '([^'/]+/[^'/]+/\d+)'")
+_NAMED = re.compile(r"(?:\(s\) |\n)[\w-]+: Provider '([^'/]+/[^'/]+/\d+)'")
 _POINT = urlsafe_b64encode(sha256(b"nobody's key").digest()).decode().rstrip("=")
 _NOBODYS = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": _POINT}]})
 """A public key that is a hash: nobody has the private one."""

@@ -9,6 +9,7 @@
 | EnvoyClusters, endpoints: new, changed | at once (weights, health and removed endpoints never wait)        |
 | a virtual host, its routes             | once all EnvoyClusters behind it and their endpoints are          |
 |                                        | acknowledged; until then it stays as it was                       |
+| its policies                           | at once; those of single routes with these, or after 15 s         |
 | a virtual host withdrawn               | taken out at once; from the ingress after 60 s                    |
 | EnvoyClusters, endpoints: gone         | taken out once no route configuration that is published, or that  |
 |                                        | the gateway may still be using, leads there                       |
@@ -24,6 +25,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from gtm.model.ids import ServiceKey, Side
+from gtm.xds.former_hosts import staying
 from gtm.xds.listening import choose, leads_to
 from gtm.xds.resource import (
     CLUSTER,
@@ -140,7 +142,7 @@ def step(
     for name, resource in target.of(ROUTE).items():
         kept = [host for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S]
         routes[name], stuck = _route_step(
-            state, name, resource, acknowledged, kept if name == ListenerName.INGRESS else []
+            state, name, resource, acknowledged, kept if name == ListenerName.INGRESS else [], now
         )
         waiting |= {key: state.waiting.get(key, now) for key in stuck}
     overdue = {
@@ -222,7 +224,7 @@ def _withdrawn(state: PhaseState, target: XdsSnapshot, now: float) -> dict[str, 
 
 
 def _route_step(
-    state: PhaseState, name: str, resource: Resource, acknowledged: Acknowledged, kept: list[str]
+    state: PhaseState, name: str, resource: Resource, acknowledged: Acknowledged, kept: list[str], now: float
 ) -> tuple[RouteState, list[Waiting]]:
     before = state.routes.get(name)
     target = _target(before, resource)
@@ -236,15 +238,18 @@ def _route_step(
     else:
         old = before.published.hosts
         published = state.published.of(CLUSTER) if state.published else {}
-        composed = compose(
-            old,
-            target.hosts,
-            ready=lambda host: (
-                _ready(host, acknowledged, state.published) and host.clusters <= published.keys()
-            ),
-            kept=kept,
-        )
+
+        def ready(host: Host) -> bool:
+            if _ready(host, acknowledged, state.published) and host.clusters <= published.keys():
+                return True
+            # Better routes that lead nowhere than policies that never come into force.
+            is_late = now - state.waiting.get((name, host.name), now) >= PHASE_TIMEOUT_S
+            return is_late and host.name in old and staying(old[host.name], host) is None
+
+        composed = compose(old, target.hosts, ready=ready, kept=kept)
         hosts, stuck = composed.hosts, composed.waiting
+        if guarded := {key: staying(old[key], target.hosts[key]) or old[key] for key in stuck if key in old}:
+            hosts = {**hosts, **guarded}
     after = _submit(before, target, write_table(target, hosts), version)
     unacknowledged = [""] if standing is not Standing.EMPTY and after.in_flight else []
     return after, [(name, host) for host in (*stuck, *unacknowledged)]

@@ -5,11 +5,12 @@ Pure. One gateway's memory: what it last accepted, and which patches, issuers an
 These are replaced by what was accepted before until they change, so that other services go on, and a gateway
 that restarts gets what it had. Other refusals aren't its business.
 
-Envoy doesn't say which part it refuses. Where several are new, all are replaced, and then tried one by one.
+Envoy doesn't say which part it refuses. Where several are new, all are replaced, and then tried by halves.
 Where it isn't known what a running gateway has, to replace is to close a service. Then as few are replaced as
 will do: a trial that is refused changes nothing there.
 """
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -17,9 +18,9 @@ from functools import lru_cache
 from envoy.config.listener.v3 import listener_pb2
 
 from gtm.xds import footprints, issuers, scoped_filters
+from gtm.xds.former_hosts import staying
 from gtm.xds.resource import LISTENER, ROUTE, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.names import PATCHES_METADATA
-from gtm.xds.resources.security import guarded_as
 from gtm.xds.status import ClientStatus
 from gtm.xds.suspects import (
     KINDS,
@@ -34,9 +35,14 @@ from gtm.xds.suspects import (
     content_of,
     fewest_first,
     for_most_services,
+    halved,
     read_marks,
+    words_about,
 )
-from gtm.xds.tables import Table, read_table, write_table
+from gtm.xds.tables import read_table, write_table
+
+_ENOUGH = 8
+"""Where the same documents are refused in so many virtual hosts, their others aren't tried meanwhile."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,18 +86,15 @@ def remember(memory: Memory, published: XdsSnapshot, client: ClientStatus) -> Me
 def _take_acceptance(
     memory: Memory, kind: str, held: Mapping[str, Resource], older: Mapping[str, Resource]
 ) -> Memory:
-    """What it holds is blamed no more, and of each resource the next suspect is to be tried alone."""
-    blamed: dict[Unit, Blame] = {}
-    tried: dict[str, tuple[str, ...]] = {}
-    for unit, blame in memory.blamed.items():
-        name = unit[1]
-        if unit[0] == kind and name in held:
-            if content_of(held[name], unit) == blame.content:
-                continue
-            is_due = not blame.sure and (kind, name, "") not in memory.blamed
-            if is_due and tried.setdefault(name, blame.documents) == blame.documents:
-                continue
-        blamed[unit] = blame
+    """What it holds is blamed no more, and of each resource the next suspects are to be tried."""
+    blamed = {
+        unit: blame
+        for unit, blame in memory.blamed.items()
+        if unit[0] != kind or unit[1] not in held or content_of(held[unit[1]], unit) != blame.content
+    }
+    for name in {unit[1] for unit in blamed if unit[0] == kind and unit[1] in held}:
+        for unit in _due({unit: one for unit, one in blamed.items() if unit[:2] == (kind, name)}):
+            del blamed[unit]
     return Memory(
         accepted={**memory.accepted, kind: {**older, **held} if older else held},
         blamed=blamed,
@@ -99,22 +102,42 @@ def _take_acceptance(
     )
 
 
+def _due(blamed: Blames) -> list[Unit]:
+    """The smallest half of one resource's suspects. Nothing can be tried within a whole former listener."""
+    whole = {unit: one for unit, one in blamed.items() if unit[0] == LISTENER and not unit[2]}
+    proved = Counter(one.documents for one in blamed.values() if one.sure)
+    halves: dict[frozenset[Unit], list[Unit]] = {}
+    for unit, one in (whole or blamed).items():
+        if not one.sure and proved[one.documents] < _ENOUGH:
+            halves.setdefault(one.half, []).append(unit)
+    return min(halves.values(), key=len, default=[])
+
+
+def doubt(memory: Memory) -> Memory:
+    """For an Envoy that comes anew: it may be a newer one, or have the file that was missing."""
+    return replace(memory, blamed={unit: replace(one, sure=False) for unit, one in memory.blamed.items()})
+
+
 def _take_refusal(
     memory: Memory, resource: Resource, message: str, published: XdsSnapshot, *, holds: bool
 ) -> Memory:
     """`holds`: the gateway has some version of it."""
-    kind, name = resource.type_url, resource.name
-    before = memory.accepted.get(kind, {}).get(name)
-    found = dict(blame_issuers(resource, message)) if kind == LISTENER else {}
+
+    def unblamed(suspects: Blames) -> dict[Unit, Blame]:
+        return {unit: one for unit, one in suspects.items() if unit not in memory.blamed}
+
+    before = memory.accepted.get(resource.type_url, {}).get(resource.name)
+    found, message = unblamed(dict(blame_issuers(resource, before, message))), words_about(resource, message)
     if not found and holds and before is None:
         return _next_trial(memory, resource, message, published)
-    found = found or blame_parts(resource, before, message)
+    found = found or halved(unblamed(blame_parts(resource, before, message)))
     if not found:
         # It is refused with all stand-ins in it, so who was blamed for parts of it may be innocent.
         found = {
             unit: replace(one, sure=False) for unit, one in _blamed_in(memory, resource).items() if unit[2]
         }
-        found |= blame_services(resource, before, message) or blame_whole(resource, before, message, found)
+        services = halved(unblamed(blame_services(resource, before, message)))
+        found |= services or blame_whole(resource, before, message, found)
     return replace(memory, blamed={**memory.blamed, **found})
 
 
@@ -168,12 +191,13 @@ def stand_in(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
         elif kind != ROUTE and before is not None:
             resources[kind][name] = before
     for name, resource in target.of(ROUTE).items():
-        hosts = [unit[2] for unit in kept if unit[:2] == (ROUTE, name)]
+        hosts = frozenset(unit[2] for unit in kept if unit[:2] == (ROUTE, name))
         before = memory.accepted.get(ROUTE, {}).get(name)
         if hosts:
-            resources[ROUTE][name] = _mixed(
-                read_table(resource), read_table(before) if before else None, hosts
-            )
+            resources[ROUTE][name] = _mixed(resource, before, hosts)
+        filters = frozenset(unit[2] for unit in kept if unit[:2] == (LISTENER, name) and unit[2])
+        if filters and before is not None:
+            resources[ROUTE][name] = _switched_as_before(resources[ROUTE][name], before, filters)
     changed = XdsSnapshot(position=target.position, resources={**target.resources, **resources})
     return (changed if kept else target), replace(memory, blamed=kept)
 
@@ -197,16 +221,30 @@ def _patched_as_before(listener: Resource, document: str, before: Resource | Non
     return make_resource(LISTENER, listener.name, message)
 
 
-def _mixed(table: Table, before: Table | None, refused: list[str]) -> Resource:
+@lru_cache(maxsize=8)
+def _mixed(routes: Resource, before: Resource | None, refused: frozenset[str]) -> Resource:
     """The route configuration with refused virtual hosts as they were but for who may ask, or else out."""
+    table, former = read_table(routes), read_table(before).hosts if before else {}
     hosts = {name: host for name, host in table.hosts.items() if name not in refused}
     claimed = {domain for host in hosts.values() for domain in host.domains}
-    for name in refused:
-        old = before.hosts.get(name) if before else None
-        body = guarded_as(old.body, table.hosts[name].body) if old is not None else None
-        if old is not None and body is not None and not old.domains & claimed:
-            hosts[name] = replace(old, body=body)
-    return write_table(before if before and "" in refused else table, hosts).resource
+    for name in refused.intersection(former):
+        old = staying(former[name], table.hosts[name])
+        if old is not None and not old.domains & claimed:
+            hosts[name] = old
+    return write_table(read_table(before) if before and "" in refused else table, hosts).resource
+
+
+@lru_cache(maxsize=8)
+def _switched_as_before(routes: Resource, before: Resource, documents: frozenset[str]) -> Resource:
+    """Former filters that stand in go on acting for the services that they were for."""
+    table = read_table(routes)
+    hosts = dict(table.hosts)
+    for name, old in read_table(before).hosts.items():
+        if hosts.get(name, old) != old:
+            hosts[name] = replace(
+                hosts[name], body=scoped_filters.switched_as(hosts[name].body, old.body, documents)
+            )
+    return write_table(table, hosts).resource
 
 
 def refused_hosts(memory: Memory) -> set[bytes]:
@@ -219,8 +257,8 @@ def refused_resources(memory: Memory) -> Mapping[tuple[str, str], str]:
     return {(kind, name): blame.message for (kind, name, _), blame in memory.blamed.items()}
 
 
-def blamed_documents(memory: Memory, kind: str) -> tuple[str, ...]:
-    """Documents that answer for what is refused of a type."""
+def blamed_documents(memory: Memory, kind: str) -> dict[str, str]:
+    """Documents that answer for what is refused of a type, sorted, each with the gateway's words."""
     blames = [blame for unit, blame in memory.blamed.items() if unit[0] == kind]
     named = [blame for blame in blames if blame.sure] or blames
-    return tuple(sorted({name for blame in named for name in blame.documents}))
+    return dict(sorted((name, blame.message) for blame in named for name in blame.documents))

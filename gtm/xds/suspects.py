@@ -5,6 +5,7 @@ Goes by the marks that patches leave and by what differs from the version accept
 anything, and never changes a resource (gtm.xds.refusals does both).
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -36,22 +37,41 @@ Unit = tuple[str, str, str]
 class Blame:
     """Refused content, the gateway's words, and the documents that are new in it.
 
-    Not `sure`: others were new beside them, so it is to be tried again alone.
+    Not `sure`: others were new beside them, so it is to be tried again with its `half` of them.
     """
 
     content: bytes
     message: str
     documents: tuple[str, ...]
     sure: bool = True
+    half: frozenset[Unit] = frozenset()
 
 
 Blames = Mapping[Unit, Blame]
 
 
-def blame_issuers(listener: Resource, message: str) -> Iterator[tuple[Unit, Blame]]:
-    """Those that the gateway names."""
-    for issuer in sorted(issuers.named_in(message)):
-        if content := issuers.content(listener, issuer):
+def words_about(resource: Resource, message: str) -> str:
+    """Envoy tells of all listeners that it refuses in one message, a line for each."""
+    found = re.search(rf"(?:listener\(s\) |\n)({re.escape(resource.name)}: .*)", message)
+    return f"listener {found[1]}" if found and resource.type_url == LISTENER else message
+
+
+def halved(suspects: Blames) -> dict[Unit, Blame]:
+    """One alone is at fault; more are to be tried in two halves."""
+    units = sorted(suspects)
+    halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
+    return {
+        unit: replace(suspects[unit], sure=len(units) == 1, half=half)
+        for half in halves
+        for unit in sorted(half)
+    }
+
+
+def blame_issuers(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
+    """Those that the gateway names, and hasn't accepted as they are."""
+    for issuer in sorted(issuers.named_in(message)) if listener.type_url == LISTENER else ():
+        content = issuers.content(listener, issuer)
+        if content and not (before and content == issuers.content(before, issuer)):
             blame = Blame(content=content, message=message, documents=(issuer.rpartition("/")[0],))
             yield (LISTENER, listener.name, issuer), blame
 
@@ -60,9 +80,7 @@ def blame_parts(resource: Resource, before: Resource | None, message: str) -> di
     """Those with patches that differ from what was accepted."""
     if resource.type_url == CLUSTER:
         return {}
-    found = dict((_blame_hosts if resource.type_url == ROUTE else _blame_patches)(resource, before, message))
-    sure = before is not None and len({blame.documents for blame in found.values()}) == 1
-    return {unit: replace(blame, sure=sure) for unit, blame in found.items()}
+    return dict((_blame_hosts if resource.type_url == ROUTE else _blame_patches)(resource, before, message))
 
 
 def _blame_patches(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
@@ -94,7 +112,6 @@ def blame_services(resource: Resource, before: Resource | None, message: str) ->
             content=host.body,
             message=message,
             documents=(f"GlobalService/{host.name}" if is_service(host.name) else host.name,),
-            sure=len(changed) == 1,
         )
         for host in changed
     }
@@ -104,6 +121,8 @@ def blame_whole(resource: Resource, before: Resource | None, message: str, parts
     """Where no stand-in for `parts` helps; nothing where no patch is in it."""
     kind, unit = resource.type_url, (resource.type_url, resource.name, "")
     documents = _new_marks(_marks(kind, resource.body), _marks(kind, before.body) if before else {})
+    if kind == LISTENER and (shared := footprints.documents_in(resource).intersection(documents)):
+        documents = tuple(sorted(shared))  # the others' filters were exchanged in vain
     documents = documents or tuple(sorted({name for blame in parts.values() for name in blame.documents}))
     blame = Blame(content=content_of(resource, unit) or b"", message=message, documents=documents)
     return {unit: blame} if documents else {}
@@ -125,7 +144,9 @@ def for_most_services(published: XdsSnapshot) -> set[str]:
     """Documents of istio-system that are in most virtual hosts of a side: to close these is an outage."""
     found = set[str]()
     for table in map(read_table, published.of(ROUTE).values()):
-        counts = Counter(document for host in table.hosts.values() for document in _host_marks(host))
+        counts = Counter[str]()
+        for host in table.hosts.values():
+            counts.update(scoped_filters.documents_for(host.body).union(_host_marks(host)))
         found |= {document for document, count in counts.items() if count * 2 > len(table.hosts)}
     return {document for document in found if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 

@@ -66,7 +66,8 @@ def merge_filter(into: listener_components_pb2.Filter | hcm_pb2.HttpFilter, patc
     """Merge a patch into a filter, and its configuration into the filter's."""
     value = patch.value
     assert isinstance(value, listener_components_pb2.Filter | hcm_pb2.HttpFilter)
-    into.name = value.name or into.name
+    if value.name and not into.name.startswith(f"{value.name} "):  # else virtual hosts know it by its name
+        into.name = value.name
     return merge_packed(into.typed_config, value.typed_config)
 
 
@@ -84,10 +85,10 @@ def change_manager(manager: hcm_pb2.HttpConnectionManager, patch: Patch, side: L
     wanted = part.sub_filter.name if part is not None and part.sub_filter is not None else ""
     filters = list(manager.http_filters)
     if patch.merges:
-        found = _find(filters, wanted or getattr(patch.value, "name", ""))
+        found = _find(filters, patch, wanted or getattr(patch.value, "name", ""))
         reasons = (merge_filter(manager.http_filters[index], patch) for index in found)
         return next((reason for reason in reasons if reason), "") if found else None
-    found = _find(filters, wanted)
+    found = _find(filters, patch, wanted)
     if patch.operation in {"REMOVE", "REPLACE"}:
         if not found:
             return None
@@ -95,24 +96,27 @@ def change_manager(manager: hcm_pb2.HttpConnectionManager, patch: Patch, side: L
         put = [patch.value] if patch.operation == "REPLACE" and patch.value is not None else []
         return write_filters(manager, "http_filters", [*filters[: found[0]], *put, *filters[found[0] + 1 :]])
     if not found and current_filter(wanted) in _ABSENT:
-        found = _find(filters, ROUTER)
+        found = _find(filters, patch, ROUTER)
     if wanted and not found and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None
     index = _place_for(filters, patch, found, floor_of(manager, side))
     return write_filters(manager, "http_filters", [*filters[:index], _added(patch), *filters[index:]])
 
 
-def _find(filters: list[hcm_pb2.HttpFilter], wanted: str) -> list[int]:
-    """Places of the filters that a name of Istio's or Envoy's means here."""
+def _find(filters: list[hcm_pb2.HttpFilter], patch: Patch, wanted: str) -> list[int]:
+    """Places of the filters that a name of Istio's or Envoy's means to a patch: first those of its own reach,
+    and never what another namespace has brought for its services."""
     name = current_filter(wanted)
-    own = _OWN.get(name, name)
+    own, home = _OWN.get(name, name), f"{name} {patch.document.namespace}/"
     names = [current_filter(each.name) for each in filters]
     brought = [index for index, each in enumerate(names) if wanted and each.startswith(f"{name} ")]
-    return brought or [
+    for_some = [index for index in brought if filters[index].disabled and names[index].startswith(home)]
+    for_all = [index for index in brought if not filters[index].disabled] or [
         index
         for index, each in enumerate(names)
         if each == own or (own in _OWN.values() and each.startswith(own))
     ]
+    return (for_all or for_some) if patch.whole else (for_some or for_all)
 
 
 def _place_for(filters: list[hcm_pb2.HttpFilter], patch: Patch, found: list[int], floor: int) -> int:

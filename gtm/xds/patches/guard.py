@@ -19,6 +19,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf.message import Message
 
 from gtm.policy.envoy_value import parts_of
+from gtm.xds.patches.warming import warming_fault
 from gtm.xds.resources import names
 from gtm.xds.resources.limits import LIMIT_FILTER
 from gtm.xds.resources.names import ListenerName
@@ -62,6 +63,8 @@ def value_fault(message: Message) -> str:
 
 
 def _value_faults(message: Message) -> Iterator[str]:
+    if reason := warming_fault(message):
+        yield reason
     if isinstance(message, base_pb2.HeaderValue) and message.key.lower().startswith(_OWN_HEADER):
         yield f"sets the header {message.key}, which gateways tell each other"
     if isinstance(message, secret_pb2.SdsSecretConfig):

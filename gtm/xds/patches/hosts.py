@@ -23,7 +23,7 @@ from gtm.xds.patches.trial import attempt, mark, merge_value
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.ports import GUARD
 from gtm.xds.resources.routes import VirtualHosts
-from gtm.xds.resources.wrap import pack
+from gtm.xds.scoped_filters import switch_on
 
 _ACTIONS = {"ROUTE": "route", "REDIRECT": "redirect", "DIRECT_RESPONSE": "direct_response"}
 _UNRULED = frozenset({"idempotent", "other", "local"})
@@ -51,7 +51,7 @@ def _amend(
     if not body or not (found or scoped):
         return body
     host = before = route_pb2.RouteConfiguration.FromString(body).virtual_hosts[0]
-    where, acting = f"virtual host {host.name} ({side})", list(scoped)
+    where, acting = f"virtual host {host.name} ({side})", list[Patch]()
     for patch in found:
         if patch.operation == "REMOVE" and patch.apply_to == "VIRTUAL_HOST":
             if side is not ListenerName.INGRESS:
@@ -67,7 +67,8 @@ def _amend(
     if host is before and not scoped:
         return body
     _switch_on(host, scoped)
-    mark(host.metadata, acting)
+    if acting:
+        mark(host.metadata, acting)
     made: bytes = route_pb2.RouteConfiguration(virtual_hosts=[host]).SerializeToString(deterministic=True)
     return made
 
@@ -75,14 +76,8 @@ def _amend(
 def _switch_on(host: parts.VirtualHost, filters: Iterable[Patch]) -> None:
     for patch in filters:
         assert isinstance(patch.value, hcm_pb2.HttpFilter)
-        if (
-            patch.scoped
-            and not patch.value.disabled
-            and patch.filter_name not in host.typed_per_filter_config
-        ):
-            switched = parts.FilterConfig()
-            switched.config.SetInParent()
-            host.typed_per_filter_config[patch.filter_name].CopyFrom(pack(switched))
+        if not patch.value.disabled:
+            switch_on(host, patch.filter_name)
 
 
 def _told(patch: Patch, filters: Sequence[Patch]) -> Patch:

@@ -35,11 +35,12 @@ from gtm.xds.resources import names
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Patches:
     """All patches in order, and the services that they may be for. `own` change what a service has by
-    itself, `covering` are for any service at all."""
+    itself, `covering` are for any service at all. `ranks` say which document has a name that several give."""
 
     ordered: tuple[Patch, ...] = ()
     subjects: Mapping[ServiceKey, Subject] = field(default_factory=dict)
     own: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
+    ranks: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
     covering: frozenset[Place] = frozenset()
     tally: Tally = field(default_factory=Tally)
 
@@ -59,7 +60,7 @@ def read_patches(world: World, memo: Memo) -> Patches:
     return memo.within(_read_all, shelf.of(EnvoyFilter), list(services_of(shelf, memo).values()))
 
 
-def _read_all(memo: Memo, documents: Iterable[EnvoyFilter], services: Iterable[GlobalService]) -> Patches:
+def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], services: Iterable[GlobalService]) -> Patches:
     subjects = {document.service: subject_of(document) for document in services}
     found = sorted(
         documents, key=lambda each: (each.spec.priority, each.metadata.namespace != ROOT_NAMESPACE)
@@ -73,6 +74,7 @@ def _read_all(memo: Memo, documents: Iterable[EnvoyFilter], services: Iterable[G
     return Patches(
         ordered=ordered,
         subjects=subjects,
+        ranks={each.key: (each.key.namespace != ROOT_NAMESPACE, age) for age, each in enumerate(documents)},
         own={key: tuple(patch for patch in each if patch.own) for key, each in near.items()},
         covering=frozenset((patch.document, patch.index) for each in near.values() for patch in each),
         tally=tally,

@@ -65,9 +65,10 @@ def share(patches: Patches, policies: Sequence[ServicePolicy]) -> SharedPatches:
         amend_listener(resource, ListenerName(resource.name), patches.ordered, tally, patches.covering)
     taken = {resource.name for resource in security.key_clusters([*secured, *entered])}
     authorities = {host for policy in policies for host in (*policy.domains, *policy.guests)}
+    ranked = sorted(patches.ordered, key=lambda patch: patches.ranks[patch.document])
     return SharedPatches(
         patches=patches,
-        clusters=tuple(added_clusters(patches.ordered, taken, tally)),
+        clusters=tuple(added_clusters(ranked, taken, tally)),
         listeners=tuple(added_listeners(patches.ordered, tally)),
         routes={side: _additions(side, patches.ordered, authorities, tally) for side in ListenerName},
         tally=tally,

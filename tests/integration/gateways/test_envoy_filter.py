@@ -346,7 +346,7 @@ async def test_what_a_gateway_refuses_is_laid_to_its_document_and_holds_up_nobod
     mesh.publish(policies=(good, broken, bad))
 
     def blamed() -> bool:
-        found = (blamed_documents(eu.memory, kind) for kind in (LISTENER, ROUTE))
+        found = (tuple(blamed_documents(eu.memory, kind)) for kind in (LISTENER, ROUTE))
         return list(found) == [("EnvoyFilter/istio-system/broken",), ("EnvoyFilter/shop/bad",)]
 
     await eventually(blamed, "both documents are blamed")

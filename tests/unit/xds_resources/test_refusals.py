@@ -58,7 +58,7 @@ def test_what_was_accepted_before_stands_in_until_the_content_changes(
     plain, bad = snapshot(fleet), snapshot(fleet, envoy_filter(change))
     memory = hear(Memory(), plain, WHOLE, {})
     memory = hear(memory, bad, without(kind), refusal(bad, kind, name))
-    assert blamed_documents(memory, kind) == ("EnvoyFilter/istio-system/one",)
+    assert tuple(blamed_documents(memory, kind)) == ("EnvoyFilter/istio-system/one",)
     sent, memory = stand_in(bad, memory)
     assert sent.of(kind)[name] == plain.of(kind)[name]
     others = {other: found for other, found in sent.of(kind).items() if other != name}
@@ -89,10 +89,10 @@ def test_the_document_that_is_new_is_blamed_and_none_where_no_patch_is(fleet: Fl
     good, bad = snapshot(fleet, one), snapshot(fleet, one, two)
     memory = hear(Memory(), good, WHOLE, {})
     blamed = hear(memory, bad, without(LISTENER), refusal(bad, LISTENER, "public"))
-    assert blamed_documents(blamed, LISTENER) == ("EnvoyFilter/istio-system/two",)
+    assert tuple(blamed_documents(blamed, LISTENER)) == ("EnvoyFilter/istio-system/two",)
     changed = snapshot(fleet, envoy_filter(patch("LISTENER", "MERGE", {"tcp_backlog_size": 9})))
     blamed = hear(memory, changed, without(LISTENER), refusal(changed, LISTENER, "public"))
-    assert blamed_documents(blamed, LISTENER) == ("EnvoyFilter/istio-system/one",)
+    assert tuple(blamed_documents(blamed, LISTENER)) == ("EnvoyFilter/istio-system/one",)
     plain = snapshot(fleet)
     assert hear(Memory(), plain, {}, refusal(plain, LISTENER, "public")).blamed == {}
 
@@ -100,7 +100,7 @@ def test_the_document_that_is_new_is_blamed_and_none_where_no_patch_is(fleet: Fl
 def test_a_gateway_keeps_its_unknown_routes_where_a_patch_of_all_is_refused(fleet: Fleet) -> None:
     bad = snapshot(fleet, envoy_filter(patch("HTTP_ROUTE", "MERGE", SLOW)))
     memory = hear(Memory(), bad, {}, refusal(bad, ROUTE, "egress"))
-    assert blamed_documents(memory, ROUTE) == ("EnvoyFilter/istio-system/one",)
+    assert tuple(blamed_documents(memory, ROUTE)) == ("EnvoyFilter/istio-system/one",)
     assert stand_in(bad, memory)[0].resources == bad.resources
 
 
@@ -226,4 +226,4 @@ def test_refused_routes_in_which_no_patch_is_cost_their_service_alone(fleet: Fle
     more = (*fleet.services, service_document("shop/broken"), service_document("shop/new"))
     gateway.settle(snapshot(replace(fleet, services=more)))
     assert set(read_table(gateway.held[ROUTE]["egress"]).hosts) == {"shop/cart", "shop/new", "shop/web"}
-    assert blamed_documents(gateway.memory, ROUTE) == ("GlobalService/shop/broken",)
+    assert tuple(blamed_documents(gateway.memory, ROUTE)) == ("GlobalService/shop/broken",)
