@@ -13,6 +13,7 @@ from envoy.service.discovery.v3 import discovery_pb2
 
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, RUNTIME, SECRET
 from gtm.xds.subscription import Variant
+from gtm.xds.wire import parse_request
 
 Serve = Callable[[Any, Variant, str], Awaitable[None]]
 """Serves one stream: its context, its variant, and the one type it is for ("" = any)."""
@@ -42,10 +43,10 @@ async def _stream(serve: Serve, only: str, variant: Variant, _requests: Any, con
 def _service(name: str, noun: str, behave: Callable[..., Awaitable[None]]) -> grpc.GenericRpcHandler:
     whole = grpc.stream_stream_rpc_method_handler(
         partial(behave, Variant.SOTW),
-        request_deserializer=discovery_pb2.DiscoveryRequest.FromString,
+        request_deserializer=partial(parse_request, discovery_pb2.DiscoveryRequest),
     )
     delta = grpc.stream_stream_rpc_method_handler(
         partial(behave, Variant.DELTA),
-        request_deserializer=discovery_pb2.DeltaDiscoveryRequest.FromString,
+        request_deserializer=partial(parse_request, discovery_pb2.DeltaDiscoveryRequest),
     )
     return grpc.method_handlers_generic_handler(name, {f"Stream{noun}": whole, f"Delta{noun}": delta})

@@ -10,7 +10,10 @@ from typing import Any
 
 from envoy.config.core.v3 import base_pb2
 from envoy.service.discovery.v3 import discovery_pb2
-from google.protobuf import any_pb2
+from google.protobuf import any_pb2, empty_pb2
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.unknown_fields import UnknownFieldSet
+from google.rpc import status_pb2
 
 from gtm.model.errors import WireError
 from gtm.model.ids import Position
@@ -84,6 +87,24 @@ def read_node(node: Any) -> NodeInfo:
         features=frozenset(node.client_features),
         extensions=frozenset(extension.name for extension in node.extensions),
     )
+
+
+def parse_request(kind: type[Message], octets: bytes) -> Message:
+    """A request of this class, even where its refusal is no UTF-8: Envoy cuts long ones within characters."""
+    try:
+        return kind.FromString(octets)
+    except DecodeError:
+        detail = _field(octets, kind.DESCRIPTOR.fields_by_name["error_detail"].number)
+        words = _field(detail, status_pb2.Status.MESSAGE_FIELD_NUMBER)
+        # As many bytes as before, so that all lengths around them hold.
+        mended = words.decode(errors="ignore").encode().ljust(len(words))
+        return kind.FromString(octets.replace(detail, detail.replace(words, mended)))
+
+
+def _field(octets: bytes, number: int) -> bytes:
+    fields = UnknownFieldSet(empty_pb2.Empty.FromString(octets))
+    found = (fields[at].data for at in range(len(fields)) if fields[at].field_number == number)
+    return next((data for data in found if isinstance(data, bytes)), b"")
 
 
 def read_request(message: Any, variant: Variant, only: str = "") -> Request:
