@@ -9,6 +9,7 @@ import re
 from dataclasses import dataclass
 from typing import Literal
 
+from gtm.model.part import one_line
 from gtm.model.traffic import Text
 
 _ATTRIBUTE = re.compile(r'([a-z_]+(?:\.[a-z_]+)+)(?:\[\s*"([^"]+)"\s*\])?')
@@ -47,7 +48,7 @@ def parse_value(text: str) -> Value:
         if literal is not None:
             found.append(literal[1] if literal[1] is not None else literal[2])
         elif attribute is not None:
-            found.append(Attribute(attribute[1], (attribute[2] or "").lower()))
+            found.append(Attribute(attribute[1], one_line(attribute[2] or "").lower()))
         else:
             raise ValueError(
                 f"{part!r} is neither an attribute nor a text; write it as a gateway's own limit"
@@ -63,10 +64,10 @@ def parse_condition(text: str) -> tuple[Comparison, ...]:
 
 
 def _test(text: str, *, wanted: bool) -> Comparison | None:
+    while text.startswith("!"):
+        text, wanted = _bare(text[1:]), not wanted
     if text in {"", "true"} and wanted:
         return None
-    if text.startswith("!"):
-        return _test(_bare(text[1:]), wanted=not wanted)
     called = _MATCH.fullmatch(text) or _METHOD.fullmatch(text)
     if called is not None:
         pattern = called["text"][1:-1]

@@ -27,32 +27,35 @@ PLAIN = frozenset(
     )
 )
 """Operators without arguments."""
-_HEADER = re.compile(r"(?:REQ|RESP|TRAILER)\(([A-Za-z0-9:_-]+)(?:\?([A-Za-z0-9:_-]+))?\)(?::\d{1,4})?")
+_HEADER = re.compile(r"(?:REQ|RESP|TRAILER)\(([A-Za-z0-9:_-]+)(?:\?([A-Za-z0-9:_-]+))?\)(?::[0-9]{1,4})?")
 _OTHERS = re.compile(
     r"START_TIME\([%A-Za-z0-9:./ +-]+\)|PATH\((?:WQ|NQ)(?::(?:ORIG|PATH|ORIG_OR_PATH))?\)"
     r"|(?:UPSTREAM|DYNAMIC)_METADATA\([A-Za-z0-9._:-]+\)"
 )
+_TIME_IN_LINES = re.compile(r"START_TIME\(.*%[-0]*[1-9]*[EO]?n")
 _ALL_HEADERS = re.compile(r"\bheaders\b(?!\s*[.\[])|\b(?:request|response)\b(?!\s*[.\[])")
 """Of an expression: what would show every header at once."""
 _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
-def fault_of(text: str) -> str | None:
-    """Why a gateway can't log in this format, None when it can."""
+def fault_of(text: str, *, wary: bool = False) -> str | None:
+    """Why a gateway can't log in this format, None when it can. `wary`: as for expressions."""
     for found in _PART.finditer(text):
         operator = found[1] or found[2] or found[3]
         if found[0] == "%%":
             continue
         if operator is None or not found[0].endswith("%") or len(found[0]) < 2:
             return "has a single %; write %% for the sign itself"
-        fault = _operator_fault(operator)
+        fault = _operator_fault(operator, wary=wary)
         if fault is not None:
             return fault
     return None
 
 
-def _operator_fault(operator: str) -> str | None:
-    if operator.startswith("CEL("):
+def _operator_fault(operator: str, *, wary: bool) -> str | None:
+    if "\n" in operator or _TIME_IN_LINES.match(operator):
+        return "has a line break within an operator; write it in one line"
+    if operator.startswith("CEL(") and operator.endswith(")"):
         inner = operator[4:-1]
         secret = next((name for name in sorted(SECRET_HEADERS) if name in inner.lower()), None)
         if secret is not None:
@@ -61,7 +64,7 @@ def _operator_fault(operator: str) -> str | None:
             return "has a % within an expression"
         if _ALL_HEADERS.search(inner):
             return "would show all headers, some of which carry secrets"
-        fault = cel.fault_of(inner)
+        fault = cel.fault_of(inner, wary=wary)
         return f"has an expression that {fault}" if fault is not None else None
     if header := _HEADER.fullmatch(operator):
         secret = next((name for name in header.groups() if name and name.lower() in SECRET_HEADERS), None)

@@ -15,12 +15,33 @@ LABEL = r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"
 HOST = r"^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)+[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"
 HOST_PORT = r"^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[0-9]{1,5}$"
 TRUST_DOMAIN = r"^[a-z0-9._-]{1,255}$"
+NEW = "new"
+"""Context of validation for a document that is being applied. It is held to more than a stored one, which
+must go on loading where it may have worked, or where leaving it out would open a service."""
 
 
 def _reachable(address: str) -> str:
     if not 1 <= int(address.rpartition(":")[2]) <= 65535:
         raise ValueError("the port is not in 1..65535")
     return address
+
+
+def one_line(text: str) -> str:
+    """Refuse what can't stand in a header (RFC 9110, 5.5)."""
+    if any(sign in text for sign in "\r\n\0"):
+        raise ValueError("has a line break or a NUL, which no header has; take it out")
+    return text
+
+
+def at_most_bytes(most: int) -> AfterValidator:
+    """A bound of a text as gateways count it."""
+
+    def check(text: str) -> str:
+        if (size := len(text.encode())) > most:
+            raise ValueError(f"has {size} bytes in UTF-8, gateways take {most}; shorten it")
+        return text
+
+    return AfterValidator(check)
 
 
 Label = Annotated[str, Field(pattern=LABEL)]

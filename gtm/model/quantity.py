@@ -11,12 +11,17 @@ _DURATION = re.compile(r"^(\d+(?:\.\d+)?)(ms|s|m|h|d)$")
 _MILLISECONDS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
+def storable(seconds: float) -> float:
+    """Durations are stored to the nanosecond: what would be read back as 0 is 0."""
+    return seconds if seconds > 0.6e-9 else 0.0
+
+
 def parse_duration(value: Any) -> Any:
     """Seconds from `250ms`, `20s`, `10m`, `24h` or `7d`; a bare number is refused, for want of a unit."""
     if isinstance(value, str):
         match = _DURATION.match(value.strip())
         if match and math.isfinite(seconds := float(match[1]) * _MILLISECONDS[match[2]] / 1000):
-            return seconds
+            return storable(seconds)
     raise ValueError(f"{value!r} is not a duration such as 250ms, 20s, 10m or 24h")
 
 

@@ -12,6 +12,10 @@ MAX_LENGTH = 1024
 """Characters in one expression: keeps compiled programs below what gateways accept."""
 _MAX_REPEAT = 1000
 _ESCAPES = frozenset("AbBCdDsSwWzafnrtv")
+_CONTROLS = dict(zip("afnrtv", "\a\f\n\r\t\v", strict=True))
+_WIDE = 11
+"""Instructions for all characters beyond ASCII."""
+_SIZES = {"s": 3, "w": 4, "D": _WIDE + 2, "S": _WIDE + 4, "W": _WIDE + 9, "p": 2000, "P": 2000}
 _POSIX = frozenset(
     (
         *("alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space"),
@@ -43,11 +47,19 @@ def fault_of(pattern: str) -> str | None:
     return None
 
 
+def size_of(pattern: str) -> int:
+    """About how many instructions RE2 makes of a sound expression over UTF-8; mostly a few too many."""
+    scanner = _Scanner(pattern)
+    scanner.run()
+    return scanner.size
+
+
 class _Scanner:
     """One pass from left to right."""
 
     def __init__(self, text: str) -> None:
         self._text, self._at = text, 0
+        self.size, self._folds = 5, False
 
     def run(self) -> None:
         self._alternatives(0)
@@ -62,19 +74,22 @@ class _Scanner:
         if depth > 100:
             raise ValueError("is nested too deep")
         most, last = 1, 0  # last: repetitions of what was just read, 0 = nothing to repeat
+        before = self.size
         while (char := self._peek()) and char != ")":
             if char == "|":
                 self._at, last = self._at + 1, 0
+                self.size += 1
             elif char in "*+?" or (char == "{" and _COUNT.match(self._text, self._at)):
-                last *= self._repetition(last)
+                last *= self._repetition(last, self.size - before)
                 if last > _MAX_REPEAT:
                     raise ValueError(f"repeats more than {_MAX_REPEAT} times")
             else:
+                before = self.size
                 last = self._atom(depth)
             most = max(most, last)
         return most
 
-    def _repetition(self, last: int) -> int:
+    def _repetition(self, last: int, size: int) -> int:
         if not last:
             raise ValueError(f"has nothing before {self._peek()}")
         counted = _COUNT.match(self._text, self._at)
@@ -85,6 +100,7 @@ class _Scanner:
         if following and (following in "*+?" or _COUNT.match(self._text, self._at)):
             raise ValueError(f"has {following} behind another repetition")
         if counted is None:
+            self.size += 2
             return 1
         low = int(counted[1])
         high = int(counted[3]) if counted[3] else low
@@ -92,6 +108,7 @@ class _Scanner:
             raise ValueError(f"repeats more than {_MAX_REPEAT} times")
         if high < low:
             raise ValueError("repeats from more to less")
+        self.size += size * max(high - 1, 0) + (high - low + 2 if counted[2] else 0)
         return max(low, high, 1)
 
     def _atom(self, depth: int) -> int:
@@ -104,11 +121,20 @@ class _Scanner:
             self._escape()
         else:
             self._at += 1
+            self.size += 8 if char == "." else self._weight(char)
         return 1
+
+    def _weight(self, char: str) -> int:
+        """Instructions for a character; k and s have a third case beyond ASCII."""
+        if not char.isascii():
+            return _WIDE
+        return 5 if self._folds and char in "kKsS" else 1
 
     def _group(self, depth: int) -> int:
         self._at += 1
+        self.size += 2
         if self._peek() == "?":
+            self._folds |= re.match(r"\?[msU]*i", self._text[self._at :]) is not None
             if flags := _FLAGS.match(self._text, self._at):
                 self._at = flags.end()
                 return 0
@@ -126,6 +152,8 @@ class _Scanner:
         self._at += 1
         if self._peek() == "^":
             self._at += 1
+            self.size += _WIDE + 1
+        self.size += 6 if self._folds else 0
         first, low = True, ""
         while first or self._peek() != "]":
             if not self._peek():
@@ -133,6 +161,7 @@ class _Scanner:
             if self._text.startswith("[:", self._at) and (end := self._text.find(":]", self._at)) > 0:
                 if self._text[self._at + 2 : end].removeprefix("^") not in _POSIX:
                     raise ValueError("names a class of characters that isn't there")
+                self.size += _SIZES["W" if self._text[self._at + 2] == "^" else "w"]
                 self._at, low = end + 2, ""
             else:
                 low = self._member(low)
@@ -151,6 +180,7 @@ class _Scanner:
             char = self._escape(inside=True)
         else:
             self._at += 1
+            self.size += 0 if ends_range and char.isascii() else self._weight(char)
         if ends_range and (not char or char < before):
             raise ValueError(f"has the range {before}-{char}, which is none")
         return "" if ends_range else char
@@ -159,6 +189,7 @@ class _Scanner:
         """The character that is meant, '' for a class or a position."""
         char = self._text[self._at + 1 : self._at + 2]
         self._at += 2
+        self.size += _SIZES.get(char, 1) + (6 if self._folds and char in "wWx" else 0)
         if not char:
             raise ValueError("ends in a backslash")
         if char in "pP":
@@ -174,9 +205,12 @@ class _Scanner:
             if found is None:
                 raise ValueError("has a \\x without a number")
             self._at = found.end()
-            return chr(int(found[0].strip("{}"), 16))
+            meant = chr(int(found[0].strip("{}"), 16))
+            self.size += self._weight(meant) - 1
+            return meant
         if char in "123456789":
             raise ValueError("refers back to a group, which RE2 can't")
-        if char.isalnum() and (char not in _ESCAPES | {"0"} or (inside and char in "AbBCz")):
+        unknown = char not in _ESCAPES | {"0"} or (inside and char in "AbBCz")
+        if not char.isascii() or (char.isalnum() and unknown):
             raise ValueError(f"has \\{char}, which RE2 doesn't know")
-        return "" if char.isalnum() or ord(char) > 127 else char
+        return _CONTROLS.get(char, "") if char.isalnum() else char

@@ -21,7 +21,7 @@ from gtm.model.document.mixer import MIXER_KINDS, MIXER_VERSION
 from gtm.model.document.reference_grant import GrantVersion
 from gtm.model.document.security import SECURITY_VERSIONS
 from gtm.model.document.telemetry import TELEMETRY_VERSIONS
-from gtm.model.part import API_VERSION
+from gtm.model.part import API_VERSION, NEW
 from gtm.policy.envoy_filter import faults_of, idle_of
 from gtm.policy.finding import Finding, Severity
 from gtm.policy.istio import split_rule
@@ -214,7 +214,7 @@ def _one(part: TextDocument, number: int) -> tuple[Document | None, list[Finding
     told += [_located(fault, name, part, Severity.WARNING) for fault in left_out]
     faults = [_located(fault, name, part) for fault in refusals]
     try:
-        document = model.model_validate(kept)
+        document = model.model_validate(kept, context=NEW)
     except ValidationError as error:
         return None, [*told, *faults, *(_located(fault, name, part) for fault in explain(error, model, kept))]
     if isinstance(document, EnvoyFilter):

@@ -69,7 +69,7 @@ def read_text(text: str) -> tuple[list[TextDocument], list[TextFault]]:
     try:
         size = len(text.encode())
     except UnicodeEncodeError:
-        return [], [TextFault(reason="the text holds lone surrogates", remedy="write it as UTF-8")]
+        return [], [_no_unicode()]
     if size > MAX_BYTES:
         return [], [
             TextFault(reason=f"the text is larger than {MAX_BYTES} bytes", remedy="split it into files")
@@ -91,7 +91,15 @@ def _read_json(text: str) -> tuple[list[TextDocument], list[TextFault]] | None:
         return None
     if _deeper_than(value, MAX_DEPTH):
         return [], [_too_deep(None).fault]
+    try:
+        json.dumps(value, ensure_ascii=False).encode()
+    except UnicodeEncodeError:
+        return [], [_no_unicode()]
     return [TextDocument(value=value)], []
+
+
+def _no_unicode() -> TextFault:
+    return TextFault(reason="the text holds lone surrogates", remedy="write it as UTF-8")
 
 
 def _unique_pairs(pairs: list[tuple[str, Raw]]) -> dict[str, Raw]:

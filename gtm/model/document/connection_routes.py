@@ -11,7 +11,10 @@ from gtm.model.part import Part, Port
 
 
 def _block(text: str) -> str:
-    return str(ip_network(text, strict=False))
+    block = str(ip_network(text, strict=False))
+    if "%" in block:
+        raise ValueError(f"{text!r} names an interface; write the address alone")
+    return block
 
 
 Block = Annotated[str, AfterValidator(_block)]

@@ -7,7 +7,7 @@ Absent values leave the gateways' own settings, which are measured. Counts of 0 
 
 from typing import Annotated, Literal, Self
 
-from pydantic import Field, model_validator
+from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.locality import LocalityLbSettingPart
 from gtm.model.part import Label, Part, Port, refuse
@@ -15,7 +15,8 @@ from gtm.model.quantity import Duration
 
 Count = Annotated[int, Field(ge=0, le=2**31 - 1)]
 Percent = Annotated[int, Field(ge=0, le=100)]
-Waiting = Annotated[Duration, Field(gt=0, le=3600)]
+Waiting = Annotated[Duration, Field(gt=0, le=3600), AfterValidator(lambda seconds: max(seconds, 0.001))]
+"""Gateways count in milliseconds, and refuse 0."""
 Span = Annotated[Duration, Field(ge=0, le=31_536_000)]
 HeaderName = Annotated[str, Field(pattern=r"^:?[A-Za-z0-9!#$%&'*+.^_`|~-]+$", max_length=256)]
 LabelValue = Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]*$", max_length=63)]

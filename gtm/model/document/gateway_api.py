@@ -16,6 +16,7 @@ from gtm.model.document.traffic_parts import (
     HeaderName,
     LiteralValue,
     PathText,
+    SentValue,
 )
 from gtm.model.part import Label, NamespacedBase, ObjectName, Part, Port, refuse
 from gtm.model.re2 import fault_of
@@ -105,16 +106,16 @@ class NamedValuePart(Part):
 
     name: ChangedName
     """Header."""
-    value: LiteralValue
+    value: SentValue
     """Value, literally."""
 
 
 class HeaderModifierPart(Part):
     """Changes of headers."""
 
-    set: tuple[NamedValuePart, ...] = ()
+    set: tuple[NamedValuePart, ...] = Field(default=(), max_length=1000)
     """Headers with new values, whatever they were."""
-    add: tuple[NamedValuePart, ...] = ()
+    add: tuple[NamedValuePart, ...] = Field(default=(), max_length=1000)
     """Values that are added."""
     remove: tuple[ChangedName, ...] = ()
     """Headers that are taken out."""
@@ -297,10 +298,12 @@ class PathMatchPart(Part):
         return self
 
 
-def _judge(kind: str, value: str) -> None:
-    fault = fault_of(value) if kind == "RegularExpression" else None
+def _judge(kind: str, value: str, field: str = "value") -> None:
+    if kind != "RegularExpression":
+        return
+    fault = fault_of(value) if value else "is empty; write .* for anything, ^$ for nothing"
     if fault is not None:
-        raise ValueError(f"value: the expression {fault}")
+        raise ValueError(f"{field}: the expression {fault}")
 
 
 class MethodMatchPart(Part):
@@ -317,7 +320,11 @@ class MethodMatchPart(Part):
     def _one(self) -> Self:
         if not self.service and not self.method:
             raise ValueError("service: give it, or method")
-        _judge(self.type, self.service or self.method or "")
+        if self.service:
+            _judge(self.type, self.service, "service")
+        if self.method:
+            # As gateways get it: behind a slash.
+            _judge(self.type, f"/{self.method}" if self.service else self.method, "method")
         return self
 
 

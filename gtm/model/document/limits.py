@@ -5,7 +5,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
-from gtm.model.document.traffic_parts import AnyText, ChangedName, HeaderName, LiteralValue, StringMatchPart
+from gtm.model.document.traffic_parts import AnyText, ChangedName, HeaderName, SentValue, StringMatchPart
 from gtm.model.part import Label, Part, refuse
 from gtm.model.quantity import Duration
 
@@ -80,7 +80,7 @@ class RateLimitsPart(Part):
     request once, where it enters; `ingress` counts what comes from other clusters."""
     status: Annotated[int, AfterValidator(_status)] = 429
     """Status of the answer to requests above a limit."""
-    headers: dict[ChangedName, LiteralValue] = Field(default={}, max_length=10)
+    headers: dict[ChangedName, SentValue] = Field(default={}, max_length=10)
     """Headers of that answer, such as `retry-after`."""
 
     @model_validator(mode="after")

@@ -136,6 +136,13 @@ class ClausePart(Part):
         ]
         if unknown:
             raise ValueError(f"clause: gateways don't know {', '.join(unknown)}")
+        for name in self.clause:
+            try:
+                parse_value(name)
+            except ValueError as error:
+                raise ValueError(
+                    f'clause: {name!r} names no header; write request.headers["name"]'
+                ) from error
         return self
 
 

@@ -10,9 +10,9 @@ import re
 from ipaddress import ip_network
 from typing import Annotated, Literal, Self, get_args
 
-from pydantic import AfterValidator, BeforeValidator, Field, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, model_validator
 
-from gtm.model.part import NamespacedBase, ObjectName, Part, Port, refuse
+from gtm.model.part import NEW, NamespacedBase, ObjectName, Part, Port, one_line, refuse
 from gtm.model.quantity import Duration
 
 SecurityVersion = Literal["security.istio.io/v1", "security.istio.io/v1beta1"]
@@ -39,7 +39,9 @@ _TRUE = frozenset({"1", "t", "T", "true", "True", "TRUE"})
 """What Istio takes for true in an annotation."""
 
 
-def _block(value: str) -> str:
+def _block(value: str, info: ValidationInfo) -> str:
+    if info.context == NEW and "%" in value:
+        raise ValueError(f"{value!r} names an interface; write the address alone")
     try:
         ip_network(value, strict=False)
     except ValueError as error:
@@ -47,12 +49,19 @@ def _block(value: str) -> str:
     return value
 
 
+def in_header(value: str, info: ValidationInfo) -> str:
+    """Refuse, of a document that is being applied, what can't stand in a header."""
+    return one_line(value) if info.context == NEW else value
+
+
 def _fetched(value: str) -> str:
     if not _KEYS_PLACE.fullmatch(value):
         raise ValueError(
             f"{value!r} is no https URL, and gateways fetch keys no other way: or write them into jwks"
         )
-    port = value.split("/")[2].partition(":")[2]
+    host, _, port = value.split("/")[2].partition(":")
+    if len(host) > 253:
+        raise ValueError(f"has a host of {len(host)} characters; names have 253 at most")
     if port and not 0 < int(port) < 1 << 16:
         raise ValueError(f"has port {port}; ports are 1 to 65535")
     return value
@@ -200,7 +209,7 @@ class ToPart(Part):
 class WhenPart(Part):
     """A further condition."""
 
-    key: Text
+    key: Annotated[Text, AfterValidator(in_header)]
     """What is looked at."""
     values: tuple[Text, ...] = ()
     """One of these."""
@@ -208,7 +217,7 @@ class WhenPart(Part):
     """None of these."""
 
     @model_validator(mode="after")
-    def _known(self) -> Self:
+    def _known(self, info: ValidationInfo) -> Self:
         if not _KEY.fullmatch(self.key):
             known = ", ".join(KNOWN_KEYS)
             raise ValueError(f"key: {self.key} isn't supported; known: {known}")
@@ -216,7 +225,7 @@ class WhenPart(Part):
             raise ValueError("values: give some, or notValues")
         if self.key in {"source.ip", "remote.ip"}:
             for value in (*self.values, *self.not_values):
-                _block(value)
+                _block(value, info)
         return self
 
 
@@ -263,7 +272,7 @@ class FromHeaderPart(Part):
 
     name: HeaderName
     """Its name."""
-    prefix: str = Field(default="", max_length=100)
+    prefix: Annotated[str, Field(max_length=100), AfterValidator(in_header)] = ""
     """What stands before the token."""
 
 

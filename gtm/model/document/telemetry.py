@@ -7,35 +7,36 @@ documents come to for a service is gtm.policy.telemetry's.
 
 from typing import Annotated, Literal, Self, get_args
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
 from gtm.model import cel, log_format
-from gtm.model.document.security import HeaderName, TargetedSpec
+from gtm.model.document.security import HeaderName, TargetedSpec, in_header
 from gtm.model.document.traffic_parts import GoDuration
-from gtm.model.part import ClusterWideBase, NamespacedBase, Part, Port, refuse
+from gtm.model.part import NEW, ClusterWideBase, NamespacedBase, Part, Port, refuse
 
 TelemetryVersion = Literal["telemetry.istio.io/v1", "telemetry.istio.io/v1alpha1"]
 TELEMETRY_VERSIONS: tuple[str, ...] = get_args(TelemetryVersion)
 """All spellings; a stored document keeps its own."""
+_LOG = "gtm_access_log"
 Mode = Literal["CLIENT_AND_SERVER", "CLIENT", "SERVER"]
 Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$")]
 TagName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
 
 
-def _expression(value: str) -> str:
-    fault = cel.fault_of(value)
+def _expression(value: str, info: ValidationInfo) -> str:
+    fault = cel.fault_of(value, wary=info.context == NEW)
     if fault is not None:
         raise ValueError(f"the expression {fault}")
     return value
 
 
-def _shown(value: str) -> str:
-    _expression(cel.as_text(value))
+def _shown(value: str, info: ValidationInfo) -> str:
+    _expression(cel.as_text(value), info)
     return value
 
 
-def _format(value: str) -> str:
-    fault = log_format.fault_of(value)
+def _format(value: str, info: ValidationInfo) -> str:
+    fault = log_format.fault_of(value, wary=info.context == NEW)
     if fault is not None:
         raise ValueError(f"the format {fault}")
     return value
@@ -275,7 +276,7 @@ class CollectorPart(Part):
 class OtelLogPart(CollectorPart):
     """A collector that takes logs over OTLP (gRPC)."""
 
-    log_name: str = Field(default="gtm_access_log", max_length=100)
+    log_name: Annotated[str, Field(max_length=100), AfterValidator(lambda name: name or _LOG)] = _LOG
     """Name of the log."""
     log_format: LogFormatPart | None = None
     """Its text is the body, its labels are attributes; absent = the gateways' own fields."""
@@ -286,7 +287,7 @@ class HeaderPart(Part):
 
     name: HeaderName
     """Its name."""
-    value: str = Field(max_length=1000)
+    value: Annotated[str, Field(max_length=1000), AfterValidator(in_header)]
     """Its value, as it stands."""
 
 

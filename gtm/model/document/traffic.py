@@ -23,8 +23,9 @@ from gtm.model.document.traffic_parts import (
     RewritePart,
     StringMatchPart,
 )
-from gtm.model.part import Label, ObjectName, Part, Port, refuse
+from gtm.model.part import Label, ObjectName, Part, Port, at_most_bytes, refuse
 
+QueryName = Annotated[str, Field(min_length=1), at_most_bytes(1024)]
 Weight = Annotated[int, Field(ge=0, le=1_000_000)]
 
 
@@ -65,7 +66,7 @@ class HttpMatchPart(Part):
     caller's token, which public sides know where a RequestAuthentication checks it."""
     without_headers: dict[MatchedName, AnyText] = Field(default={})
     """Header or claim to how it must not be; `{}` = it must not be there."""
-    query_params: dict[str, AnyText] = Field(default={})
+    query_params: dict[QueryName, AnyText] = Field(default={})
     """Parameter of the query to how it must be; `{}` = it must be there."""
     ignore_uri_case: bool = False
     """Whether `uri` (exact or prefix) fits in any case."""

@@ -11,13 +11,14 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Base64Bytes, BeforeValidator, Field, PlainSerializer, model_validator
 
-from gtm.model.part import Part, Port, refuse
+from gtm.model.part import Part, Port, at_most_bytes, refuse
+from gtm.model.quantity import storable
 from gtm.model.re2 import fault_of
 
 _UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9}
 _GO_PART = re.compile(r"(\d+(?:\.\d*)?|\.\d+)(h|ms|m|s|us|ns)")
 _OPERATORS = re.compile(
-    r"%%|%(?:REQ|RESP)\([A-Za-z0-9:_-]+(?:\?[A-Za-z0-9:_-]+)?\)(?::\d+)?%"
+    r"%%|%(?:REQ|RESP)\([A-Za-z0-9:_-]+(?:\?[A-Za-z0-9:_-]+)?\)(?::[0-9]{1,19})?%"
     r"|%(?:DOWNSTREAM_(?:LOCAL|REMOTE)_ADDRESS(?:_WITHOUT_PORT)?|HOSTNAME|PROTOCOL|RESPONSE_CODE|RESPONSE_FLAGS"
     r"|START_TIME|UPSTREAM_HOST|UPSTREAM_CLUSTER)%"
 )
@@ -35,7 +36,7 @@ def parse_go_duration(value: object) -> object:
         if parts and "".join(number + unit for number, unit in parts) == text:
             seconds = sum(float(number) * _UNITS[unit] for number, unit in parts)
             if math.isfinite(seconds):
-                return seconds
+                return storable(seconds)
         if text == "0":
             return 0.0
     raise ValueError(f"{value!r} is not a duration such as 250ms, 1.5s or 1m30s")
@@ -102,7 +103,8 @@ MatchedName = Annotated[
 """A header, or a claim of the caller's token."""
 ChangedName = Annotated[str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_changeable)]
 LiteralValue = Annotated[str, Field(pattern=_PRINTABLE, max_length=8192)]
-HeaderText = Annotated[LiteralValue, AfterValidator(_formatted)]
+SentValue = Annotated[LiteralValue, at_most_bytes(16384)]
+HeaderText = Annotated[SentValue, AfterValidator(_formatted)]
 Authority = Annotated[str, Field(pattern=r"^[A-Za-z0-9._:\[\]-]+$", max_length=255)]
 PathText = Annotated[str, Field(pattern=r"^[^\x00-\x20\x7f]*$", max_length=4096)]
 
@@ -143,9 +145,9 @@ class PercentPart(Part):
 class HeaderOperationsPart(Part):
     """Changes of headers in one direction."""
 
-    set: dict[ChangedName, HeaderText] = Field(default={})
+    set: dict[ChangedName, HeaderText] = Field(default={}, max_length=1000)
     """Header to its new value, whatever it was."""
-    add: dict[ChangedName, HeaderText] = Field(default={})
+    add: dict[ChangedName, HeaderText] = Field(default={}, max_length=1000)
     """Header to a value that is added."""
     remove: tuple[ChangedName, ...] = ()
     """Headers that are taken out."""
@@ -224,7 +226,7 @@ class RedirectPart(Part):
 class BodyPart(Part):
     """A body."""
 
-    string: str = Field(default="", max_length=4096)
+    string: Annotated[str, Field(max_length=4096), at_most_bytes(4096)] = ""
     """Its text."""
     bytes: Base64Bytes | None = None
     """Bytes instead, in base64."""
