@@ -19,8 +19,8 @@ from gtm.xds.fitting import fit
 from gtm.xds.phases import Acknowledged, PhaseState, Waiting, services_served, step
 from gtm.xds.refusals import (
     Memory,
-    blamed_documents,
     doubt,
+    reasons,
     refused_hosts,
     refused_resources,
     remember,
@@ -197,18 +197,18 @@ class GatewayDesk:
         return snapshot.digest() if snapshot else ""
 
     def _nacks(self, now: float) -> tuple[Nack, ...]:
-        """One for each reason. What something stands in for is refused still, silent as the gateway is."""
-        found: dict[tuple[str, str], list[str]] = {(ASSIGNMENT, self._unsound): []} if self._unsound else {}
+        """One for each reason. What something stands in for is refused still."""
+        found: dict[tuple[str, str], tuple[str, ...]] = (
+            {(ASSIGNMENT, self._unsound): ()} if self._unsound else {}
+        )
         blamed = self.refused
         for type_url, refusal in self._client.nacks.items():
             if not any((type_url, name) in blamed for name in refusal.resources):
-                found[type_url, refusal.message] = []
-        for type_url in sorted({type_url for type_url, _ in blamed}):
-            for document, message in blamed_documents(self.memory, type_url).items():
-                found.setdefault((type_url, message), []).append(document)
+                found[type_url, refusal.message] = ()
+        found |= reasons(self.memory)
         since = {(nack.type_url, nack.message): nack.since_s for nack in self._status.nacks}
         return tuple(
-            Nack(type_url=key[0], message=key[1], since_s=since.get(key, now), documents=tuple(found[key]))
+            Nack(type_url=key[0], message=key[1], since_s=since.get(key, now), documents=found[key])
             for key in sorted(list(found)[:_MOST_NACKS])
         )
 

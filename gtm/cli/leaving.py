@@ -45,6 +45,13 @@ def remaining(gateways: list[_Row]) -> str:
     return "; ".join(parts)
 
 
+def behind(gateways: list[_Row], *, refusing_only: bool) -> list[str]:
+    """Connected gateways that don't hold all yet, or only those that refuse what shares come by."""
+    if refusing_only:
+        gateways = [row for row in gateways if any(nack["type"] in _WITH_SHARES for nack in row["nacks"])]
+    return [f"{row['gateway']} ({row['state']})" for row in gateways if row["state"] in ("NACK", "PENDING")]
+
+
 class Leaving:
     """One cluster (of one service, or of all) that is being drained. Says what remains as it changes."""
 
@@ -75,8 +82,10 @@ class Leaving:
             self._say(f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s")
             await asyncio.sleep(min(1.0, left_s))
         settle_until = time.monotonic() + _SETTLE_S
-        while behind := await self._behind(refusing_only=time.monotonic() > settle_until):
-            self._say(f"waiting for gateways: {', '.join(behind)}")
+        while late := behind(
+            await self._client.get("gateways"), refusing_only=time.monotonic() > settle_until
+        ):
+            self._say(f"waiting for gateways: {', '.join(late)}")
             await asyncio.sleep(_POLL_S)
         if not self._service:
             await self._quiet_gateways()
@@ -100,13 +109,6 @@ class Leaving:
                 quiet_since = time.monotonic()
                 self._say(f"{self._cluster} still serves {left}")
             await asyncio.sleep(_POLL_S)
-
-    async def _behind(self, *, refusing_only: bool) -> list[str]:
-        """Connected gateways that don't hold all yet, or only those that refuse what shares come by."""
-        rows: list[_Row] = await self._client.get("gateways")
-        if refusing_only:
-            rows = [row for row in rows if any(nack["type"] in _WITH_SHARES for nack in row["nacks"])]
-        return [f"{row['gateway']} ({row['state']})" for row in rows if row["state"] in ("NACK", "PENDING")]
 
     def _say(self, text: str) -> None:
         if text != self._told and not self._quiet:

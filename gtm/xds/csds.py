@@ -150,7 +150,10 @@ async def fetch_rows(agent: str, identity: IdentityFiles, node_id: str) -> list[
         try:
             answer = await stub.FetchClientStatus(request, timeout=_ANSWER_S)
         except grpc.aio.AioRpcError as error:
-            raise StatusUnreachable(f"{agent}: {error.code().name}: {error.details()}") from error
+            remedy = (
+                "see that this is the agent's xds.listen, and the identity one of its cluster's trust domain"
+            )
+            raise StatusUnreachable(f"{agent}: {error.code().name}: {error.details()}; {remedy}") from error
     for config in answer.config:
         if config.node.id == node_id:
             return list(read_rows(config))

@@ -53,9 +53,10 @@ def write(listener: Listener, document: str, footprint: Iterable[str]) -> None:
             del marks[_METADATA]
 
 
-def documents_in(listener: Resource) -> set[str]:
-    """EnvoyFilters that have a footprint there."""
-    return set(Listener.FromString(listener.body).metadata.filter_metadata[_METADATA].fields)
+def documents_in(listener: Resource, field: str = "") -> set[str]:
+    """EnvoyFilters that have a footprint there, or one with this field."""
+    known = Listener.FromString(listener.body).metadata.filter_metadata[_METADATA].fields
+    return {document for document, text in known.items() if f".{field}" in text.string_value}
 
 
 def undo(listener: Listener, document: str, before: Listener) -> None:

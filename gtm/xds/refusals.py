@@ -17,7 +17,7 @@ from functools import lru_cache
 
 from envoy.config.listener.v3 import listener_pb2
 
-from gtm.xds import footprints, issuers, scoped_filters
+from gtm.xds import footprints, issuers, log_files, scoped_filters
 from gtm.xds.former_hosts import staying
 from gtm.xds.resource import LISTENER, ROUTE, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.names import PATCHES_METADATA
@@ -28,7 +28,7 @@ from gtm.xds.suspects import (
     Blames,
     Unit,
     all_marks,
-    blame_issuers,
+    blame_named,
     blame_parts,
     blame_services,
     blame_whole,
@@ -127,7 +127,7 @@ def _take_refusal(
         return {unit: one for unit, one in suspects.items() if unit not in memory.blamed}
 
     before = memory.accepted.get(resource.type_url, {}).get(resource.name)
-    found, message = unblamed(dict(blame_issuers(resource, before, message))), words_about(resource, message)
+    found, message = unblamed(dict(blame_named(resource, before, message))), words_about(resource, message)
     if not found and holds and before is None:
         return _next_trial(memory, resource, message, published)
     found = found or halved(unblamed(blame_parts(resource, before, message)))
@@ -163,11 +163,12 @@ def _next_trial(memory: Memory, resource: Resource, message: str, published: Xds
 
 
 def _blamed_in(memory: Memory, resource: Resource) -> Blames:
-    """What EnvoyFilters are blamed for there."""
+    """What is blamed there without having been named by the gateway."""
     return {
         unit: blame
         for unit, blame in memory.blamed.items()
-        if unit[:2] == (resource.type_url, resource.name) and not unit[2].startswith(issuers.KIND)
+        if unit[:2] == (resource.type_url, resource.name)
+        and not unit[2].startswith((issuers.KIND, log_files.KIND))
     }
 
 
@@ -181,25 +182,29 @@ def stand_in(target: XdsSnapshot, memory: Memory) -> tuple[XdsSnapshot, Memory]:
     for unit, blame in sorted(memory.blamed.items(), key=lambda item: not item[0][2]):
         kind, name, part = unit
         resource = resources[kind].get(name)
-        if resource is None or content_of(resource, unit) != blame.content:
-            continue
-        kept[unit] = blame
-        before = memory.accepted.get(kind, {}).get(name)
-        if kind == LISTENER and part:
-            as_before = issuers.as_before if part.startswith(issuers.KIND) else _patched_as_before
-            resources[kind][name] = as_before(resource, part, before)
-        elif kind != ROUTE and before is not None:
-            resources[kind][name] = before
-    for name, resource in target.of(ROUTE).items():
-        hosts = frozenset(unit[2] for unit in kept if unit[:2] == (ROUTE, name))
+        if kind != ROUTE and resource is not None and content_of(resource, unit) == blame.content:
+            kept[unit] = blame
+            resources[kind][name] = _as_before(resource, part, memory.accepted.get(kind, {}).get(name))
+    for name, wanted in target.of(ROUTE).items():
         before = memory.accepted.get(ROUTE, {}).get(name)
-        if hosts:
-            resources[ROUTE][name] = _mixed(resource, before, hosts)
         filters = frozenset(unit[2] for unit in kept if unit[:2] == (LISTENER, name) and unit[2])
-        if filters and before is not None:
-            resources[ROUTE][name] = _switched_as_before(resources[ROUTE][name], before, filters)
+        routes = _switched_as_before(wanted, before, filters) if filters and before else wanted
+        blamed = _blamed_in(memory, routes).items()
+        hosts = {unit: blame for unit, blame in blamed if content_of(routes, unit) == blame.content}
+        kept |= hosts
+        resources[ROUTE][name] = (
+            _mixed(routes, before, frozenset(unit[2] for unit in hosts)) if hosts else routes
+        )
     changed = XdsSnapshot(position=target.position, resources={**target.resources, **resources})
     return (changed if kept else target), replace(memory, blamed=kept)
+
+
+def _as_before(resource: Resource, part: str, before: Resource | None) -> Resource:
+    if part.startswith(log_files.KIND):
+        return log_files.without(resource, part)
+    if part.startswith(issuers.KIND):
+        return issuers.as_before(resource, part, before)
+    return _patched_as_before(resource, part, before) if part else before or resource
 
 
 @lru_cache(maxsize=64)
@@ -255,6 +260,17 @@ def refused_hosts(memory: Memory) -> set[bytes]:
 def refused_resources(memory: Memory) -> Mapping[tuple[str, str], str]:
     """Type and name of what something else stands in for, and why."""
     return {(kind, name): blame.message for (kind, name, _), blame in memory.blamed.items()}
+
+
+def reasons(memory: Memory) -> dict[tuple[str, str], tuple[str, ...]]:
+    """By type and the gateway's words, the documents that answer for them, where any are known."""
+    found = {
+        (unit[0], one.message): one.documents for unit, one in memory.blamed.items() if not one.documents
+    }
+    for kind in KINDS:
+        for document, message in blamed_documents(memory, kind).items():
+            found[kind, message] = (*found.get((kind, message), ()), document)
+    return found
 
 
 def blamed_documents(memory: Memory, kind: str) -> dict[str, str]:

@@ -97,4 +97,6 @@ def redact(message: str) -> str:
     clean = _INLINE.sub(rf'\1"{_REMOVED}"', clean)
     clean = _SCRIPT.sub(rf"\1\2{_REMOVED}", clean)
     clean = _BASE64.sub(_REMOVED, clean)
-    return clean if len(clean) <= MESSAGE_LIMIT else clean[: MESSAGE_LIMIT - 1] + "…"
+    # Where Envoy quotes a resource, the reason comes last.
+    half = MESSAGE_LIMIT // 2
+    return clean if len(clean) <= MESSAGE_LIMIT else f"{clean[:half]}…{clean[1 - half :]}"

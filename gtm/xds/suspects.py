@@ -17,7 +17,7 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.document.istio import ROOT_NAMESPACE
-from gtm.xds import footprints, issuers, scoped_filters
+from gtm.xds import footprints, issuers, log_files, scoped_filters
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.names import PATCHES_METADATA, is_service
 from gtm.xds.tables import Host, read_table
@@ -30,7 +30,7 @@ KINDS = {
 _TRIALS = 256
 """How many sets of documents are tried, beyond each alone, before all are replaced."""
 Unit = tuple[str, str, str]
-"""Type, resource, and the virtual host, issuer or document's patches in it ('' = the resource itself)."""
+"""Type, resource, and the virtual host, issuer, log file or document's patches in it ('' = all of it)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +52,8 @@ Blames = Mapping[Unit, Blame]
 
 def words_about(resource: Resource, message: str) -> str:
     """Envoy tells of all listeners that it refuses in one message, a line for each."""
-    found = re.search(rf"(?:listener\(s\) |\n)({re.escape(resource.name)}: .*)", message)
-    return f"listener {found[1]}" if found and resource.type_url == LISTENER else message
+    found = re.search(rf"(?:listener\(s\) |\n){re.escape(resource.name)}: (.*)", message)
+    return found[1] if found and resource.type_url == LISTENER else message
 
 
 def halved(suspects: Blames) -> dict[Unit, Blame]:
@@ -67,9 +67,16 @@ def halved(suspects: Blames) -> dict[Unit, Blame]:
     }
 
 
-def blame_issuers(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
-    """Those that the gateway names, and hasn't accepted as they are."""
-    for issuer in sorted(issuers.named_in(message)) if listener.type_url == LISTENER else ():
+def blame_named(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
+    """Log files that the gateway names, and issuers, unless it has accepted them as they are."""
+    if listener.type_url != LISTENER:
+        return
+    named, message = message, words_about(listener, message)
+    for file in sorted(log_files.named_in(named)):
+        if content := content_of(listener, unit := (LISTENER, listener.name, file)):
+            documents = tuple(sorted(footprints.documents_in(listener, "access_log")))
+            yield unit, Blame(content=content, message=message, documents=documents)
+    for issuer in sorted(issuers.named_in(named)):
         content = issuers.content(listener, issuer)
         if content and not (before and content == issuers.content(before, issuer)):
             blame = Blame(content=content, message=message, documents=(issuer.rpartition("/")[0],))
@@ -156,6 +163,8 @@ def content_of(resource: Resource, unit: Unit) -> bytes | None:
     kind, _, part = unit
     if kind == LISTENER and part.startswith(issuers.KIND):
         return issuers.content(resource, part)
+    if kind == LISTENER and part.startswith(log_files.KIND):
+        return part.encode() if log_files.without(resource, part) != resource else None
     if kind != ROUTE:
         return _marks(kind, resource.body).get(part, "").encode() if part else resource.body
     if not part:

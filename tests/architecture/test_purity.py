@@ -49,6 +49,8 @@ PURE = (
         "gtm.xds.policies",
         "gtm.xds.patches",
         "gtm.xds.footprints",
+        "gtm.xds.former_hosts",
+        "gtm.xds.log_files",
         "gtm.xds.refusals",
         "gtm.xds.suspects",
         "gtm.xds.silence",

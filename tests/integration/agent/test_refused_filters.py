@@ -16,7 +16,7 @@ from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
 from tests.integration.agent.stage import GATEWAY, SmallManager, Stage, stage
-from tests.integration.gateways.test_envoy_filter import BAD_ROUTE, lua
+from tests.integration.gateways.test_envoy_filter import BAD_ROUTE, http_filter, lua
 from tests.support.envoy import eventually
 from tests.support.gateway_world import service_document
 from tests.unit.xds_resources.patched import HCM, MANAGER
@@ -76,6 +76,10 @@ class Teams:
         document = service_document(f"{team}/web", [f"web.{team}.example.com"])
         await self._manager.store.commit((), [Put(keys.document(document.key), encode(document))])
 
+    def reasons(self) -> dict[tuple[str, ...], str]:
+        status = self._manager.world.gateways.get("eu", {}).get(GATEWAY)
+        return {nack.documents: nack.message for nack in status.nacks} if status else {}
+
     def is_served(self, team: str) -> bool:
         return bool(self._manager.world.services[ServiceKey(team, "web")]["eu"].served.ingress)
 
@@ -99,8 +103,7 @@ class Teams:
         """Wait until clients get these words of the teams' scripts, or this status."""
 
         async def so() -> bool:
-            status = self._manager.world.gateways.get("eu", {}).get(GATEWAY)
-            named = tuple(name for nack in status.nacks for name in nack.documents) if status else ()
+            named = tuple(sorted({name for names in self.reasons() for name in names}))
             return (await self._ask("shop"), await self._ask("pay"), named) == (shop, pay, blamed)
 
         await eventually(so, f"shop {shop}, pay {pay}, blamed {blamed}")
@@ -221,8 +224,7 @@ async def test_a_former_filter_acts_on_though_the_refused_one_has_another_name(t
     await teams.write(shop=lua("first"))
     async with teams.eu.agent(), teams.eu.envoy():
         await teams.come_to("first", 200)
-        renamed = BAD_SCRIPT.replace("name: envoy.filters.http.lua", "name: guard")
-        await teams.write(shop=renamed, pay=lua("second"))
+        await teams.write(shop=renamed(BAD_SCRIPT), pay=lua("second"))
         await teams.come_to("first", "second", "EnvoyFilter/shop/own")
 
 
@@ -249,3 +251,127 @@ async def test_an_issuer_touches_no_other_service_be_its_keys_refused(teams: Tea
         await teams.come_to(401, 401, blamed)
         await teams.apply(TOKENS % ("shop", GOOD_KEY))
         await teams.come_to(401, 401)
+
+
+REFUSING = "function envoy_on_request(h) h:respond({[':status']='403'}, '') end"
+GUARD = http_filter("GATEWAY", "lua", f'lua.v3.Lua, inlineCode: "{REFUSING}"')
+ROOT = "istio-system"
+RULES = """apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {namespace: shop, name: web}
+spec:
+  hosts: [web.shop.example.com]
+  http:
+    - {match: [{uri: {prefix: /a}}], %s}
+    - route: [{destination: {host: web.shop.global}}]"""
+UNFIT_SUBSET = """apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: {namespace: shop, name: web}
+spec:
+  host: web.shop.global
+  subsets: [{name: v2, labels: {pod: b0}, trafficPolicy: {tls: {mode: SIMPLE, caCertificates: /no/ca}}}]"""
+UNFIT_LOG = """apiVersion: gtm.internal/v1alpha1
+kind: TelemetryProviders
+metadata: {name: fleet}
+spec: {extensionProviders: [{name: disk, envoyFileAccessLog: {path: /no/such/log}}]}
+---
+apiVersion: telemetry.istio.io/v1
+kind: Telemetry
+metadata: {namespace: shop, name: own}
+spec: {accessLogging: [{providers: [{name: disk}]}]}"""
+BAD_HEADERS = """
+  - applyTo: ROUTE_CONFIGURATION
+    patch: {operation: MERGE, value: {response_headers_to_add: [{header: {key: a, value: "%UNKNOWN%"}}]}}
+"""
+
+
+def second(namespace: str, patches: str) -> str:
+    return FILTER.replace("own", "second") % (namespace, patches)
+
+
+def renamed(patch: str) -> str:
+    return patch.replace("name: envoy.filters.http.lua", "name: guard")
+
+
+async def test_a_policy_acts_while_routes_wait_for_a_refused_cluster(teams: Teams) -> None:
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, 200)
+        await teams.apply(UNFIT_SUBSET, RULES % "route: [{destination: {host: web.shop.global, subset: v2}}]")
+        await teams.eu.until(lambda: bool(teams.reasons()), "the subset is refused")
+        await teams.apply(NOBODY)
+        await teams.come_to(403, 200)
+
+
+async def test_a_teams_filter_catches_no_patch_for_the_fleets(teams: Teams) -> None:
+    merged = GUARD.replace("INSERT_BEFORE", "MERGE").replace("http.router", "http.lua")
+    await teams.apply(FILTER % (ROOT, lua("all")), second(ROOT, merged), FILTER % ("shop", lua("own")))
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(403, 403)
+
+
+@pytest.mark.parametrize(
+    ("home", "former", "edit"),
+    [
+        ("shop", GUARD, renamed(GUARD) + BAD_ROUTE),
+        ("shop", GUARD, renamed(BAD_SCRIPT) + BAD_ROUTE),
+        (ROOT, GUARD.replace("filterChain: {", "filterChain: {sni: web.shop.example.com, "), BAD_SCRIPT),
+    ],
+    ids=["renamed", "both-refused", "widened"],
+)
+async def test_a_refused_edit_takes_no_guard_away(teams: Teams, home: str, former: str, edit: str) -> None:
+    await teams.write(**{home: former})
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(403, 200)
+        for word in ("first", "second"):
+            await teams.write(**{home: edit}, pay=lua(word))
+            await teams.come_to(403, word, f"EnvoyFilter/{home}/own")
+
+
+@pytest.mark.parametrize(("home", "bad"), [("shop", BAD_ROUTE), (ROOT, BAD_HEADERS)], ids=["own", "shared"])
+async def test_a_sound_filter_acts_beside_refused_routes(teams: Teams, home: str, bad: str) -> None:
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, 200)
+        await teams.apply(FILTER % (home, bad), second("shop", GUARD))
+        await teams.come_to(403, 200, f"EnvoyFilter/{home}/own")
+
+
+async def test_a_patch_for_all_that_clashes_with_one_rule_closes_no_other_service(teams: Teams) -> None:
+    rewriting = RULES % "rewrite: {uri: /b}, route: [{destination: {host: web.shop.global}}]"
+    await teams.apply(FILTER % (ROOT, BAD_ROUTE.replace('"("', "zzz")), rewriting)
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(404, 200, f"EnvoyFilter/{ROOT}/own")
+
+
+async def test_each_document_has_its_own_reason_whatever_a_script_says(teams: Teams) -> None:
+    lying = GUARD.replace(REFUSING, "error([[(s) public: Provider 'pay/own/0']])")
+    await teams.apply(TOKENS % ("pay", GOOD_KEY))
+    fleets, shops = f"EnvoyFilter/{ROOT}/own", "EnvoyFilter/shop/own"
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, 200)
+        await teams.write(**{ROOT: BAD_LOG}, shop=lying, pay=GUARD)
+        await teams.come_to(200, 403, fleets, shops)
+        await teams.eu.until(lambda: len(teams.reasons()) == 2, "both were tried alone")
+        assert "NO_SUCH_THING" in teams.reasons()[fleets,]
+        assert "script" in teams.reasons()[shops,]
+
+
+async def test_a_gateway_that_starts_again_is_asked_again(teams: Teams) -> None:
+    script = teams.eu.folder / "guard.lua"
+    async with teams.eu.agent():
+        async with teams.eu.envoy():
+            await teams.come_to(200, 200)
+            source = f"lua.v3.Lua, default_source_code: {{filename: {script}}}"
+            await teams.write(shop=http_filter("GATEWAY", "lua", source))
+            await teams.come_to(200, 200, "EnvoyFilter/shop/own")
+        script.write_text(REFUSING)
+        async with teams.eu.envoy():
+            await teams.come_to(403, 200)
+
+
+async def test_a_file_that_cannot_be_opened_costs_its_log_alone(teams: Teams) -> None:
+    await teams.apply(UNFIT_LOG, FILTER % ("pay", lua("first")))
+    async with teams.eu.agent(), teams.eu.envoy():
+        await teams.come_to(200, "first")
+        await teams.eu.until(lambda: "/no/such/log" in teams.reasons().get((), ""), "it is told")
+        await teams.apply(UNFIT_LOG.replace("/no/such", str(teams.eu.folder)))
+        await teams.eu.until(lambda: not teams.reasons(), "it is mended")

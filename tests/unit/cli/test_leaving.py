@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What `gtm drain --wait` takes for traffic: requests and streams, never an idle connection."""
 
-from gtm.cli.leaving import remaining
+from gtm.cli.leaving import behind, remaining
 
 
 def gateway(**sides: dict[str, float]) -> dict[str, object]:
@@ -26,3 +26,10 @@ def test_what_comes_is_summed_by_side() -> None:
         "clients (public): 5.0 requests/s, 2 under way, 4 open connections; "
         "other clusters (ingress): 2.5 requests/s, 1 under way, 2 open connections"
     )
+
+
+def test_only_a_refusal_of_shares_is_waited_for_without_an_end() -> None:
+    kinds = {"a": "Listener", "b": "ClusterLoadAssignment"}
+    rows = [{"gateway": name, "state": "NACK", "nacks": [{"type": kind}]} for name, kind in kinds.items()]
+    assert behind(rows, refusing_only=False) == ["a (NACK)", "b (NACK)"]
+    assert behind(rows, refusing_only=True) == ["b (NACK)"]

@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Add, switch, remove, one gateway at a time: the order, the waits and what is reported."""
 
+from dataclasses import replace
+
 import pytest
 from envoy.config.listener.v3 import listener_pb2
 from envoy.config.listener.v3.listener_components_pb2 import Filter, FilterChain
+from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.phases import services_served
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_resource, make_snapshot
+from gtm.xds.resources.security import ACCESS_FILTER
 from gtm.xds.resources.wrap import pack
 from gtm.xds.tables import read_table
 from tests.support.phase_model import Gateway, Run, Service, target
@@ -93,6 +97,18 @@ def test_a_late_service_stays_on_its_routes_is_reported_and_holds_up_nobody() ->
     run.settle()
     assert published(run)["ns/a"] == {"a2"}
     assert run.step().late == ()
+
+
+def test_policies_of_single_routes_wait_no_longer_than_a_phase() -> None:
+    run, wanted = running(A1), target([A2], EGRESS)
+    table = RouteConfiguration.FromString(wanted.of(ROUTE)["egress"].body)
+    table.virtual_hosts[0].routes[0].typed_per_filter_config[ACCESS_FILTER].value = b"nobody"
+    routes = {"egress": make_resource(ROUTE, "egress", table)}
+    run.wanted = replace(wanted, resources={**wanted.resources, ROUTE: routes})
+    run.step()
+    assert published(run) == {"ns/a": {"a1"}}
+    run.now += 15
+    assert run.step().publish.of(ROUTE) == routes
 
 
 def test_a_new_service_waits_outside_and_a_removed_one_leaves_routes_first() -> None:

@@ -227,3 +227,11 @@ def test_refused_routes_in_which_no_patch_is_cost_their_service_alone(fleet: Fle
     gateway.settle(snapshot(replace(fleet, services=more)))
     assert set(read_table(gateway.held[ROUTE]["egress"]).hosts) == {"shop/cart", "shop/new", "shop/web"}
     assert tuple(blamed_documents(gateway.memory, ROUTE)) == ("GlobalService/shop/broken",)
+
+
+def test_a_patch_that_is_refused_for_all_of_many_services_is_not_tried_for_each(fleet: Fleet) -> None:
+    fleet = replace(fleet, services=tuple(service_document(f"shop/s{number}") for number in range(64)))
+    gateway = Gateway()
+    gateway.settle(snapshot(fleet))
+    gateway.settle(snapshot(fleet, header("own", "broken", "istio-system")))
+    assert len(read_table(gateway.held[ROUTE]["egress"]).hosts) == 64
