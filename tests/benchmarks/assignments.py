@@ -1,11 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
 """How long a manager takes to build all agents' assignments, and their memory: 1,000 services, 100 clusters.
 
-Times are of the processor, so that what else the machine does counts little.
+Times are of the processor, so that what else the machine does counts little. Exits with 1 where what
+one gateway waits for is over its budget.
 
-Run: python -m tests.benchmarks.assignments [--services N] [--clusters N] [--policies]
+Run: python -m tests.benchmarks.assignments [--services N] [--clusters N] [--policies [HTTPRoute]]
 """
 
+from gtm.model.ids import DocumentKey
+from itertools import pairwise, accumulate
+from math import inf
+from functools import partial
+from collections.abc import Callable
+import sys
+from collections.abc import Iterator, Sequence
+from statistics import median
+from string import Template
+from gtm.model.document import Document
+from gtm.model.ids import ServiceKey
+from gtm.policy.load import load_documents
+from gtm.telemetry.responsive import stay_responsive
 import argparse
 import gc
 import resource
@@ -26,42 +40,67 @@ from gtm.xds.local import GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for
 from gtm.xds.phases import PhaseState, step
 from gtm.xds.snapshot import Assembly, Edition, assemble, next_edition
 from tests.benchmarks.routing_worlds import Size, large_world
-from tests.support.policy_documents import with_documents, written
+from tests.support.policy_documents import with_documents
 
-_KINDS = ("DestinationRule", "VirtualService", "AuthorizationPolicy")
+_FIRST_MS, _CHANGE_MS = 1000, 20
+"""Budgets for one gateway: from nothing, and after a change to one service."""
+_CHANGES = 5
+_SPECS = {
+    "DestinationRule": (
+        "networking.istio.io/v1",
+        "host: $name, trafficPolicy: {connectionPool: {tcp: {maxConnections: 1$n}}}",
+    ),
+    "AuthorizationPolicy": (
+        "security.istio.io/v1",
+        "selector: {matchLabels: {app: $name}}, rules: [{to: [{operation: {paths: [/$n/*]}}], "
+        "from: [{source: {principals: [a.test/ns/bench/sa/c$n]}}]}]",
+    ),
+    "VirtualService": (
+        "networking.istio.io/v1",
+        "hosts: [$name], http: [{match: [{uri: {prefix: /$n}}], timeout: 1${n}ms, route: ["
+        "{destination: {host: $name}, weight: $kept}, {destination: {host: $to}, weight: $led}]}]",
+    ),
+    "HTTPRoute": (
+        "gateway.networking.k8s.io/v1",
+        "parentRefs: [{kind: Service, group: '', name: $name}], "
+        "rules: [{matches: [{path: {value: /$n}}], timeouts: {request: 1${n}ms}, "
+        "backendRefs: [{name: $name, port: 80, weight: $kept}, {name: $to, port: 80, weight: $led}]}]",
+    ),
+}
 
 
 class Builder:
-    """All assignments of one world after the other, as a manager builds them."""
+    """Assignments of one world after the other, as a manager builds them. `over` are rows over budget."""
 
     def __init__(self) -> None:
         self.memory: PlanMemory | None = None
         self.edition: Edition | None = None
         self.assemblies: dict[str, Assembly] = {}
+        self.over: list[str] = []
 
-    def build(self, name: str, world: World) -> None:
-        """Plan, then build, check and print what that cost."""
+    def build(self, world: World) -> list[float]:
+        """Plan, then build and check. Milliseconds of the edition, then of each cluster."""
         planned = replan(self.memory, world)
         self.memory = planned.memory
-        start = time.process_time()
+        times = [time.process_time()]
         self.edition = next_edition(world, planned.plan, self.edition)
-        edition_s = time.process_time() - start
-        durations, changed = [], 0
+        times.append(time.process_time())
         for cluster in world.clusters():
-            begin = time.process_time()
             before = self.assemblies.get(cluster)
-            made = assemble(self.edition, cluster, before)
+            made = self.assemblies[cluster] = assemble(self.edition, cluster, before)
             faults = check_snapshot(made.snapshot, before.snapshot if before else None)
-            durations.append(time.process_time() - begin)
             assert not faults, faults[:3]
-            changed += before is None or made.snapshot.resources is not before.snapshot.resources
-            self.assemblies[cluster] = made
-        total = time.process_time() - start
-        durations.sort()
-        print(
-            f"{name:32} {edition_s * 1000:8.1f} {durations[len(durations) // 2] * 1000:8.2f} "
-            f"{durations[-1] * 1000:8.1f} {total * 1000:9.0f} {changed:8}"
-        )
+            times.append(time.process_time())
+        return [(end - start) * 1000 for start, end in pairwise(times)]
+
+    def row(self, name: str, worlds: Sequence[World], budget_ms: float = inf) -> None:
+        """Print medians over the worlds. One gateway waits for the edition and the first cluster."""
+        runs = [self.build(world) for world in worlds]
+        figures = [(run[0] + run[1], run[0], run[1], median(run[1:]), sum(run)) for run in runs]
+        medians = [median(column) for column in zip(*figures, strict=True)]
+        print(f"{name:32}", *(f"{each:11.1f}" for each in medians))
+        if medians[0] >= budget_ms:
+            self.over.append(f"{name}: {medians[0]:.1f} ms, the budget is {budget_ms} ms")
 
 
 def reachable_world(size: Size) -> World:
@@ -80,25 +119,60 @@ def reachable_world(size: Size) -> World:
     return world.evolve(profiles=Map(profiles), bundles=Map(dict.fromkeys(profiles, text)))
 
 
-def _with_health(world: World, healthy: int) -> World:
-    key = sorted(world.services)[0]
+def _policy(kind: str, key: ServiceKey, to: ServiceKey, number: int) -> Document:
+    """No two numbers have one path, caller, time-out or limit; every tenth leads a share `to` another."""
+    group, spec = _SPECS[kind]
+    led = 0 if number % 10 else 1 + number // 10 % 99
+    spec = Template(spec).substitute(name=key.name, to=to.name, n=f"{number:04}", kept=100 - led, led=led)
+    (document,), _ = load_documents(
+        f"apiVersion: {group}\nkind: {kind}\n"
+        f"metadata: {{name: {key.name}, namespace: {key.namespace}}}\nspec: {{{spec}}}\n"
+    )
+    return document
+
+
+def with_policies(world: World, kinds: Sequence[str]) -> World:
+    """Each service with a document of each kind, all of them stored."""
+    keys = sorted(world.services)
+    world = with_documents(
+        world, [_policy(kind, key, keys[n - 1], n) for n, key in enumerate(keys) for kind in kinds]
+    )
+    return world.evolve(created=Map({key: age for age, key in enumerate(sorted(world.documents))}))
+
+
+def _rewritten(kind: str, world: World, key: ServiceKey) -> World:
+    keys = sorted(world.services)
+    return with_documents(world, [_policy(kind, key, keys[0], len(keys) + keys.index(key))])
+
+
+def _removed(world: World, key: ServiceKey) -> World:
+    name = DocumentKey("GlobalService", *key)
+    return world.evolve(documents=world.documents.delete(name), created=world.created.delete(name))
+
+
+def _added(former: World, world: World, key: ServiceKey) -> World:
+    document = former.documents[DocumentKey("GlobalService", *key)]
+    created = world.created.set(document.key, max(world.created.values()) + 1)
+    return with_documents(world, [document]).evolve(created=created)
+
+
+def _unwell(world: World, key: ServiceKey) -> World:
     reports = world.services[key]
     name = sorted(reports)[0]
     part = reports[name].localities[0]
-    changed = LocalityHealth(locality=part.locality, total=part.total, healthy=healthy)
+    changed = LocalityHealth(locality=part.locality, total=part.total, healthy=0)
     report = replace(reports[name], localities=(changed,))
     return world.evolve(services=world.services.set(key, reports.set(name, report)))
 
 
-def _without_export(world: World) -> World:
-    key = min(world.services)
+def _without_export(world: World, key: ServiceKey) -> World:
     reports = world.services[key]
     return world.evolve(services=world.services.set(key, reports.delete(min(reports))))
 
 
-def _with_host(world: World) -> World:
-    document = world.global_services()[min(world.services)]
-    spec = document.spec.model_copy(update={"hosts": (*document.spec.hosts, "further.example.com")})
+def _with_host(world: World, key: ServiceKey) -> World:
+    document = world.documents[DocumentKey("GlobalService", *key)]
+    spec = document.spec.model_copy(update={"hosts": (*document.spec.hosts, f"{key.name}.example.org")})
     return world.evolve(
         documents=world.documents.set(document.key, document.model_copy(update={"spec": spec}))
     )
@@ -144,41 +218,56 @@ def _memory_mib() -> float:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
 
+def changes(world: World, kinds: Sequence[str]) -> Iterator[tuple[str, list[World]]]:
+    """By row the worlds that follow each other: in each one more service has changed."""
+    rows: dict[str, Callable[[World, ServiceKey], World]] = {
+        "one service, one cluster unwell": _unwell,
+        "one service, one export ends": _without_export,
+        "one GlobalService changes": _with_host,
+        **{f"one {kind} changes": partial(_rewritten, kind) for kind in kinds},
+        "one service is removed": _removed,
+        "one service is added": partial(_added, world),
+    }
+    keys = sorted(world.services)[:_CHANGES]
+    for name, change in rows.items():
+        _, *worlds = accumulate(keys, change, initial=world)
+        world = worlds[-1]
+        yield name, worlds
+
+
 def main() -> None:
-    """Print one line a change."""
+    """Print one line a kind of change."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--services", type=int, default=1000)
     parser.add_argument("--clusters", type=int, default=100)
-    parser.add_argument("--policies", action="store_true", help=f"each service has: {', '.join(_KINDS)}")
+    parser.add_argument(
+        "--policies",
+        nargs="?",
+        const="VirtualService",
+        choices=("VirtualService", "HTTPRoute"),
+        help="each service has one of this kind, a DestinationRule and an AuthorizationPolicy",
+    )
     arguments = parser.parse_args()
+    stay_responsive()
+    kinds = (arguments.policies, "DestinationRule", "AuthorizationPolicy") if arguments.policies else ()
     world = reachable_world(Size(services=arguments.services, clusters=arguments.clusters))
-    if arguments.policies:
-        world = with_documents(world, [written(kind, key.name) for key in world.services for kind in _KINDS])
+    world, cluster, builder = with_policies(world, kinds), min(world.profiles), Builder()
     print(f"{arguments.services} services, {arguments.clusters} clusters, {_memory_mib():.0f} MiB before")
-    print(f"{'milliseconds':32} {'edition':>8} {'p50':>8} {'max':>8} {'all':>9} {'changed':>8}")
-    builder = Builder()
-    builder.build("from nothing", world)
-    print(f"memory: {_memory_mib():.0f} MiB")
-    builder.build("nothing changed", world)
-    cluster = sorted(world.clusters())[0]
-    known = builder.assemblies[cluster]
-    builder.build("one service, one cluster unwell", _with_health(world, 0))
+    print(f"{'milliseconds':32}", *(f"{each:>11}" for each in ("one gateway", "edition", "first", "p50", "all")))
+    builder.row("from nothing", [world], _FIRST_MS)
+    for name, worlds in changes(world, kinds):
+        builder.row(name, worlds, _CHANGE_MS)
+    world, known = _unwell(worlds[-1], max(world.services)), builder.assemblies[cluster]
+    builder.build(world)
     first_ms, merged_ms = merge(cluster, known, builder.assemblies[cluster])
-    builder.build("and well again", world)
-    builder.build("one service, one export ends", _without_export(world))
-    builder.build("and begins again", world)
-    builder.build("one service has a further host", _with_host(world))
-    builder.build("and no longer", world)
-    if arguments.policies:
-        other = written("VirtualService", min(world.services).name, number=2)
-        builder.build("one VirtualService changes", with_documents(world, [other]))
-        builder.build("and changes back", world)
-    builder.build("all of one cluster unwell", _without_reports(world, sorted(world.profiles)[0]))
+    builder.row("nothing changed", [world], _CHANGE_MS)
+    builder.row("all of one cluster unwell", [_without_reports(world, cluster)])
     print(f"memory: {_memory_mib():.0f} MiB")
     print(f"an agent merges all in {first_ms:.0f} ms, one changed service in {merged_ms:.1f} ms")
     start = time.process_time()
     analyze(list(world.documents.values()))
     print(f"analyze takes {(time.process_time() - start) * 1000:.0f} ms for {len(world.documents)} documents")
+    sys.exit("\n".join(builder.over) or 0)
 
 
 if __name__ == "__main__":
