@@ -4,13 +4,13 @@
 An immutable value. gtm.store.fold makes a new one from an old one and what changed; planners only read.
 """
 
+from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from immutables import Map
 
 from gtm.model.document import (
-    AuthorizationPolicy,
     ClientMap,
     Cluster,
     DestinationRule,
@@ -19,9 +19,7 @@ from gtm.model.document import (
     Document,
     Federation,
     GlobalService,
-    PeerAuthentication,
     RegionTable,
-    RequestAuthentication,
     Telemetry,
     TelemetryProviders,
     Witness,
@@ -38,14 +36,11 @@ Kind = TypeVar(
     Cluster,
     Witness,
     GlobalService,
-    PeerAuthentication,
     DnsZone,
     ClientMap,
     DnsPublication,
     RegionTable,
     DestinationRule,
-    AuthorizationPolicy,
-    RequestAuthentication,
     Telemetry,
     TelemetryProviders,
     Federation,
@@ -101,13 +96,32 @@ class World:
         default_factory=dict, init=False, repr=False, compare=False
     )
     """Documents by kind, sorted, as they were asked for; worlds with the same documents have it in common."""
+    _apart: dict[type, dict[DocumentKey, Document]] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+    """The same for all kinds, unsorted: one pass tells them apart."""
 
     def evolve(self, **changes: Any) -> "World":
         """A copy with some parts replaced."""
         other = replace(self, **changes)
         if other.documents is self.documents:
             object.__setattr__(other, "_by_kind", self._by_kind)
+            object.__setattr__(other, "_apart", self._apart)
         return other
+
+    def documents_of(self, *kinds: type) -> dict[DocumentKey, Document]:
+        """All documents of some kinds, in no order."""
+        if not self._apart:
+            apart = defaultdict[type, dict[DocumentKey, Document]](dict)
+            for key, document in self.documents.items():
+                apart[type(document)][key] = document
+            # At once: another thread may be reading.
+            self._apart.update(apart)
+        found: dict[DocumentKey, Document] = {}
+        for kind, own in self._apart.items():
+            if issubclass(kind, kinds):
+                found |= own
+        return found
 
     def clusters(self) -> dict[str, Cluster]:
         """All Cluster documents by name, sorted."""
@@ -122,18 +136,6 @@ class World:
     def destination_rules(self) -> list[DestinationRule]:
         """All DestinationRule documents, sorted."""
         return self._of(DestinationRule)
-
-    def authorization_policies(self) -> list[AuthorizationPolicy]:
-        """All AuthorizationPolicy documents, sorted."""
-        return self._of(AuthorizationPolicy)
-
-    def peer_authentications(self) -> list[PeerAuthentication]:
-        """All PeerAuthentication documents, the oldest first; one that isn't stored yet comes last."""
-        return sorted(self._of(PeerAuthentication), key=lambda doc: self.created.get(doc.key, _NEW))
-
-    def request_authentications(self) -> list[RequestAuthentication]:
-        """All RequestAuthentication documents, sorted."""
-        return self._of(RequestAuthentication)
 
     def telemetries(self) -> list[Telemetry]:
         """All Telemetry documents, the oldest first; one that isn't stored yet comes last."""
@@ -196,6 +198,6 @@ class World:
     def _of(self, kind: type[Kind]) -> list[Kind]:
         found = self._by_kind.get(kind)
         if found is None:
-            chosen = [doc for doc in self.documents.values() if isinstance(doc, kind)]
-            found = self._by_kind[kind] = sorted(chosen, key=lambda doc: doc.key)
+            chosen = self.documents_of(kind)
+            found = self._by_kind[kind] = [chosen[key] for key in sorted(chosen)]
         return found.copy()

@@ -39,29 +39,27 @@ class Whole:
 def put_together(documents: Sequence[VirtualService]) -> list[Whole]:
     """Every document that has hosts, in the same order; its delegates' routes stand in the places of those
     that name them."""
-    known = _delegates(documents)
-    found = []
-    for document in documents:
-        if not document.spec.hosts:
-            continue
-        if all(route.delegate is None for route in document.spec.http):
-            own = tuple((document, index) for index in range(len(document.spec.http)))
-            found.append(Whole(document, own))
-            continue
-        routes: list[HttpRoutePart] = []
-        origins: list[Origin] = []
-        for index, route in enumerate(document.spec.http):
-            merged = list(_routes(document, index, route, known))
-            routes += [each for each, _ in merged]
-            origins += [origin for _, origin in merged]
-        spec = document.spec.model_copy(update={"http": tuple(routes)})
-        found.append(Whole(document.model_copy(update={"spec": spec}), tuple(origins)))
-    return found
+    known = delegates_among(documents)
+    return [whole(document, known) for document in documents if document.spec.hosts]
+
+
+def whole(document: VirtualService, delegates: Mapping[tuple[str, str], VirtualService]) -> Whole:
+    """The same for one document."""
+    if all(route.delegate is None for route in document.spec.http):
+        return Whole(document, tuple((document, index) for index in range(len(document.spec.http))))
+    routes: list[HttpRoutePart] = []
+    origins: list[Origin] = []
+    for index, route in enumerate(document.spec.http):
+        merged = list(_routes(document, index, route, delegates))
+        routes += [each for each, _ in merged]
+        origins += [origin for _, origin in merged]
+    spec = document.spec.model_copy(update={"http": tuple(routes)})
+    return Whole(document.model_copy(update={"spec": spec}), tuple(origins))
 
 
 def delegations_unfit(documents: Sequence[VirtualService]) -> Iterator[Told]:
     """Delegates that aren't there, aren't asked, or delegate themselves; routes wider than their root's."""
-    known, asked = _delegates(documents), set[tuple[str, str]]()
+    known, asked = delegates_among(documents), set[tuple[str, str]]()
     for document in documents:
         for index, route in enumerate(document.spec.http):
             if route.delegate is None:
@@ -88,7 +86,8 @@ def delegations_unfit(documents: Sequence[VirtualService]) -> Iterator[Told]:
             yield Severity.WARNING, document, "spec.hosts", message, "name hosts, or delegate to it"
 
 
-def _delegates(documents: Iterable[VirtualService]) -> Mapping[tuple[str, str], VirtualService]:
+def delegates_among(documents: Iterable[VirtualService]) -> Mapping[tuple[str, str], VirtualService]:
+    """Those without hosts, by namespace and name."""
     return {
         (document.metadata.namespace or "", document.metadata.name): document
         for document in documents

@@ -5,7 +5,7 @@ Owns who has a host that no service has: the first service that the oldest docum
 says what becomes of its requests.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -21,9 +21,11 @@ from gtm.model.document import (
 )
 from gtm.model.document.gateway import Door
 from gtm.model.document.gateway_api import BackendRefPart
+from gtm.model.document.index import Rank, Tables, in_order, ranked
 from gtm.model.document.reference_grant import Grant
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import PortChoice
+from gtm.policy.memo import Memo
 
 MESH = "mesh"
 """Istio's name for callers inside; any other gateway is a public one here."""
@@ -51,8 +53,8 @@ class Opening(NamedTuple):
         return covers(self.host, host) and not any(covers(other, host) for other in self.taken)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Directory:
+@dataclass(frozen=True, kw_only=True, eq=False)
+class Directory(Tables):
     """Which names there are. `hosts` are each service's authorities; `subsets` those that rules define.
 
     `doors` are what Gateways let in, by `namespace/name`; `guests` hosts and patterns that no service has,
@@ -215,63 +217,129 @@ def read_directory(
     """The directory of services; `hosts` are the public ones that each really has, `routes` are given oldest
     first."""
     documents = {document.service: document for document in services}
-    names = {key: frozenset({*doc.inner_hosts, *hosts.get(key, ())}) for key, doc in documents.items()}
-    spellings = {name: key for key in documents for name in spellings_of(key)}
-    spellings |= {name: key for key, found in names.items() for name in found}
+    memo = Memo()
+    directory = directory_of(documents, hosts, subsets or {}, gateways, grants, memo)
+    return with_guests(directory, [ranked(routes)], memo)
+
+
+def directory_of(
+    services: Mapping[ServiceKey, GlobalService],
+    hosts: Mapping[ServiceKey, Iterable[str]],
+    subsets: Mapping[ServiceKey, frozenset[str]],
+    gateways: Iterable[Gateway],
+    grants: Iterable[ReferenceGrant],
+    memo: Memo,
+) -> Directory:
+    """The same without guests."""
+    names, keys = memo.each(_authorities, services, hosts), list(services)
     doors = {f"{each.metadata.namespace}/{each.metadata.name}": each for each in gateways}
-    directory = Directory(
+    return Directory(
         hosts=names,
-        ports={key: tuple(port.port for port in doc.spec.ports) for key, doc in documents.items()},
-        subsets=subsets or {},
-        by_name=spellings,
-        inner={key: frozenset(doc.inner_hosts) for key, doc in documents.items()},
+        ports=memo.each(_ports, services),
+        subsets=subsets,
+        by_name=memo.call(
+            "", _by_name, keys, memo.each(_spellings, services), memo.each(_names, services, names)
+        ),
+        inner=memo.each(_inner, services),
         grants=frozenset(grant for each in grants for grant in each.grants),
-        closed={
-            key: frozenset(port.port for port in doc.spec.ports if port.protocol in {"TCP", "TLS"})
-            for key, doc in documents.items()
-        },
-        opened=_opened(documents.values()),
-        doors={name: tuple(each.doors) for name, each in doors.items()},
+        closed=memo.each(_closed, services),
+        opened=memo.call("", _opened, keys, memo.each(_listening, services)),
+        doors={name: memo.call(name, _doors, each) for name, each in doors.items()},
         proxies={
             name: str(sorted(each.spec.selector.items()))
             for name, each in doors.items()
             if each.spec.selector
         },
     )
-    answering = {key for key, doc in documents.items() if doc.spec.ports[0].protocol not in {"TCP", "TLS"}}
-    return _with_guests(directory, answering, routes) if answering else directory
 
 
-def _opened(services: Iterable[GlobalService]) -> dict[int, list[tuple[int, ServiceKey]]]:
-    found: dict[int, list[tuple[int, ServiceKey]]] = {}
-    for number, document in enumerate(services):
-        for port in document.spec.ports:
-            if port.listens_at:
-                found.setdefault(port.listens_at, []).append((number, document.service))
+def _authorities(service: GlobalService, hosts: Mapping[ServiceKey, Iterable[str]]) -> frozenset[str]:
+    return frozenset({*service.inner_hosts, *hosts.get(service.service, ())})
+
+
+def _inner(service: GlobalService) -> frozenset[str]:
+    return frozenset(service.inner_hosts)
+
+
+def _ports(service: GlobalService) -> tuple[int, ...]:
+    return tuple(port.port for port in service.spec.ports)
+
+
+def _closed(service: GlobalService) -> frozenset[int] | None:
+    return frozenset(port.port for port in service.spec.ports if port.protocol in {"TCP", "TLS"}) or None
+
+
+def _listening(service: GlobalService) -> list[int] | None:
+    return [port.listens_at for port in service.spec.ports if port.listens_at] or None
+
+
+def _doors(gateway: Gateway) -> tuple[Door, ...]:
+    return tuple(gateway.doors)
+
+
+def _spellings(service: GlobalService) -> dict[str, ServiceKey]:
+    return dict.fromkeys(spellings_of(key := service.service), key)
+
+
+def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -> dict[str, ServiceKey]:
+    return dict.fromkeys(names[key := service.service], key)
+
+
+def _by_name(
+    keys: Sequence[ServiceKey], *tables: Mapping[ServiceKey, dict[str, ServiceKey]]
+) -> dict[str, ServiceKey]:
+    """The last that has a name counts."""
+    found: dict[str, ServiceKey] = {}
+    for table in tables:
+        for key in keys:
+            found |= table[key]
     return found
 
 
-def _with_guests(
-    directory: Directory, answering: Collection[ServiceKey], routes: Sequence[Routes]
-) -> Directory:
-    """The directory with the hosts that no service has; `answering` are the services that take requests."""
+def _opened(
+    keys: Iterable[ServiceKey], listening: Mapping[ServiceKey, list[int]]
+) -> dict[int, list[tuple[int, ServiceKey]]]:
+    found: dict[int, list[tuple[int, ServiceKey]]] = {}
+    for number, key in enumerate(keys):
+        for port in listening.get(key, ()):
+            found.setdefault(port, []).append((number, key))
+    return found
+
+
+def with_guests(directory: Directory, kinds: Sequence[Mapping[Rank, Routes]], memo: Memo) -> Directory:
+    """The directory with the hosts that no service has; one kind of routes comes before the next."""
     guests: dict[str, ServiceKey] = {}
     strays: set[str] = set()
-    for document in routes:
-        ways = directory.led_to(document)
-        home = next((key for key in ways if key in answering), None)
-        if home is not None:
-            for host in _unclaimed(document, directory):
-                guests.setdefault(host, home)
-        elif not ways:
-            strays.update(_unclaimed(document, directory))
+    for number, routes in enumerate(kinds):
+        for home, hosts in in_order(memo.each(_brought, routes, directory, name=number)):
+            for host in hosts:
+                if home is None:
+                    strays.add(host)
+                else:
+                    guests.setdefault(host, home)
     strays -= guests.keys()
+    answering = [key for key in directory.ports if _answers(key, directory)] if strays else []
+    if not answering:
+        return replace(directory, guests=guests)
     # Rules for a pattern hold for the strays below it, too, so these stand where those lead.
     wide = sorted((host for host in guests if "*" in host), key=breadth)
     first = min(answering)
     for host in sorted(strays):
         guests[host] = next((guests[each] for each in wide if covers(each, host)), first)
     return replace(directory, guests=guests, strays=frozenset(strays))
+
+
+def _brought(document: Routes, directory: Directory) -> tuple[ServiceKey | None, list[str]] | None:
+    """The hosts that a document brings, if any, behind the service that they come under; None for strays."""
+    hosts = list(_unclaimed(document, directory))
+    ways = directory.led_to(document) if hosts else []
+    home = next((key for key in ways if _answers(key, directory)), None)
+    return (home, hosts) if hosts and (home or not ways) else None
+
+
+def _answers(key: ServiceKey, directory: Directory) -> bool:
+    """Whether a service takes requests at its first port."""
+    return directory.ports[key][0] not in directory.closed.get(key, ())
 
 
 def _unclaimed(document: Routes, directory: Directory) -> Iterator[str]:
@@ -297,11 +365,6 @@ def hosts_of(document: Routes) -> tuple[str, ...]:
     if isinstance(document, VirtualService):
         return document.spec.hosts
     return getattr(document.spec, "hostnames", ()) or (ANY,)
-
-
-def names_gateway(document: Routes) -> bool:
-    """Whether a document is for any Gateway, be it there or not."""
-    return any(_listeners_of(document))
 
 
 class _Listener(NamedTuple):

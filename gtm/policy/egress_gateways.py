@@ -22,15 +22,23 @@ _MARK = "egressgateway"
 
 def straightened(documents: Iterable[VirtualService], gateways: Iterable[Gateway]) -> list[VirtualService]:
     """The documents, those that name Gateways of an egress gateway in our words."""
-    names = {
+    names = egress_names(gateways)
+    return [straight(document, names) for document in documents]
+
+
+def egress_names(gateways: Iterable[Gateway]) -> set[str]:
+    """`namespace/name` of those that are an egress gateway's."""
+    return {
         f"{each.metadata.namespace}/{each.metadata.name}"
         for each in gateways
         if side_of(each.spec.selector) == "egress"
     }
-    return [_straight(document, names) if names else document for document in documents]
 
 
-def _straight(document: VirtualService, names: set[str]) -> VirtualService:
+def straight(document: VirtualService, names: set[str]) -> VirtualService:
+    """One document without the way by these Gateways."""
+    if not names:
+        return document
     own, spec = document.metadata.namespace or "", document.spec
 
     def is_egress(name: str) -> bool:

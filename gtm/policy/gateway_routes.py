@@ -7,7 +7,7 @@ a host has it alone.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from gtm.model.document import GRPCRoute, HTTPRoute
@@ -27,6 +27,7 @@ from gtm.model.document.gateway_api import (
     UrlRewritePart,
     ValueMatchPart,
 )
+from gtm.model.document.index import Rank, Ranked, ranked
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
@@ -45,6 +46,7 @@ from gtm.model.traffic import (
     Text,
 )
 from gtm.policy.directory import USUAL_PORTS, Directory, breadth, hosts_of
+from gtm.policy.memo import Memo
 from gtm.policy.owners import NOBODY, Owners
 
 RouteDocument = HTTPRoute | GRPCRoute
@@ -73,32 +75,48 @@ class Callers(NamedTuple):
         return Callers(self.inside or other.inside, public, ports, min(self.breadth, other.breadth))
 
 
+_Attachment = tuple[RouteDocument, dict[str, Callers]]
+"""A document, and by authority of one service whom it is for."""
+
+
 def route_rules(
-    documents: Sequence[RouteDocument], directory: Directory, owners: Owners = NOBODY
-) -> dict[ServiceKey, tuple[HostRules, ...]]:
-    """Rules by service; `documents` are given oldest first, `owners` are the VirtualServices that have
+    documents: Ranked[RouteDocument], directory: Directory, owners: Owners = NOBODY, memo: Memo | None = None
+) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
+    """Rules by service; `documents` are ranked by age, `owners` are the VirtualServices that have
     authorities."""
-    named: dict[tuple[ServiceKey, str], dict[int, Callers]] = {}
-    for index, document in enumerate(documents):
-        for key, host, callers in attached(document, directory):
-            if owners.owner(host, inside=callers.inside, breadth=callers.breadth) or not document.spec.rules:
-                continue
-            before = named.setdefault((key, host), {}).get(index, callers)
-            named[key, host][index] = before.joined(callers)
-    groups: dict[tuple[ServiceKey, tuple[tuple[int, Callers], ...]], set[str]] = {}
-    for (key, host), found in named.items():
-        groups.setdefault((key, tuple(sorted(found.items()))), set()).add(host)
-    result: dict[ServiceKey, list[HostRules]] = {}
-    for (key, parts), hosts in groups.items():
-        found_rules = [
+    memo = memo or Memo()
+    return memo.each(_of_service, memo.gather(_attachments, ranked(documents), directory, owners), directory)
+
+
+def _attachments(
+    document: RouteDocument, directory: Directory, owners: Owners
+) -> dict[ServiceKey, _Attachment]:
+    found: dict[ServiceKey, _Attachment] = {}
+    for key, host, callers in attached(document, directory) if document.spec.rules else ():
+        if not owners.owner(host, inside=callers.inside, breadth=callers.breadth):
+            _, hosts = found.setdefault(key, (document, {}))
+            hosts[host] = hosts[host].joined(callers) if host in hosts else callers
+    return found
+
+
+def _of_service(attachments: Mapping[Rank, _Attachment], directory: Directory) -> tuple[HostRules, ...]:
+    named: dict[str, list[tuple[Rank, Callers]]] = {}
+    for rank in sorted(attachments):
+        for host, callers in attachments[rank][1].items():
+            named.setdefault(host, []).append((rank, callers))
+    groups: dict[tuple[tuple[Rank, Callers], ...], set[str]] = {}
+    for host, asking in named.items():
+        groups.setdefault(tuple(asking), set()).add(host)
+    found = []
+    for parts, hosts in groups.items():
+        rules = [
             (callers.breadth, rule)
-            for index, callers in parts
-            for rule in translate_route(documents[index], callers, directory)
+            for rank, callers in parts
+            for rule in translate_route(attachments[rank][0], callers, directory)
         ]
-        found_rules.sort(key=lambda each: (each[0], precedence(each[1])))
-        rules = tuple(rule for _, rule in found_rules)
-        result.setdefault(key, []).append(HostRules(hosts=frozenset(hosts), rules=rules))
-    return {key: tuple(found) for key, found in result.items()}
+        rules.sort(key=lambda each: (each[0], precedence(each[1])))
+        found.append(HostRules(hosts=frozenset(hosts), rules=tuple(rule for _, rule in rules)))
+    return tuple(found)
 
 
 def attached(document: RouteDocument, directory: Directory) -> Iterator[tuple[ServiceKey, str, Callers]]:

@@ -18,7 +18,7 @@ from gtm.model.document import (
     RequestAuthentication,
     Telemetry,
 )
-from gtm.model.document.index import Index, Marks
+from gtm.model.document.index import Index, Marks, Ranked
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.document.security import (
     AccessRulePart,
@@ -119,7 +119,7 @@ def is_for(service: GlobalService, document: Policy | Telemetry) -> bool:
     return all(labels.get(key) == value for key, value in wanted.match_labels.items())
 
 
-def by_target(documents: Iterable[Targeting]) -> Index[GlobalService, Targeting]:
+def by_target(documents: Ranked[Targeting]) -> Index[GlobalService, Targeting]:
     """Documents by the services that they are about."""
     return Index(documents, asks=_asks, marks=_marks, fits=is_for)
 

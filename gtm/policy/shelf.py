@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """A world's documents by kind and age, as they are written. Pure; never reads what they say."""
 
+from collections.abc import Mapping
+from itertools import repeat
 from typing import TypeVar, cast
 
 from gtm.model.document import Document
+from gtm.model.document.index import Rank, in_order
 from gtm.model.ids import DocumentKey
 from gtm.model.part import DocumentBase
 from gtm.model.world import World
+from gtm.policy.memo import Memo
 
 Kind = TypeVar("Kind", bound=DocumentBase)
 _NEW = 1 << 62
@@ -14,14 +18,26 @@ _NEW = 1 << 62
 
 
 class Shelf:
-    """All documents, told apart in one pass."""
+    """All documents. With a memo a kind of which none has changed stays the same mapping."""
 
-    def __init__(self, world: World) -> None:
-        self._kinds: dict[type, list[tuple[int, DocumentKey, Document]]] = {}
-        for key, document in world.documents.items():
-            self._kinds.setdefault(type(document), []).append((world.created.get(key, _NEW), key, document))
+    def __init__(self, world: World, memo: Memo | None = None) -> None:
+        self._world, self._memo = world, memo or Memo()
 
     def of(self, *kinds: type[Kind]) -> list[Kind]:
         """Those of some kinds, the oldest first, ties by key."""
-        found = [each for kind, own in self._kinds.items() if issubclass(kind, kinds) for each in own]
-        return cast("list[Kind]", [document for _, _, document in sorted(found)])
+        return in_order(self.by_age(*kinds))
+
+    def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
+        """The same by rank."""
+        found = self._world.documents_of(*kinds)
+        ages = list(map(self._world.created.get, found, repeat(_NEW)))
+        return cast("Mapping[Rank, Kind]", self._memo.call((kinds, "age"), _ranked, found, ages))
+
+    def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
+        """Those of a kind whose age doesn't count, by rank."""
+        found = self._world.documents_of(kind)
+        return cast("Mapping[Rank, Kind]", self._memo.call(kind, _ranked, found, [0] * len(found)))
+
+
+def _ranked(documents: Mapping[DocumentKey, Document], ages: list[int]) -> dict[Rank, Document]:
+    return dict(zip(zip(ages, documents, strict=True), documents.values(), strict=True))

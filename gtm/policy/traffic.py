@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gtm.model.document import VirtualService
+from gtm.model.document.index import Rank, Ranked, in_order, ranked
 from gtm.model.document.traffic import DestinationPart, HttpDestinationPart, HttpMatchPart, HttpRoutePart
 from gtm.model.document.traffic_parts import (
     AbortPart,
@@ -47,63 +48,46 @@ from gtm.policy.directory import MESH, USUAL_PORTS, Directory
 from gtm.policy.memo import Memo
 from gtm.policy.owners import Owners, owners_of
 
-_Excerpt = dict[str, tuple[ServiceKey, tuple[int, ...], frozenset[str]]]
-"""Of a directory: by each host that a document leads to the service, its ports and its subsets."""
 _PREFIX = "%PREFIX()%"
 _CALLS = ("cancelled", "unavailable")
 """Ends of gRPC calls that are tried again unless a document says for what, as in Istio."""
 
 
 def host_rules(
-    documents: Sequence[VirtualService],
+    documents: Ranked[VirtualService],
     directory: Directory,
     owners: Owners | None = None,
     memo: Memo | None = None,
-) -> dict[ServiceKey, tuple[HostRules, ...]]:
-    """Rules by service; `documents` are given oldest first, `owners` are theirs."""
-    owners, memo = owners or owners_of(documents, directory), memo or Memo()
-    found: dict[ServiceKey, tuple[HostRules, ...]] = {}
+) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
+    """Rules by service; `documents` are ranked by age, `owners` are theirs."""
+    found, memo = ranked(documents), memo or Memo()
+    given = memo.gather(_by_service, found, directory, owners or owners_of(found, directory, memo))
+    return memo.each(_joined, given)
 
-    def rules_of(document: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
-        name = id(document), key
-        known = memo.call(name, _excerpt, document, directory)
-        return memo.call(name, _translated, document, key, directory.ports[key], known)
 
-    for document in documents:
-        for key, names in claims(document, directory).items() if document.spec.http else ():
-            rules = rules_of(document, key)
-            for sides, mine in owners.shares(document, names).items():
-                for others, hosts in owners.company(mine) if sides[1] and owners.asked else [((), mine)]:
-                    theirs = tuple(rule for each in others for rule in rules_of(each, key))
-                    groups = memo.call((key, hosts, sides), _groups, hosts, sides, rules, theirs)
-                    found[key] = found.get(key, ()) + groups
+def _joined(given: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
+    return tuple(group for groups in in_order(given) for group in groups)
+
+
+def _by_service(
+    document: VirtualService, directory: Directory, owners: Owners
+) -> dict[ServiceKey, list[HostRules]]:
+    found: dict[ServiceKey, list[HostRules]] = {}
+    known: dict[tuple[int, int], tuple[Rule, ...]] = {}
+
+    def rules_of(written: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
+        # A pattern may name all services, whose rules differ by their first ports alone.
+        alike = id(written), directory.ports[key][0]
+        if alike not in known:
+            known[alike] = translate(written, key, directory)
+        return known[alike]
+
+    for key, names in claims(document, directory).items() if document.spec.http else ():
+        for sides, mine in owners.shares(document, names).items():
+            for others, hosts in owners.company(mine) if sides[1] else [((), mine)]:
+                theirs = [rule for each in others for rule in rules_of(each, key)]
+                found.setdefault(key, []).extend(_groups(hosts, sides, rules_of(document, key), theirs))
     return found
-
-
-def _excerpt(document: VirtualService, directory: Directory) -> _Excerpt:
-    hosts = []
-    for route in document.spec.http:
-        hosts += [each.destination.host for each in route.route]
-        hosts += [each.destination.host for each in route.mirrors]
-        hosts += [route.mirror.host] if route.mirror is not None else []
-    return {
-        host: (key, directory.ports[key], directory.subsets.get(key, frozenset()))
-        for host in hosts
-        if (key := directory.find(host, document.metadata.namespace or "")) is not None
-    }
-
-
-def _translated(
-    document: VirtualService, service: ServiceKey, ports: tuple[int, ...], known: _Excerpt
-) -> tuple[Rule, ...]:
-    """By an excerpt, so that what becomes of other services translates nothing anew."""
-    directory = Directory(
-        hosts={key: frozenset() for key, _, _ in known.values()},
-        ports={service: ports} | {key: numbers for key, numbers, _ in known.values()},
-        subsets={key: subsets for key, _, subsets in known.values()},
-        by_name={host: key for host, (key, _, _) in known.items()},
-    )
-    return translate(document, service, directory)
 
 
 def _groups(
@@ -111,7 +95,7 @@ def _groups(
 ) -> tuple[HostRules, ...]:
     """A document's rules where it has these authorities; `theirs` are those of others for clients."""
     if not theirs:
-        return (HostRules(hosts=hosts, rules=tuple(_seen_at(sides, rules))),)
+        return (HostRules(hosts=hosts, rules=tuple(rules if all(sides) else _seen_at(sides, rules))),)
     parts = [part for rule in (*rules, *theirs) for part in _parts(rule)]
     # As in Istio what takes everything comes last, whoever wrote it.
     parts.sort(key=lambda rule: any(map(takes_everything, rule.matches)))
@@ -145,17 +129,26 @@ def _seen_at(sides: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
             yield replace(rule, matches=left)
 
 
-def longest_waits(traffic: Mapping[ServiceKey, Sequence[HostRules]]) -> dict[ServiceKey, float]:
+def longest_waits(
+    traffic: Mapping[ServiceKey, Sequence[HostRules]], memo: Memo | None = None
+) -> Mapping[ServiceKey, float]:
     """The longest that a rule waits for a service's answer, by service; 0 = without end."""
-    found: dict[ServiceKey, float] = {}
-    for group in (group for groups in traffic.values() for group in groups):
-        for rule in group.rules:
-            if rule.timeout_s is None:
-                continue
-            for key in (each.service for each in rule.destinations if each.service is not None):
-                before = found.get(key, rule.timeout_s)
-                found[key] = max(before, rule.timeout_s) if before and rule.timeout_s else 0.0
+    memo = memo or Memo()
+    return memo.each(_longest, memo.gather(_waits, traffic))
+
+
+def _waits(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
+    found: dict[ServiceKey, list[float]] = {}
+    for rule in (rule for group in groups for rule in group.rules):
+        for each in rule.destinations:
+            if rule.timeout_s is not None and each.service is not None:
+                found.setdefault(each.service, []).append(rule.timeout_s)
     return found
+
+
+def _longest(given: Mapping[ServiceKey, list[float]]) -> float:
+    waits = [wait for each in given.values() for wait in each]
+    return max(waits) if all(waits) else 0.0
 
 
 def claims(document: VirtualService, directory: Directory) -> dict[ServiceKey, frozenset[str]]:

@@ -28,7 +28,7 @@ from gtm.model.document import (
     VirtualService,
 )
 from gtm.model.document.destination import ConsistentHashPart
-from gtm.model.document.index import Index
+from gtm.model.document.index import Index, Rank, Tables, in_order
 from gtm.model.document.istio import by_host, treatment_of
 from gtm.model.document.mixer import MixerDocument
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -38,9 +38,9 @@ from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.model.world import World
 from gtm.policy.connection_routes import connection_rules
 from gtm.policy.connections import connection_security
-from gtm.policy.delegation import put_together
-from gtm.policy.directory import Directory, Routes, names_gateway, read_directory
-from gtm.policy.egress_gateways import straightened
+from gtm.policy.delegation import delegates_among, whole
+from gtm.policy.directory import Directory, directory_of, with_guests
+from gtm.policy.egress_gateways import egress_names, straight
 from gtm.policy.gateway_connections import routed_connections
 from gtm.policy.gateway_routes import RouteDocument, route_rules
 from gtm.policy.limits import limits_of
@@ -72,8 +72,8 @@ def count_gateways(world: World) -> int:
     )
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class _Indexes:
+@dataclass(frozen=True, eq=False)
+class _Indexes(Tables):
     """Documents that pick services."""
 
     rules: Index[GlobalService, DestinationRule]
@@ -93,7 +93,6 @@ class _Own(NamedTuple):
     peers: tuple[PeerAuthentication, ...]
     telemetries: tuple[Telemetry, ...]
     quotas: tuple[Limit, ...]
-    subsets: frozenset[str]
 
 
 class _Shared(NamedTuple):
@@ -107,24 +106,22 @@ class _Shared(NamedTuple):
     tokens: Sequence[RequestAuthentication]
 
 
-class _Routes(NamedTuple):
-    """Documents that say where traffic goes, oldest first."""
+@dataclass(frozen=True, eq=False)
+class _Routed(Tables):
+    """What all routes come to, by service; `ways` by port as well. `guests` say whether they are strays."""
 
-    virtual: list[VirtualService]
-    requests: list[RouteDocument]
-    connections: list[TCPRoute | TLSRoute]
-    doors: list[Gateway]
-    grants: list[ReferenceGrant]
+    traffic: Mapping[ServiceKey, tuple[HostRules, ...]]
+    guests: Mapping[ServiceKey, Mapping[str, bool]]
+    ways: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
+    longest_s: Mapping[ServiceKey, float]
 
 
-class _Routed(NamedTuple):
-    """What all routes come to for one service; `ways` are by port."""
+class _Asked(NamedTuple):
+    """A service's internal and public hosts, and its document if that asks for ports of gateways."""
 
-    traffic: tuple[HostRules, ...] = ()
-    guests: tuple[str, ...] = ()
-    strays: frozenset[str] = frozenset()
-    ways: tuple[tuple[int, tuple[ConnectionRule, ...]], ...] = ()
-    longest_s: float | None = None
+    inner: tuple[str, ...]
+    hosts: tuple[str, ...]
+    listening: GlobalService | None
 
 
 class _Claims(NamedTuple):
@@ -135,9 +132,6 @@ class _Claims(NamedTuple):
     conflicts: list[str]
 
 
-_UNROUTED = _Routed()
-
-
 def read_policies(
     world: World, localities: tuple[str, ...] = (), memo: Memo | None = None
 ) -> tuple[list[ServicePolicy], list[str]]:
@@ -145,47 +139,45 @@ def read_policies(
 
     `memo` spares making anew what rests on the same documents as at the reading before.
     """
-    memo, shelf = memo or Memo(), Shelf(world)
+    memo = memo or Memo()
+    shelf = Shelf(world, memo)
     documents = services_of(shelf, memo)
-    claims = memo.call("", _read_claims, list(documents.values()))
+    claims = memo.call("", _read_claims, list(documents), memo.each(_asked, documents))
     indexes, shared = _read_documents(world, shelf, localities, memo)
-    own = {key: memo.call(key, _read_own, document, indexes) for key, document in documents.items()}
-    subsets = {key: each.subsets for key, each in own.items()}
-    routed = memo.within(_read_routes, _routes_of(shelf), list(documents.values()), claims.public, subsets)
-    known = {
-        key: memo.call(
-            key,
-            _policy,
-            document,
-            own[key],
-            routed.get(key, _UNROUTED),
-            shared,
-            claims.public[key],
-            claims.taken[key],
-        )
-        for key, document in documents.items()
-    }
-    return [_with_others(known[key], known, memo) for key in sorted(known)], sorted(claims.conflicts)
+    own = memo.each(_read_own, documents, indexes)
+    subsets, doors, grants = memo.each(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
+    directory = directory_of(documents, claims.public, subsets, doors, grants, memo)
+    routed = _read_routes(shelf, documents, directory, memo)
+    alone = memo.each(_policy, documents, own, routed, shared, claims.public, claims.taken)
+    policies = memo.each(_leading, alone, alone)
+    return [policies[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
 
 
-def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
+def _asked(document: GlobalService) -> _Asked:
+    listens = any(port.listens_at for port in document.spec.ports)
+    return _Asked(document.inner_hosts, document.spec.hosts, document if listens else None)
+
+
+def _read_claims(keys: Sequence[ServiceKey], asks: Mapping[ServiceKey, _Asked]) -> _Claims:
     """An authority may stand only once in a route configuration, else Envoy refuses all of it. Internal hosts
     go first, then the services from the oldest on, ties by name: the later claim is left out."""
-    inner = {host: document for document in documents for host in document.inner_hosts}
-    owners, listening, found = dict(inner), port_owners(documents), _Claims({}, {}, [])
-    for document in documents:
-        key, asked, hosts = document.service, document.spec.hosts, []
+    services = [(key, *asks[key]) for key in keys]
+    inner = {host: key for key, names, _, _ in services for host in names}
+    listening = port_owners(document for _, _, _, document in services if document)
+    owners, found = dict(inner), _Claims({}, {}, [])
+    for key, _, asked, document in services:
+        hosts = []
         for host in asked:
-            owner = owners.setdefault(host, document)
-            if owner is not document:
+            owner = owners.setdefault(host, key)
+            if owner != key:
                 found.conflicts.append(
-                    f"GlobalService/{key}: hosts: {host} belongs to {owner.service} already; left out"
+                    f"GlobalService/{key}: hosts: {host} belongs to {owner} already; left out"
                 )
             elif host not in inner:
                 hosts.append(host)
-        found.public[key], found.taken[key] = asked if len(hosts) == len(asked) else tuple(hosts), ()
-        for _, port, first in ports_lost(document, listening) if listening else ():
-            found.taken[key] += (port,)
+        found.public[key] = asked if len(hosts) == len(asked) else tuple(hosts)
+        for _, port, first in ports_lost(document, listening) if document else ():
+            found.taken[key] = (*found.taken.get(key, ()), port)
             found.conflicts.append(
                 f"GlobalService/{key}: gateways' port {port} belongs to {first} already; left out"
             )
@@ -195,52 +187,65 @@ def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
 def _read_documents(
     world: World, shelf: Shelf, localities: tuple[str, ...], memo: Memo
 ) -> tuple[_Indexes, _Shared]:
-    access, entrance_access = memo.call("access", _guards, world.authorization_policies())
-    tokens, entrance_tokens = memo.call("tokens", _guards, world.request_authentications())
-    rules = memo.call("", by_host, world.destination_rules())
-    peers = memo.call("peers", by_target, world.peer_authentications())
-    telemetries = memo.call("telemetries", by_target, world.telemetries())
+    access, entrance_access = _guards(AuthorizationPolicy, shelf, memo)
+    tokens, entrance_tokens = _guards(RequestAuthentication, shelf, memo)
+    rules = memo.call("", by_host, shelf.by_key(DestinationRule))
+    peers = memo.call("peers", by_target, shelf.by_age(PeerAuthentication))
+    telemetries = memo.call("telemetries", by_target, shelf.by_age(Telemetry))
     mixer = memo.call("", read_mixer, shelf.of(MixerDocument))
     providers, partners = read_providers(world.telemetry_providers()), world.federations()
     gateways = count_gateways(world)
     return (
-        memo.call("", _Indexes, rules, access, tokens, peers, telemetries, mixer),
-        memo.call("", _Shared, localities, gateways, providers, partners, entrance_access, entrance_tokens),
+        _Indexes(rules, access, tokens, peers, telemetries, mixer),
+        _Shared(localities, gateways, providers, partners, entrance_access, entrance_tokens),
     )
 
 
-def _guards(documents: Sequence[Targeting]) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
-    return by_target(documents), [each for each in documents if is_for_entrance(each)]
+def _guards(
+    kind: type[Targeting], shelf: Shelf, memo: Memo
+) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
+    documents = shelf.by_key(kind)
+    return memo.call(kind, by_target, documents), in_order(memo.each(_at_entrance, documents, name=kind))
+
+
+def _at_entrance(document: Targeting) -> Targeting | None:
+    return document if is_for_entrance(document) else None
 
 
 def _read_own(document: GlobalService, indexes: _Indexes) -> _Own:
-    rules = indexes.rules.of(document)
     return _Own(
-        rules=rules,
+        rules=indexes.rules.of(document),
         access=indexes.access.of(document),
         tokens=indexes.tokens.of(document),
         peers=indexes.peers.of(document),
         telemetries=indexes.telemetries.of(document),
         quotas=quota_limits(document, indexes.mixer),
-        subsets=frozenset(part.name for rule in rules for part in rule.spec.subsets or ()),
     )
+
+
+def _subsets(own: _Own) -> frozenset[str] | None:
+    return frozenset(part.name for rule in own.rules for part in rule.spec.subsets or ()) or None
 
 
 def _policy(
     document: GlobalService,
-    own: _Own,
+    picked: Mapping[ServiceKey, _Own],
     routed: _Routed,
     shared: _Shared,
-    hosts: tuple[str, ...],
-    taken: tuple[int, ...],
+    hosts: Mapping[ServiceKey, tuple[str, ...]],
+    taken: Mapping[ServiceKey, tuple[int, ...]],
 ) -> ServicePolicy:
+    own = picked[key := document.service]
     limits = limits_of(document, shared.gateways, own.quotas)
     told = telemetry_of(own.telemetries, shared.providers, document)
-    callers = tuple(caller for partner in shared.partners for caller in partner.callers_of(document.service))
-    opened, ways = open_ports(document, own.peers), dict(routed.ways)
+    callers = tuple(caller for partner in shared.partners for caller in partner.callers_of(key))
+    opened, guests = open_ports(document, own.peers), routed.guests.get(key, {})
 
     def at_port(alone: GlobalService) -> ServicePolicy:
-        port, policy = alone.spec.ports[0], read_policy(alone, hosts, shared.localities, taken)
+        port, policy = (
+            alone.spec.ports[0],
+            read_policy(alone, hosts[key], shared.localities, taken.get(key, ())),
+        )
         # Ingress gateways' policies hold whatever is behind them, all others for workloads of ours.
         ours, http = policy.outside is None, policy.speaks == "http"
         connects = ours and (not http or policy.passes)
@@ -249,11 +254,11 @@ def _policy(
             further=port != document.spec.ports[0],
             unnamed=unnamed_sides(document, port),
             treatment=treatment_of(alone, own.rules),
-            traffic=routed.traffic,
-            guests=routed.guests,
-            strays=routed.strays,
-            ways=ways.get(port.port, ()),
-            longest_s=routed.longest_s,
+            traffic=routed.traffic.get(key, ()),
+            guests=tuple(guests),
+            strays=frozenset(filter(guests.get, guests)),
+            ways=routed.ways.get((key, port.port), ()),
+            longest_s=routed.longest_s.get(key),
             limits=limits,
             telemetry=told,
             partners=callers,
@@ -267,20 +272,10 @@ def _policy(
     return replace(first, others=tuple(others)) if others else first
 
 
-def _with_others(
-    policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy], memo: Memo
-) -> ServicePolicy:
+def _leading(policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy]) -> ServicePolicy:
+    """The policy with what holds for other services that its rules lead to."""
     if not policy.traffic:
         return policy
-    rules = [rule for group in policy.traffic for rule in group.rules]
-    keys = [way.service for rule in rules for way in rule.destinations if way.service is not None]
-    keys += [copy.service for rule in rules for copy in rule.mirrors]
-    return memo.call(policy.service, _leading, policy, *map(known.__getitem__, keys))
-
-
-def _leading(policy: ServicePolicy, *reached: ServicePolicy) -> ServicePolicy:
-    """The policy with what holds for other services that its rules lead to."""
-    known = {each.service: each for each in reached}
     rules = [rule for group in policy.traffic for rule in group.rules]
     ways = {way.service for rule in rules for way in rule.destinations if way.service is not None}
     copies = {copy.service for rule in rules for copy in rule.mirrors}
@@ -324,74 +319,55 @@ def _hashes(policy: ServicePolicy) -> Iterator[tuple[str, ConsistentHashPart]]:
 def services_of(shelf: Shelf, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
     """All services, the oldest first, ties by name; behind them hosts outside all clusters, by their entries'
     age. Without rules' locality settings, which are for the plan alone."""
-    services, entries = shelf.of(GlobalService), shelf.of(ServiceEntry)
-    documents = {document.service: document for document in services}
+    documents, entries = memo.call("", _by_service, shelf.by_age(GlobalService)), shelf.of(ServiceEntry)
     if not entries:
         return documents
-    return {**documents, **memo.call("", outside_services, entries, services, shelf.of(DestinationRule))}
+    services, rules = list(documents.values()), shelf.of(DestinationRule)
+    return {**documents, **memo.call("", outside_services, entries, services, rules)}
 
 
-def _routes_of(shelf: Shelf) -> _Routes:
-    return _Routes(
-        shelf.of(VirtualService),
-        shelf.of(HTTPRoute, GRPCRoute),
-        shelf.of(TCPRoute, TLSRoute),
-        shelf.of(Gateway),
-        shelf.of(ReferenceGrant),
-    )
+def _by_service(services: Mapping[Rank, GlobalService]) -> dict[ServiceKey, GlobalService]:
+    return {document.service: document for document in in_order(services)}
 
 
 def _read_routes(
-    memo: Memo,
-    found: _Routes,
-    documents: Sequence[GlobalService],
-    public: Mapping[ServiceKey, tuple[str, ...]],
-    subsets: Mapping[ServiceKey, frozenset[str]],
-) -> dict[ServiceKey, _Routed]:
-    """What people's rules come to, by service."""
-    written, routed, connected, doors, grants = found
-    if not (written or routed or connected):
-        return {}
-    written, services = straightened(written, doors), {each.service: each for each in documents}
-    virtual = [each.document for each in put_together(written)]
-    # Only what names a Gateway brings hosts of its own.
-    routes: list[Routes] = [*virtual, *routed]
-    gated = [each for each in routes if names_gateway(each)]
-    directory = memo.call("", read_directory, documents, public, subsets, doors, gated, grants)
-    by_port = routed_connections(connected, directory, services) | connection_rules(
-        written, directory, services
-    )
-    return _by_service(directory, _read_traffic(virtual, routed, directory, memo), by_port)
-
-
-def _by_service(
-    directory: Directory,
-    traffic: Mapping[ServiceKey, tuple[HostRules, ...]],
-    by_port: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]],
-) -> dict[ServiceKey, _Routed]:
-    longest = longest_waits(traffic)
-    ways: dict[ServiceKey, list[tuple[int, tuple[ConnectionRule, ...]]]] = {}
-    for (key, port), rules in by_port.items():
-        ways.setdefault(key, []).append((port, rules))
-    guests: dict[ServiceKey, list[str]] = {}
+    shelf: Shelf, services: Mapping[ServiceKey, GlobalService], directory: Directory, memo: Memo
+) -> _Routed:
+    """What people's rules come to."""
+    written = memo.each(straight, shelf.by_age(VirtualService), egress_names(shelf.of(Gateway)))
+    virtual = memo.each(_root, written, delegates_among(memo.each(_delegate, written).values()))
+    routed: Mapping[Rank, RouteDocument] = shelf.by_age(HTTPRoute, GRPCRoute)
+    directory = with_guests(directory, [virtual, routed], memo)
+    traffic = _read_traffic(virtual, routed, directory, memo)
+    ways = routed_connections(shelf.of(TCPRoute, TLSRoute), directory, services)
+    ways |= connection_rules(in_order(memo.each(_connecting, written)), directory, services)
+    guests: dict[ServiceKey, dict[str, bool]] = {}
     for host, home in sorted(directory.guests.items()):
-        guests.setdefault(home, []).append(host)
-    return {
-        key: _Routed(
-            traffic=traffic.get(key, ()),
-            guests=tuple(guests.get(key, ())),
-            strays=directory.strays.intersection(guests[key]) if key in guests else _UNROUTED.strays,
-            ways=tuple(ways.get(key, ())),
-            longest_s=longest.get(key),
-        )
-        for key in {*traffic, *guests, *ways, *longest}
-    }
+        guests.setdefault(home, {})[host] = host in directory.strays
+    return _Routed(traffic, guests, ways, longest_waits(traffic, memo))
+
+
+def _root(
+    document: VirtualService, delegates: Mapping[tuple[str, str], VirtualService]
+) -> VirtualService | None:
+    return whole(document, delegates).document if document.spec.hosts else None
+
+
+def _delegate(document: VirtualService) -> VirtualService | None:
+    return None if document.spec.hosts else document
+
+
+def _connecting(document: VirtualService) -> VirtualService | None:
+    return document if document.spec.tcp or document.spec.tls else None
 
 
 def _read_traffic(
-    virtual: list[VirtualService], routed: list[RouteDocument], directory: Directory, memo: Memo
+    virtual: Mapping[Rank, VirtualService],
+    routed: Mapping[Rank, RouteDocument],
+    directory: Directory,
+    memo: Memo,
 ) -> dict[ServiceKey, tuple[HostRules, ...]]:
-    owners = owners_of(virtual, directory)
-    rules, others = host_rules(virtual, directory, owners, memo), route_rules(routed, directory, owners)
+    owners = owners_of(virtual, directory, memo)
+    rules, first = host_rules(virtual, directory, owners, memo), route_rules(routed, directory, owners, memo)
     # Clients come by Gateways, so what names one comes before a VirtualService that names none.
-    return rules | {key: (*first, *rules.get(key, ())) for key, first in others.items()}
+    return {**rules, **first, **{key: first[key] + rules[key] for key in first.keys() & rules.keys()}}

@@ -7,34 +7,32 @@ one gateway waits for is over its budget.
 Run: python -m tests.benchmarks.assignments [--services N] [--clusters N] [--policies [HTTPRoute]]
 """
 
-from gtm.model.ids import DocumentKey
-from itertools import pairwise, accumulate
-from math import inf
-from functools import partial
-from collections.abc import Callable
-import sys
-from collections.abc import Iterator, Sequence
-from statistics import median
-from string import Template
-from gtm.model.document import Document
-from gtm.model.ids import ServiceKey
-from gtm.policy.load import load_documents
-from gtm.telemetry.responsive import stay_responsive
 import argparse
 import gc
 import resource
+import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import accumulate, pairwise
+from math import inf
 from pathlib import Path
+from statistics import median
+from string import Template
 
 from immutables import Map
 from msgspec.structs import replace
 
 from gtm.federation.ceremony import bundle_json, init_trust_domain
+from gtm.model.document import Document
+from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.report import LocalityHealth
 from gtm.model.world import World
 from gtm.policy.analyze import analyze
+from gtm.policy.load import load_documents
 from gtm.routing.compute import PlanMemory, replan
+from gtm.telemetry.responsive import stay_responsive
 from gtm.xds.lint import check_snapshot
 from gtm.xds.local import GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for_gateway
 from gtm.xds.phases import PhaseState, step
@@ -52,19 +50,25 @@ _SPECS = {
     ),
     "AuthorizationPolicy": (
         "security.istio.io/v1",
-        "selector: {matchLabels: {app: $name}}, rules: [{to: [{operation: {paths: [/$n/*]}}], "
-        "from: [{source: {principals: [a.test/ns/bench/sa/c$n]}}]}]",
+        (
+            "selector: {matchLabels: {app: $name}}, rules: [{to: [{operation: {paths: [/$n/*]}}], "
+            "from: [{source: {principals: [a.test/ns/bench/sa/c$n]}}]}]"
+        ),
     ),
     "VirtualService": (
         "networking.istio.io/v1",
-        "hosts: [$name], http: [{match: [{uri: {prefix: /$n}}], timeout: 1${n}ms, route: ["
-        "{destination: {host: $name}, weight: $kept}, {destination: {host: $to}, weight: $led}]}]",
+        (
+            "hosts: [$name], http: [{match: [{uri: {prefix: /$n}}], timeout: 1${n}ms, route: ["
+            "{destination: {host: $name}, weight: $kept}, {destination: {host: $to}, weight: $led}]}]"
+        ),
     ),
     "HTTPRoute": (
         "gateway.networking.k8s.io/v1",
-        "parentRefs: [{kind: Service, group: '', name: $name}], "
-        "rules: [{matches: [{path: {value: /$n}}], timeouts: {request: 1${n}ms}, "
-        "backendRefs: [{name: $name, port: 80, weight: $kept}, {name: $to, port: 80, weight: $led}]}]",
+        (
+            "parentRefs: [{kind: Service, group: '', name: $name}], "
+            "rules: [{matches: [{path: {value: /$n}}], timeouts: {request: 1${n}ms}, "
+            "backendRefs: [{name: $name, port: 80, weight: $kept}, {name: $to, port: 80, weight: $led}]}]"
+        ),
     ),
 }
 
@@ -253,7 +257,9 @@ def main() -> None:
     world = reachable_world(Size(services=arguments.services, clusters=arguments.clusters))
     world, cluster, builder = with_policies(world, kinds), min(world.profiles), Builder()
     print(f"{arguments.services} services, {arguments.clusters} clusters, {_memory_mib():.0f} MiB before")
-    print(f"{'milliseconds':32}", *(f"{each:>11}" for each in ("one gateway", "edition", "first", "p50", "all")))
+    print(
+        f"{'milliseconds':32}", *(f"{each:>11}" for each in ("one gateway", "edition", "first", "p50", "all"))
+    )
     builder.row("from nothing", [world], _FIRST_MS)
     for name, worlds in changes(world, kinds):
         builder.row(name, worlds, _CHANGE_MS)

@@ -16,7 +16,7 @@ from gtm.model.document.destination import (
     for_port,
     for_subset,
 )
-from gtm.model.document.index import Index, Marks
+from gtm.model.document.index import Index, Marks, Ranked
 from gtm.model.document.locality import LocalityLbSettingPart
 from gtm.model.document.service import GlobalService, Routing
 from gtm.model.ids import ServiceKey
@@ -145,7 +145,7 @@ def treatment_of(document: GlobalService, rules: Iterable[DestinationRule]) -> T
         return Treatment()
     port = document.spec.ports[0].port
     acting = (rule.spec.traffic_policy for rule in named if acts(rule))
-    general = next(acting, TrafficPolicyPart())
+    general = next(acting, None) or TrafficPolicyPart()
     subsets: dict[str, SubsetPart] = {}
     for rule in named:
         for subset in rule.spec.subsets or ():
@@ -211,19 +211,24 @@ def nearness(document: GlobalService, rule: DestinationRule) -> int | None:
 
 
 def by_host(
-    rules: Iterable[DestinationRule], *, anywhere: bool = False
+    rules: Ranked[DestinationRule], *, anywhere: bool = False
 ) -> Index[GlobalService, DestinationRule]:
     """Rules by the services that they name. `anywhere`: also those that are for some callers alone."""
-
-    def fits(document: GlobalService, rule: DestinationRule) -> bool:
-        return (anywhere or _reaches(document, rule)) and nearness(document, rule) is not None
 
     def asks(rule: DestinationRule) -> list[Marks]:
         # Many namespaces may have a `web`, or a rule for `*`.
         host, namespace = rule.spec.host, rule.metadata.namespace
         return [[host] if anywhere or namespace == ROOT_NAMESPACE else [host, (namespace,)]]
 
-    return Index(rules, asks=asks, marks=_marks, fits=fits)
+    return Index(rules, asks=asks, marks=_marks, fits=_is_named if anywhere else _is_ruled)
+
+
+def _is_named(document: GlobalService, rule: DestinationRule) -> bool:
+    return nearness(document, rule) is not None
+
+
+def _is_ruled(document: GlobalService, rule: DestinationRule) -> bool:
+    return _reaches(document, rule) and _is_named(document, rule)
 
 
 def _reaches(document: GlobalService, rule: DestinationRule) -> bool:
