@@ -66,18 +66,23 @@ _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-serv
 
 def every(parts: Iterable[Condition]) -> Condition:
     """All of the parts, in the simplest form."""
-    kept = tuple(part for part in parts if part != ALWAYS)
-    if NEVER in kept:
-        return NEVER
-    return kept[0] if len(kept) == 1 else All(kept)
+    return _simplest(All, parts)
 
 
 def some(parts: Iterable[Condition]) -> Condition:
     """Some of the parts, in the simplest form."""
-    kept = tuple(part for part in parts if part != NEVER)
-    if ALWAYS in kept:
-        return ALWAYS
-    return kept[0] if len(kept) == 1 else AnyOf(kept)
+    return _simplest(AnyOf, parts)
+
+
+def _simplest(kind: type[All | AnyOf], parts: Iterable[Condition]) -> Condition:
+    """An empty part of the same kind says nothing, one of the other kind decides."""
+    kept = []
+    for part in parts:
+        if isinstance(part, (Check, Not)) or part.parts:
+            kept.append(part)
+        elif not isinstance(part, kind):
+            return part
+    return kept[0] if len(kept) == 1 else kind(tuple(kept))
 
 
 def no(part: Condition) -> Condition:
@@ -95,6 +100,14 @@ def narrowed(condition: Condition, of: Of, known: Condition = NEVER) -> Conditio
         return no(narrowed(condition.part, of, known))
     parts = [narrowed(part, of, known) for part in condition.parts]
     return every(parts) if isinstance(condition, All) else some(parts)
+
+
+def _looks_at(condition: Condition, of: Of) -> bool:
+    if isinstance(condition, Check):
+        return condition.of is of
+    if isinstance(condition, Not):
+        return _looks_at(condition.part, of)
+    return any(_looks_at(part, of) for part in condition.parts)
 
 
 def assumed(condition: Condition, unknown: Callable[[Check], bool], *, fits: bool) -> Condition:
@@ -223,14 +236,17 @@ class ServiceSecurity:
             return _is_of_caller(check) or (connections and check.of is Of.CLIENT_ADDRESS)
 
         def each(policies: tuple[Access, ...], *, fits: bool = False) -> tuple[Access, ...]:
-            return tuple(replace(one, when=assumed(one.when, unknown, fits=fits)) for one in policies)
+            return tuple(Access(one.name, assumed(one.when, unknown, fits=fits)) for one in policies)
 
         allow = each(self.allow, fits=True) if self.allow is not None else None
-        return replace(self, deny=each(self.deny), allow=allow, audit=each(self.audit))
+        return ServiceSecurity(deny=each(self.deny), allow=allow, audit=each(self.audit), tokens=self.tokens)
 
     def _narrowed(self, of: Of, known: Condition = NEVER) -> "ServiceSecurity":
+        if not any(_looks_at(one.when, of) for one in (*self.deny, *(self.allow or ()), *self.audit)):
+            return self
+
         def each(policies: tuple[Access, ...]) -> tuple[Access, ...]:
-            return tuple(replace(one, when=narrowed(one.when, of, known)) for one in policies)
+            return tuple(Access(one.name, narrowed(one.when, of, known)) for one in policies)
 
         allow = each(self.allow) if self.allow is not None else None
-        return replace(self, deny=each(self.deny), allow=allow, audit=each(self.audit))
+        return ServiceSecurity(deny=each(self.deny), allow=allow, audit=each(self.audit), tokens=self.tokens)

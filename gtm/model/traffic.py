@@ -67,6 +67,9 @@ class HeaderChange:
     set: tuple[tuple[str, str], ...] = ()
     remove: tuple[str, ...] = ()
 
+    def __bool__(self) -> bool:
+        return bool(self.add or self.set or self.remove)
+
 
 class PortChoice(NamedTuple):
     """A further port of a service, 0 = its first one. Where a rule names none, those that the caller's own

@@ -6,7 +6,6 @@ Pure. Finds; never mends. Stricter than Envoy where another xDS client (gRPC) wo
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain
 from sys import intern
@@ -22,6 +21,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 from envoy.extensions.transport_sockets.tls.v3 import secret_pb2, tls_pb2
 from google.protobuf import any_pb2
 
+from gtm.xds.kept import Kept
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -106,7 +106,7 @@ def _clusters(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
         return
     assigned, secrets, complete = snapshot.of(ENDPOINT), _secret_names(snapshot), _is_complete(snapshot)
     for name, resource in doubtful.items():
-        traits = _read_traits(resource.body)
+        traits = _read_traits(resource)
         if traits.is_assigned and name not in assigned and (complete or not is_local_cluster(name)):
             yield f"EnvoyCluster {name}: has no load assignment"
         for match, secret in traits.secrets:
@@ -123,7 +123,7 @@ def _assignments(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
         if cluster is None:
             yield f"load assignment {name}: belongs to no EnvoyCluster"
         else:
-            yield from _fits(name, groups, _read_traits(cluster.body))
+            yield from _fits(name, groups, _read_traits(cluster))
         # Names, as all that isn't repeated, count as they stand last.
         if (last := "".join([each for each in called if each][-1:])) != name:
             yield f"load assignment {name}: calls itself {last}"
@@ -149,9 +149,10 @@ def _pieces(resource: Resource) -> Sequence[_Piece]:
 
 def _read_piece(body: bytes) -> _Piece:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(body)
-    groups = [_read_group(group.SerializeToString(deterministic=True)) for group in message.endpoints]
+    groups = [_read_group(group.SerializeToString(deterministic=True)) for group in message.endpoints[:]]
     faults = [fault for group in groups for fault in group.faults]
-    return _Piece(message.cluster_name, tuple(groups), (*faults, *_policy(message.policy)))
+    faults += _policy(message.policy) if message.HasField("policy") else ()
+    return _Piece(message.cluster_name, tuple(groups), tuple(faults))
 
 
 _read_part = lru_cache(maxsize=1 << 14)(_read_piece)
@@ -204,14 +205,16 @@ class _Group(NamedTuple):
 def _read_group(body: bytes) -> _Group:
     """The same few localities stand in all clusters' assignments: each is read once."""
     group = endpoint_components_pb2.LocalityLbEndpoints.FromString(body)
-    peers = frozenset(peer for one in group.lb_endpoints if (peer := _peer(one)) is not None)
-    addresses = (one.endpoint.address.SerializeToString(deterministic=True) for one in group.lb_endpoints)
+    endpoints, at = group.lb_endpoints[:], group.locality
+    place, whose = (at.region, at.zone, at.sub_zone), list(map(_peer, endpoints))
+    peers = frozenset(peer for peer in whose if peer is not None)
+    addresses = (one.endpoint.address.SerializeToString(deterministic=True) for one in endpoints)
     return _Group(
         level=group.priority,
-        place=(group.locality.region, group.locality.zone, group.locality.sub_zone),
+        place=place,
         weight=group.load_balancing_weight.value,
         site=_site(peers, tuple(addresses)),
-        faults=tuple(_locality(group)),
+        faults=tuple(_locality("/".join(place), endpoints, whose)),
     )
 
 
@@ -251,11 +254,12 @@ def _addresses(groups: Groups) -> Iterator[str]:
             yield "an endpoint has no address"
 
 
-def _locality(group: endpoint_components_pb2.LocalityLbEndpoints) -> Iterator[str]:
-    place = f"{group.locality.region}/{group.locality.zone}/{group.locality.sub_zone}"
+def _locality(
+    place: str, endpoints: Sequence[endpoint_components_pb2.LbEndpoint], whose: Sequence[str | None]
+) -> Iterator[str]:
     weights = [
         endpoint.load_balancing_weight.value
-        for endpoint in group.lb_endpoints
+        for endpoint in endpoints
         if endpoint.HasField("load_balancing_weight")
     ]
     if 0 in weights:
@@ -264,8 +268,8 @@ def _locality(group: endpoint_components_pb2.LocalityLbEndpoints) -> Iterator[st
         yield f"locality {place}: weights of endpoints sum to {sum(weights)}, above {MAX_WEIGHTS}"
     draining = [
         endpoint.health_status == health_check_pb2.DRAINING
-        for endpoint in group.lb_endpoints
-        if _peer(endpoint) != LOCAL_ZONE  # own endpoints are replaced one by one
+        for endpoint, peer in zip(endpoints, whose, strict=True)
+        if peer != LOCAL_ZONE  # own endpoints are replaced one by one
     ]
     if any(draining) and not all(draining):
         # Envoy leaves draining hosts out of the count, so all load stays on the others.
@@ -281,8 +285,7 @@ def _policy(policy: endpoint_pb2.ClusterLoadAssignment.Policy) -> Iterator[str]:
         yield "endpoints would be removed when their time is over, though nobody said they are gone"
 
 
-@dataclass(frozen=True, slots=True)
-class _Traits:
+class _Traits(NamedTuple):
     """Of an EnvoyCluster: whether it waits for an assignment, the secrets it names, by match, whose endpoints
     it has a transport socket for, and how it treats localities."""
 
@@ -290,30 +293,43 @@ class _Traits:
     secrets: tuple[tuple[str, str], ...]
     peers: frozenset[str]
     weighs_localities: bool
-    ejects_all: bool
+    ejects: bool
+    says_how_many: bool
 
 
 @lru_cache(maxsize=1 << 14)
-def _read_traits(body: bytes) -> _Traits:
+def _read_traits(resource: Resource) -> _Traits:
+    """The way to a peer is a part of all its services' EnvoyClusters, and is read once."""
+    *common, own = resource.parts
+    parts = [*map(_TRAITS.__getitem__, common), _traits_of(own)]
+    assigned, secrets, peers, weighs, ejects, says = zip(*parts, strict=True)
+    named, known = tuple(chain.from_iterable(secrets)), frozenset[str]().union(*peers)
+    return _Traits(any(assigned), named, known, any(weighs), any(ejects), any(says))
+
+
+def _traits_of(body: bytes) -> _Traits:
     cluster = cluster_pb2.Cluster.FromString(body)
-    matches = [match.match.fields for match in cluster.transport_socket_matches]
+    sockets = cluster.transport_socket_matches[:]
+    matches = [match.match.fields for match in sockets]
     outlier = cluster.outlier_detection
     return _Traits(
         is_assigned=cluster.HasField("eds_cluster_config"),
         secrets=tuple(
             (match.name, secret)
-            for match in cluster.transport_socket_matches
+            for match in sockets
             for secret in _tls_secrets(match.transport_socket.typed_config)
         ),
         peers=frozenset(
             intern(fields[PEER_LABEL].string_value) for fields in matches if PEER_LABEL in fields
         ),
         weighs_localities=cluster.common_lb_config.HasField("locality_weighted_lb_config"),
-        ejects_all=not cluster.HasField("outlier_detection")
+        ejects=cluster.HasField("outlier_detection"),
         # Less than all is a document's wish; unset is Envoy's own tenth, which nobody has asked for.
-        or outlier.HasField("max_ejection_percent")
-        or outlier.always_eject_one_host.value,
+        says_how_many=outlier.HasField("max_ejection_percent") or outlier.always_eject_one_host.value,
     )
+
+
+_TRAITS = Kept(_traits_of)
 
 
 def _fits(name: str, groups: Groups, traits: _Traits) -> Iterator[str]:
@@ -327,7 +343,7 @@ def _fits(name: str, groups: Groups, traits: _Traits) -> Iterator[str]:
     levels = {group.level for group in groups}
     if len(levels) < len(groups) and not traits.weighs_localities:
         yield f"EnvoyCluster {name}: ignores the weights of localities"
-    if len(levels) > 1 and not traits.ejects_all:
+    if len(levels) > 1 and traits.ejects and not traits.says_how_many:
         yield f"EnvoyCluster {name}: may not eject every endpoint, so failing ones keep their traffic"
 
 
@@ -349,10 +365,11 @@ def _listeners(snapshot: XdsSnapshot) -> Iterator[str]:
 
 
 def _routes(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
-    there = snapshot.of(CLUSTER).keys()
+    there = set(snapshot.of(CLUSTER) if doubtful else ())
     for name, resource in doubtful.items():
         hosts = read_hosts(resource)
-        for domain, count in Counter(chain.from_iterable(host.listed for host in hosts)).items():
+        listed = [domain for host in hosts for domain in host.listed]
+        for domain, count in Counter(listed).items() if len(set(listed)) < len(listed) else ():
             if count > 1:
                 yield f"route configuration {name}: the authority {domain} stands {count} times"
         for host in hosts:

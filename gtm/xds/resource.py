@@ -13,9 +13,11 @@ from operator import attrgetter
 from typing import Any
 
 from gtm.model.ids import Position
+from gtm.xds.kept import Kept
 
 _DIGEST_BYTES = 16
 _DIGEST_RANGE = 1 << (8 * _DIGEST_BYTES)
+_HASHES = Kept(lambda part: hashlib.sha256(part).digest())
 
 _PREFIX = "type.googleapis.com/"
 CLUSTER = _PREFIX + "envoy.config.cluster.v3.Cluster"
@@ -102,8 +104,11 @@ def make_resource(type_url: str, name: str, message: Any) -> Resource:
 
 
 def resource_of(type_url: str, name: str, body: bytes | Sequence[bytes]) -> Resource:
-    """A resource from a message serialised already, whole or in parts."""
-    hashed = hashlib.sha256(body if isinstance(body, bytes) else b"".join(body))
+    """A resource from a message serialised already, whole or in parts.
+
+    Of parts the version is a hash of their hashes, since few parts make up many resources.
+    """
+    hashed = hashlib.sha256(body if isinstance(body, bytes) else b"".join(map(_HASHES.__getitem__, body)))
     return Resource(type_url, name, hashed.hexdigest()[:16], body)
 
 

@@ -8,15 +8,14 @@ only once in a configuration, else Envoy refuses all of it.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
+from itertools import chain
 
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import ServiceKey
+from gtm.xds.kept import Kept
 from gtm.xds.resource import ROUTE, Resource, make_resource
 from gtm.xds.resources.names import is_service
-
-_KEPT_BYTES = 1 << 12
-"""Of a larger virtual host nothing is kept, so that all that are, former versions too, stay below 64 MiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,36 +68,38 @@ def read_hosts(resource: Resource) -> list[Host]:
     The same ones stand in the configurations of all clusters and gateways, and in the next version of each:
     one that was read lately isn't read again.
     """
-    return [
-        host
-        for part in resource.parts
-        for host in (_kept_part if len(part) <= _KEPT_BYTES else _read_part)(part)
-    ]
+    if len(resource.parts) > 1:
+        return list(chain.from_iterable(map(_PARTS.__getitem__, resource.parts)))
+    hosts = route_pb2.RouteConfiguration.FromString(resource.body).virtual_hosts
+    return [_HOSTS[host.SerializeToString(deterministic=True)] for host in hosts]
 
 
-def _read_part(part: bytes) -> tuple[Host, ...]:
-    message = route_pb2.RouteConfiguration.FromString(part)
-    bodies = (host.SerializeToString(deterministic=True) for host in message.virtual_hosts)
-    return tuple((_kept_host if len(body) <= _KEPT_BYTES else _read_host)(body) for body in bodies)
+def _read_part(part: bytes) -> list[Host]:
+    hosts = route_pb2.RouteConfiguration.FromString(part).virtual_hosts
+    return [_host(host, host.SerializeToString(deterministic=True)) for host in hosts[:]]
 
 
-def _read_host(body: bytes) -> Host:
-    host = route_components_pb2.VirtualHost.FromString(body)
-    listed, clusters = tuple(host.domains), frozenset(clusters_of(host))
+def _host(host: route_components_pb2.VirtualHost, body: bytes) -> Host:
+    listed, clusters = tuple(host.domains[:]), frozenset(clusters_of(host))
     return Host(name=host.name, body=body, listed=listed, domains=frozenset(listed), clusters=clusters)
 
 
-_kept_part = lru_cache(maxsize=1 << 12)(_read_part)
-_kept_host = lru_cache(maxsize=1 << 12)(_read_host)
+_PARTS = Kept(_read_part)
+_HOSTS = Kept(lambda body: _host(route_components_pb2.VirtualHost.FromString(body), body))
 
 
 def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
     """Names of the EnvoyClusters that a virtual host's routes lead to, each once, sorted."""
     found = set()
-    for route in host.routes:
+    # Slices are lists: protobuf ends each loop over its own containers by an exception, which is slow.
+    for route in host.routes[:]:
         action = route.route
-        found |= {action.cluster, *(part.name for part in action.weighted_clusters.clusters)}
-        found |= {mirror.cluster for mirror in action.request_mirror_policies}
+        if name := action.cluster:
+            found.add(name)
+        elif action.HasField("weighted_clusters"):
+            found.update(part.name for part in action.weighted_clusters.clusters)
+        if mirrors := action.request_mirror_policies:
+            found.update(mirror.cluster for mirror in mirrors)
     return sorted(found - {""})
 
 

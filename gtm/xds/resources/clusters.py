@@ -19,7 +19,7 @@ from gtm.model.ids import ClusterName
 from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_of
 from gtm.xds.resources import names, outside, transport, treatment
 from gtm.xds.resources.policy import ServicePolicy
-from gtm.xds.resources.wrap import boolean, from_stream, pack, seconds, uint32
+from gtm.xds.resources.wrap import boolean, from_stream, seconds, uint32
 
 PEER_LABEL = "gw"
 """Key of the endpoint metadata that picks the transport socket."""
@@ -51,13 +51,19 @@ def egress(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = ""
     # HTTP says itself which service it is for; what isn't HTTP says it by the server name.
     protocols = ("h2",) if _speaks_http2(policy, subset) else ()
     host = "" if policy.speaks == "http" else names.tcp_host(policy.service, policy.port, subset)
-    cluster.transport_socket.CopyFrom(transport.to_nobody())
-    tls = _tls(policy, subset)
-    own = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
-    _match(cluster, own, names.LOCAL_ZONE, transport.to_endpoint(tls, _protocols(policy, subset)))
+    cluster.MergeFromString(_to_own(_tls(policy, subset), tuple(_protocols(policy, subset))))
     # Joined without parsing: serialised messages one behind the other are their merger.
     ways = [_to_peer(peer, protocols, host) for peer in peers]
-    return resource_of(CLUSTER, name, b"".join([*ways, cluster.SerializeToString(deterministic=True)]))
+    return resource_of(CLUSTER, name, [*ways, cluster.SerializeToString(deterministic=True)])
+
+
+@lru_cache(maxsize=1 << 8)
+def _to_own(tls: ClientTlsPart | None, protocols: tuple[str, ...]) -> bytes:
+    """A serialised EnvoyCluster with nothing but the way to own endpoints, and none to unknown ones."""
+    cluster = cluster_pb2.Cluster(transport_socket=transport.to_nobody())
+    own = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
+    _match(cluster, own, names.LOCAL_ZONE, transport.to_endpoint(tls, protocols))
+    return bytes(cluster.SerializeToString())
 
 
 @lru_cache(maxsize=1 << 12)
@@ -153,7 +159,7 @@ def _base(name: str, policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
         treatment.treat_protocol(options, rule)
         if policy.outside is not None:
             outside.keep_ours(options)
-        cluster.typed_extension_protocol_options[_HTTP_OPTIONS].CopyFrom(pack(options))
+        cluster.typed_extension_protocol_options[_HTTP_OPTIONS].Pack(options, deterministic=True)
     if policy.numbered:
         # Nor does an agent know otherwise which of its endpoints' ports is meant.
         told = cluster.metadata.filter_metadata[names.PORT_METADATA].fields
@@ -189,12 +195,13 @@ def _match(cluster: cluster_pb2.Cluster, name: str, label: str, socket: base_pb2
 
 def _protocol(*, http2: bool) -> http_protocol_options_pb2.HttpProtocolOptions:
     # Explicit: automatic selection is refused in a cluster that also has a plaintext match.
-    explicit = http_protocol_options_pb2.HttpProtocolOptions.ExplicitHttpConfig()
+    options = http_protocol_options_pb2.HttpProtocolOptions()
+    explicit = options.explicit_http_config
     if http2:
         explicit.http2_protocol_options.SetInParent()
     else:
         explicit.http_protocol_options.SetInParent()
-    return http_protocol_options_pb2.HttpProtocolOptions(explicit_http_config=explicit)
+    return options
 
 
 def breakers() -> circuit_breaker_pb2.CircuitBreakers:

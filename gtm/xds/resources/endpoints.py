@@ -8,7 +8,6 @@ priorities are dense, weights are always set, and the overprovisioning factor le
 from collections.abc import Collection, Sequence
 from enum import StrEnum
 from functools import lru_cache
-from hashlib import sha256
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -18,7 +17,7 @@ from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.reason import Reason
-from gtm.xds.resource import ENDPOINT, Resource
+from gtm.xds.resource import ENDPOINT, Resource, resource_of
 from gtm.xds.resources.clusters import PEER_LABEL
 from gtm.xds.resources.names import LOCAL_ZONE, REASON_METADATA, gateway_host
 from gtm.xds.resources.wrap import uint32
@@ -88,8 +87,9 @@ class Place:
         """The part of a serialised assignment that gives it this weight at this priority."""
         found = self._groups.get((level, weight, why))
         if found is None:
-            message = endpoint_pb2.ClusterLoadAssignment(endpoints=[self._message])
-            (group,) = message.endpoints
+            message = endpoint_pb2.ClusterLoadAssignment()
+            group = message.endpoints.add()
+            group.CopyFrom(self._message)
             group.priority = level
             group.load_balancing_weight.value = weight
             # Without endpoints it is the own cluster: the agent gives it to those that it fills in.
@@ -161,18 +161,8 @@ def usable(address: str, port: int) -> bool:
 
 
 def load_assignment(name: str, localities: Sequence[bytes]) -> Resource:
-    """The assignment of one EnvoyCluster, from localities as `serialised` makes them.
-
-    Its version is a hash of its parts' hashes, since few parts make up many assignments.
-    """
-    parts = (_head(name), *localities, _POLICY)
-    version = sha256(b"".join(map(_hashed, parts))).hexdigest()[:16]
-    return Resource(ENDPOINT, name, version, parts)
-
-
-@lru_cache(maxsize=1 << 14)
-def _hashed(part: bytes) -> bytes:
-    return sha256(part).digest()
+    """The assignment of one EnvoyCluster, from localities as `serialised` makes them."""
+    return resource_of(ENDPOINT, name, (_head(name), *localities, _POLICY))
 
 
 def serialised(priorities: Sequence[Sequence[Share]]) -> list[bytes]:

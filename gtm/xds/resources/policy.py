@@ -170,6 +170,17 @@ class ServicePolicy:
         own = (self.security, self.entrance)
         return bool(self.elsewhere or self.by_port) or any(each.restricts or each.tokens for each in own)
 
+    @property
+    def is_even(self) -> bool:
+        """Whether the same plainly holds on all ways: rules lead nowhere else and change no request."""
+        rules = [rule for group in self.traffic for rule in group.rules]
+        return not (
+            self.elsewhere
+            or self.by_port
+            or any(rule.rewrite or rule.request for rule in rules)
+            or any(way.request or way.service != self.service for rule in rules for way in rule.destinations)
+        )
+
     def _held(self, key: ServiceKey | None, cluster: str = "") -> ServiceSecurity:
         if (found := dict(self.by_port).get(cluster)) is not None:
             return found

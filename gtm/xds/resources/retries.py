@@ -5,7 +5,7 @@ Most routes of a fleet do alike, so each way is made once and kept serialised.
 """
 
 from collections.abc import Iterator
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
@@ -15,7 +15,7 @@ from envoy.type.matcher.v3 import regex_pb2, string_pb2
 from gtm.model.traffic import Field, Match, Retry, Rule
 from gtm.xds.resources.names import UNSERVED_HEADER
 from gtm.xds.resources.policy import Waits
-from gtm.xds.resources.wrap import pack, seconds, uint32
+from gtm.xds.resources.wrap import pack, seconds, set_seconds, uint32
 
 IDEMPOTENT = ("DELETE", "GET", "HEAD", "OPTIONS", "PUT", "TRACE")
 """Methods that may be sent twice (RFC 9110, 9.2.2)."""
@@ -27,49 +27,42 @@ _Try = tuple[str, list[route_components_pb2.HeaderMatcher], route_components_pb2
 """Its name, what the method must be, and how often what is tried again."""
 
 
-def outward(waits: Waits, rule: Rule, match: Match) -> Iterator[route_components_pb2.Route]:
-    """A route for each kind of method that a match lets through, with nothing but its name, what the method
-    must be, time-outs and retries."""
+def wait(action: route_components_pb2.RouteAction, timeout_s: float, idle_s: float) -> None:
+    """Have it wait so long for an answer, and for the next byte."""
+    set_seconds(action.timeout, timeout_s)
+    set_seconds(action.idle_timeout, idle_s)
+
+
+def outward(waits: Waits, rule: Rule, match: Match) -> tuple[tuple[str, bytes], ...]:
+    """For each kind of method that a match lets through a name, and a serialised route with nothing but what
+    the method must be, and retries."""
     methods = frozenset(field.text.value for field in match.headers if _is_exact_method(field))
-    return map(route_components_pb2.Route.FromString, _outward(waits, rule.retry, rule.timeout_s, methods))
+    return _outward(rule.retry, waits.try_s(rule.timeout_s), methods)
 
 
-def inward(timeout_s: float, idle_s: float) -> route_components_pb2.RouteAction:
-    """Of an ingress, which tries again only what no endpoint can have seen."""
-    return route_components_pb2.RouteAction.FromString(_inward(timeout_s, idle_s))
+@cache
+def inward() -> bytes:
+    """The serialised policy of an ingress, which tries again only what no endpoint can have seen."""
+    return bytes(_retry(_ALWAYS_SAFE, None, 2, spread=False).SerializeToString())
 
 
 @lru_cache(maxsize=1 << 10)
 def _outward(
-    waits: Waits, wish: Retry | None, timeout_s: float | None, methods: frozenset[str]
-) -> tuple[bytes, ...]:
+    wish: Retry | None, try_s: float | None, methods: frozenset[str]
+) -> tuple[tuple[str, bytes], ...]:
     found = []
-    for name, asked, retry in _tries(waits, wish, timeout_s, methods):
-        way = route_components_pb2.Route(name=name, match=route_components_pb2.RouteMatch(headers=asked))
-        way.route.timeout.CopyFrom(seconds(timeout_s if timeout_s is not None else waits.request_s))
-        way.route.idle_timeout.CopyFrom(seconds(waits.idle_s))
+    for name, asked, retry in _tries(wish, try_s, methods):
+        way = route_components_pb2.Route(match=route_components_pb2.RouteMatch(headers=asked))
         if retry is not None:
             way.route.retry_policy.CopyFrom(retry)
             if wish is None or wish.per_try_s is None:
                 # Who is slow isn't frozen: a try goes on beside the next, and the first answer counts.
                 way.route.hedge_policy.hedge_on_per_try_timeout = retry.HasField("per_try_timeout")
-        found.append(way.SerializeToString())
+        found.append((name, way.SerializeToString()))
     return tuple(found)
 
 
-@lru_cache(maxsize=1 << 10)
-def _inward(timeout_s: float, idle_s: float) -> bytes:
-    action = route_components_pb2.RouteAction(
-        timeout=seconds(timeout_s),
-        idle_timeout=seconds(idle_s),
-        retry_policy=_retry(_ALWAYS_SAFE, None, 2, spread=False),
-    )
-    return bytes(action.SerializeToString())
-
-
-def _tries(
-    waits: Waits, wish: Retry | None, timeout_s: float | None, methods: frozenset[str]
-) -> Iterator[_Try]:
+def _tries(wish: Retry | None, try_s: float | None, methods: frozenset[str]) -> Iterator[_Try]:
     if wish is not None and not wish.attempts:
         yield "", [], None
         return
@@ -80,7 +73,7 @@ def _tries(
         policy_of_all = _retry(",".join(sorted(always)), own, count, spread=True, codes=wish.codes)
         yield "", [], _paced(policy_of_all, wish)
         return
-    per_try = own if own is not None else waits.try_s(timeout_s)
+    per_try = own if own is not None else try_s
     full, safe = (",".join([each, *(wish.further if wish is not None else ())]) for each in (_FULL, _SAFE))
     if not methods or methods & set(IDEMPOTENT):
         yield "idempotent", [_methods()], _paced(_retry(full, per_try, count, spread=True), wish)

@@ -7,12 +7,12 @@ priorities aren't routing's business but the load assignment's.
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import Way
 from gtm.model.traffic import Destination, Field, Match, PortChoice, Rule, Text
@@ -40,7 +40,7 @@ from gtm.xds.resources.names import (
     UNSERVED_HEADER,
     ListenerName,
 )
-from gtm.xds.resources.policy import ServicePolicy, Waits
+from gtm.xds.resources.policy import ServicePolicy
 from gtm.xds.resources.wrap import boolean
 
 _LOOP = 508
@@ -88,10 +88,10 @@ def virtual_hosts(policy: ServicePolicy) -> VirtualHosts:
 
 
 def _of_guest(policy: ServicePolicy, host: str) -> route_components_pb2.VirtualHost:
-    if host not in policy.strays:
-        return _for_clients(policy, (host,), host)
-    found = _for_clients(policy.astray, (host,), host)
-    if any(names.service_of(name) == policy.service for name, *_ in _ways(found)):
+    found = _host(host, (host,), _outward(policy, _seen(policy, (host,), ListenerName.PUBLIC)))
+    is_stray = host in policy.strays
+    _for_clients(found, policy.astray if is_stray else policy)
+    if is_stray and any(names.service_of(name) == policy.service for name, *_ in _ways(found)):
         # Somebody's rule for every host leads there from this one, too.
         limits.restrict(found, policy.limits, "public")
     return found
@@ -99,6 +99,8 @@ def _of_guest(policy: ServicePolicy, host: str) -> route_components_pb2.VirtualH
 
 def _guests(policy: ServicePolicy) -> list[str]:
     """Hosts that no service has and rules of this one are for."""
+    if not policy.guests:
+        return []
     ruled = {
         host
         for group in policy.traffic
@@ -127,13 +129,17 @@ def _of_port(policy: ServicePolicy) -> _Hosts:
     """As if the service had one port alone."""
     if policy.speaks != "http":
         return _elsewhere(policy)
-    inside = _outward(policy, policy.domains, ListenerName.EGRESS)
-    inside.routes.insert(0, loop_guard())
+    seen = _seen(policy, policy.domains, ListenerName.EGRESS)
+    seen_outside = _seen(policy, policy.public_domains, ListenerName.PUBLIC)
+    ways = _outward(policy, seen)
+    inside = _host(str(policy.service), policy.domains, _guarded() + ways)
     if policy.is_guarded:
         _protect_inside(inside, policy)
     if policy.copied:
         rules.withhold_copies(inside, policy.may_copy_inside)
-    outside = _for_clients(policy, policy.public_domains, str(policy.service))
+    ways = ways if seen_outside == seen else _outward(policy, seen_outside)
+    outside = _host(str(policy.service), policy.public_domains, ways)
+    _for_clients(outside, policy)
     outside.virtual_clusters.extend(clients.virtual_clusters(policy.localities))
     arriving = _inward(policy)
     security.protect(arriving, policy.security)
@@ -152,7 +158,7 @@ def _protect_inside(host: route_components_pb2.VirtualHost, policy: ServicePolic
     """Have an egress side refuse what an ingress would, whoever calls: own endpoints are behind none."""
     held = policy.for_callers()
     security.protect(host, held)
-    for cluster, way, change in _ways(host):
+    for cluster, way, change in () if policy.is_even else _ways(host):
         if (there := policy.for_callers(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
             security.prepare_for(host, there)
@@ -162,15 +168,11 @@ def _protect_inside(host: route_components_pb2.VirtualHost, policy: ServicePolic
             security.protect_way(route, ServiceSecurity(tokens=held.tokens), held, changed.UNCHANGED)
 
 
-def _for_clients(
-    policy: ServicePolicy, domains: tuple[str, ...], name: str
-) -> route_components_pb2.VirtualHost:
-    """What a public side does with requests for these authorities."""
-    host = _outward(policy, domains, ListenerName.PUBLIC)
-    host.name = name
+def _for_clients(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
+    """Add what a public side does with requests beside routing them."""
     held = policy.for_clients()
     security.protect(host, held)
-    for cluster, way, change in _ways(host) if policy.is_guarded else ():
+    for cluster, way, change in _ways(host) if policy.is_guarded and not policy.is_even else ():
         if (there := policy.for_clients(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
             security.prepare_for(host, there)
@@ -179,7 +181,6 @@ def _for_clients(
     limits.restrict(host, policy.limits, "public")
     observe.mark(host, policy.telemetry.of(Way.CLIENT))
     _hash(host, policy)
-    return host
 
 
 def _elsewhere(policy: ServicePolicy) -> _Hosts:
@@ -277,7 +278,9 @@ def _hash(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None
 
 
 def _alone(host: route_components_pb2.VirtualHost) -> bytes:
-    body: bytes = route_pb2.RouteConfiguration(virtual_hosts=[host]).SerializeToString(deterministic=True)
+    message = route_pb2.RouteConfiguration()
+    message.virtual_hosts.add().CopyFrom(host)
+    body: bytes = message.SerializeToString(deterministic=True)
     return body
 
 
@@ -290,14 +293,23 @@ def _configuration(message: route_pb2.RouteConfiguration, hosts: list[bytes]) ->
     return resource_of(ROUTE, name, [head, *hosts, rest])
 
 
-def _outward(
-    policy: ServicePolicy, domains: tuple[str, ...], side: ListenerName
-) -> route_components_pb2.VirtualHost:
-    host = route_components_pb2.VirtualHost(
-        name=str(policy.service),
-        domains=domains,
-        response_headers_to_remove=[UNSERVED_HEADER],
-    )
+def _host(name: str, domains: tuple[str, ...], ways: bytes = b"") -> route_components_pb2.VirtualHost:
+    """`ways` is a serialised one with nothing but routes."""
+    host = route_components_pb2.VirtualHost.FromString(ways)
+    host.name = name
+    host.domains.extend(domains)
+    # Only a gateway may say "unserved", never a backend behind it, and only to the gateway before it.
+    host.response_headers_to_remove.append(UNSERVED_HEADER)
+    return host
+
+
+_Seen = list[tuple[list[str], list[tuple[Rule, Match]]]]
+"""Rules with each of their matches, behind the authorities that they are for; none = all."""
+
+
+def _seen(policy: ServicePolicy, domains: tuple[str, ...], side: ListenerName) -> _Seen:
+    """The rules that count for these authorities at a side; mostly the same at both."""
+    seen: _Seen = []
     for group in policy.traffic:
         named = [domain for domain in domains if domain in group.hosts]
         found = [
@@ -306,31 +318,31 @@ def _outward(
             for match in rule.matches
             if _is_seen(match, side, policy.port)
         ]
-        if not named or not found:
-            continue
-        only = [] if len(named) == len(domains) else [_authority(named)]
+        if named and found:
+            seen.append((named if len(named) < len(domains) else [], found))
+    return seen
+
+
+def _outward(policy: ServicePolicy, seen: _Seen) -> bytes:
+    """A serialised virtual host with nothing but routes."""
+    host = route_components_pb2.VirtualHost()
+    for named, found in seen:
+        first = len(host.routes)
         for rule, match in found:
-            host.routes.extend(_ruled(policy, rule, match, only))
-        if only or policy.further:
+            _add_ruled(host, policy, rule, match)
+        if named or policy.further:
             # What comes behind is for other hosts, or for another port.
             unmatched = _answer("unmatched", _NOT_FOUND, "no route of the rules for this host fits\n")
-            unmatched.match.CopyFrom(rules.route_match(Match(), only))
+            unmatched.match.prefix = "/"
             host.routes.append(unmatched)
-        if not only:
-            return host
-    for route in map(route_components_pb2.Route.FromString, _unruled(policy.waits, policy.beyond)):
-        route.route.cluster = names.egress_cluster(policy.service, "", policy.beyond)
-        host.routes.append(route)
-    return host
-
-
-@lru_cache(maxsize=1 << 8)
-def _unruled(waits: Waits, beyond: int) -> tuple[bytes, ...]:
-    """Serialised routes where nobody wrote a rule. Services differ in the EnvoyCluster alone."""
-    some = ServicePolicy(
-        service=ServiceKey("", ""), domains=(), waits=waits, port=beyond, further=bool(beyond)
-    )
-    return tuple(route.SerializeToString() for route in _ruled(some, _PLAIN, Match(), []))
+        if not named:
+            break
+        only = _authority(named)
+        for route in host.routes[first:]:
+            route.match.headers.append(only)
+    else:
+        _add_ruled(host, policy, _PLAIN, Match())
+    return bytes(host.SerializeToString())
 
 
 def _is_seen(match: Match, side: ListenerName, port: int) -> bool:
@@ -345,46 +357,43 @@ def _authority(domains: list[str]) -> route_components_pb2.HeaderMatcher:
     return rules.header(Field(":authority", Text("regex", f"(?i:{escaped})(?::[0-9]+)?")))
 
 
-def _ruled(
-    policy: ServicePolicy,
-    rule: Rule,
-    match: Match,
-    only: list[route_components_pb2.HeaderMatcher],
-) -> Iterator[route_components_pb2.Route]:
-    """The routes that one match of a rule comes to, the first that fits counts."""
+def _add_ruled(
+    host: route_components_pb2.VirtualHost, policy: ServicePolicy, rule: Rule, match: Match
+) -> None:
+    """Add the routes that one match of a rule comes to, the first that fits counts."""
     rule = rule.at(policy.beyond) if policy.further else rule
-    there = [each for each in rule.destinations if each.service is not None]
-    here = rule.destinations or (Destination(service=policy.service, port=PortChoice(policy.beyond)),)
-    for asked, redirect in rules.redirects(rule.redirect):
-        yield _finish(route_components_pb2.Route(redirect=redirect), rule, match, [*asked, *only])
     if rule.redirect is not None:
+        for asked, redirect in rules.redirects(rule.redirect):
+            _finish(host.routes.add(redirect=redirect), rule, match).match.headers.extend(asked)
         return
     if rule.answer is not None:
-        yield _finish(_answer("", rule.answer.status, rule.answer.body), rule, match, only)
+        host.routes.append(_finish(_answer("", rule.answer.status, rule.answer.body), rule, match))
         return
-    if rule.destinations and len(there) < len(rule.destinations):
-        refusal = _finish(_answer("", rule.missing, "this destination isn't there\n"), rule, match, only)
+    ways = rule.destinations or (Destination(service=policy.service, port=PortChoice(policy.beyond)),)
+    there = [each for each in ways if each.service is not None]
+    if len(there) < len(ways):
+        refusal = _finish(_answer("", rule.missing, "this destination isn't there\n"), rule, match)
         if there:
-            gone = sum(each.weight for each in rule.destinations if each.service is None)
-            total = sum(each.weight for each in rule.destinations)
+            gone = sum(each.weight for each in ways if each.service is None)
+            total = sum(each.weight for each in ways)
             refusal.match.runtime_fraction.CopyFrom(rules.part_of_requests(gone, total))
-        yield refusal
-    if there or not rule.destinations:
-        onward = rules.forward(rule, there or here, policy.service)
-        for way in retries.outward(policy.waits_at(there or here), rule, match):
-            way.route.MergeFrom(onward)
-            rules.tell_next(way, rule, there or here, policy.service)
-            yield _finish(way, rule, match, [*way.match.headers, *only])
+        host.routes.append(refusal)
+    if there:
+        onward, waits = route_components_pb2.Route(), policy.waits_at(there)
+        rules.forward(onward, rule, there, policy.service)
+        retries.wait(
+            onward.route, waits.request_s if rule.timeout_s is None else rule.timeout_s, waits.idle_s
+        )
+        common = _finish(onward, rule, match).SerializeToString()
+        for name, tries in retries.outward(waits, rule, match):
+            route = host.routes.add()
+            route.MergeFromString(common + tries)
+            route.name = "/".join(filter(None, (rule.name, name)))
 
 
-def _finish(
-    route: route_components_pb2.Route,
-    rule: Rule,
-    match: Match,
-    extra: list[route_components_pb2.HeaderMatcher],
-) -> route_components_pb2.Route:
-    route.name = "/".join(part for part in (rule.name, route.name) if part)
-    route.match.CopyFrom(rules.route_match(match, extra))
+def _finish(route: route_components_pb2.Route, rule: Rule, match: Match) -> route_components_pb2.Route:
+    route.name = rule.name
+    rules.ask(route.match, match)
     rules.change_headers(route, rule.request, rule.response)
     rules.per_route(rule, route)
     return route
@@ -393,31 +402,20 @@ def _finish(
 def _inward(policy: ServicePolicy) -> route_components_pb2.VirtualHost:
     waits = [policy.waits.request_s, *([policy.longest_s] if policy.longest_s is not None else [])]
     longest = 0.0 if 0.0 in waits else max(waits)
-    ways = [
-        (subset, [rules.header(Field(SUBSET_HEADER, Text("exact", names.chosen(subset, policy.beyond))))])
-        for subset in policy.subsets
-    ]
-    return route_components_pb2.VirtualHost(
-        name=str(policy.service),
-        domains=policy.domains,
-        # A subset that isn't known here any more is served by the whole service.
-        routes=[_local(policy, subset, matchers, longest) for subset, matchers in [*ways, ("", [])]],
-        request_headers_to_remove=[SERVICE_HEADER, SUBSET_HEADER],
-        # Only this gateway may say "unserved", never a backend behind it.
-        response_headers_to_remove=[UNSERVED_HEADER],
-    )
-
-
-def _local(
-    policy: ServicePolicy, subset: str, matchers: list[route_components_pb2.HeaderMatcher], longest: float
-) -> route_components_pb2.Route:
-    action = retries.inward(longest, policy.waits.idle_s)
-    action.cluster = policy.local_cluster(subset)
-    return route_components_pb2.Route(
-        name=f"local/{subset}" if subset else "local",
-        match=route_components_pb2.RouteMatch(prefix="/", headers=matchers),
-        route=action,
-    )
+    host = _host(str(policy.service), policy.domains)
+    host.request_headers_to_remove.extend((SERVICE_HEADER, SUBSET_HEADER))
+    # A subset that isn't known here any more is served by the whole service.
+    for subset in (*policy.subsets, ""):
+        route = host.routes.add(name=f"local/{subset}" if subset else "local")
+        route.match.prefix = "/"
+        if subset:
+            chosen = Text("exact", names.chosen(subset, policy.beyond))
+            route.match.headers.append(rules.header(Field(SUBSET_HEADER, chosen)))
+        action = route.route
+        action.cluster = policy.local_cluster(subset)
+        action.retry_policy.MergeFromString(retries.inward())
+        retries.wait(action, longest, policy.waits.idle_s)
+    return host
 
 
 def _answer(name: str, status: int, body: str | bytes) -> route_components_pb2.Route:
@@ -435,3 +433,9 @@ def loop_guard() -> route_components_pb2.Route:
     present = rules.header(Field(SOURCE_HEADER, Text("present")))
     route.match.CopyFrom(route_components_pb2.RouteMatch(prefix="/", headers=[present]))
     return route
+
+
+@cache
+def _guarded() -> bytes:
+    """A serialised virtual host with nothing but that."""
+    return bytes(route_components_pb2.VirtualHost(routes=[loop_guard()]).SerializeToString())

@@ -5,7 +5,7 @@ A request that is led to another service, or whose authority is rewritten, names
 gateway by a header: the authority doesn't any more.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 
 from envoy.config.core.v3 import base_pb2
@@ -41,13 +41,13 @@ CORS_FILTER = "envoy.filters.http.cors"
 _Append = base_pb2.HeaderValueOption
 
 
-def route_match(match: Match, extra: Iterable[parts.HeaderMatcher] = ()) -> parts.RouteMatch:
-    """What a request must look like, and these headers too."""
+def ask(message: parts.RouteMatch, match: Match) -> None:
+    """Fill in what a request must look like."""
     path = match.path or Text("prefix", "/")
-    message = parts.RouteMatch(
-        headers=[*(header(field) for field in match.headers), *extra],
-        query_parameters=[_query(field) for field in match.queries],
-    )
+    for field in match.headers:
+        message.headers.append(header(field))
+    for field in match.queries:
+        message.query_parameters.append(_query(field))
     for claim in match.claims:
         plain = None if claim.text.kind == "present" else string_match(claim.text)
         message.dynamic_metadata.append(security.claim_matcher(claim.path, plain, invert=claim.invert))
@@ -63,7 +63,6 @@ def route_match(match: Match, extra: Iterable[parts.HeaderMatcher] = ()) -> part
         message.prefix = path.value if path.kind == "prefix" else "/"
     if match.ignore_case:
         message.case_sensitive.value = False
-    return message
 
 
 def header(field: Field) -> parts.HeaderMatcher:
@@ -94,29 +93,21 @@ def string_match(text: Text) -> string_pb2.StringMatcher:
     return string_pb2.StringMatcher(safe_regex=regex_pb2.RegexMatcher(regex=expression))
 
 
-def forward(rule: Rule, found: Sequence[Destination], home: ServiceKey) -> parts.RouteAction:
-    """The way to the destinations there are; `home` is the service whose virtual host this is."""
-    action = parts.RouteAction(
-        request_mirror_policies=[_mirror(each) for each in rule.mirrors],
-    )
+def forward(route: parts.Route, rule: Rule, found: Sequence[Destination], home: ServiceKey) -> None:
+    """Lead a route to the destinations there are; `home` is the service whose virtual host this is."""
+    action = route.route
+    for mirror in rule.mirrors:
+        action.request_mirror_policies.append(_mirror(mirror))
     if len(found) == 1:
         action.cluster = _cluster(found[0])
+        _tell_next(route, found[0], moved=_is_moved(rule, found[0], home))
     else:
         action.weighted_clusters.SetInParent()
         for each in found:
             part = action.weighted_clusters.clusters.add(name=_cluster(each), weight=uint32(each.weight))
-            change_headers(part, each.request, each.response)
             _tell_next(part, each, moved=_is_moved(rule, each, home))
     if rule.rewrite is not None:
         _rewrite(action, rule.rewrite)
-    return action
-
-
-def tell_next(route: parts.Route, rule: Rule, found: Sequence[Destination], home: ServiceKey) -> None:
-    """What the next gateway has to know of a request, and nobody else may say."""
-    if len(found) == 1:
-        change_headers(route, found[0].request, found[0].response)
-        _tell_next(route, found[0], moved=_is_moved(rule, found[0], home))
 
 
 def _is_moved(rule: Rule, to: Destination, home: ServiceKey) -> bool:
@@ -126,7 +117,9 @@ def _is_moved(rule: Rule, to: Destination, home: ServiceKey) -> bool:
 def _tell_next(
     message: parts.Route | parts.WeightedCluster.ClusterWeight, to: Destination, *, moved: bool
 ) -> None:
+    """What the next gateway has to know of a request, and nobody else may say; behind the way's changes."""
     assert to.service is not None
+    change_headers(message, to.request, to.response)
     told = {
         SERVICE_HEADER: names.internal_host(to.service) if moved else "",
         SUBSET_HEADER: names.chosen(to.subset, to.port.number),
@@ -187,14 +180,12 @@ def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
         action.host_rewrite_literal = rewrite.authority
 
 
-def redirects(found: Redirect | None) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
+def redirects(found: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
     """The answers that send clients elsewhere, each with what the request must be like.
 
     Envoy keeps the port that a client asked for when the scheme changes, and drops it with the host, unless
     it is told one.
     """
-    if found is None:
-        return
     ports = [(f"{port}", port) for port in found.kept]
     if found.own_port:
         ports.append(("[0-9]+", {"http": 80, "https": 443}[found.scheme]))
@@ -236,10 +227,12 @@ def change_headers(
     message: parts.Route | parts.WeightedCluster.ClusterWeight, request: HeaderChange, response: HeaderChange
 ) -> None:
     """Add the changes to a route, or to one of its ways."""
-    message.request_headers_to_add.extend(_options(request))
-    message.request_headers_to_remove.extend(request.remove)
-    message.response_headers_to_add.extend(_options(response))
-    message.response_headers_to_remove.extend(response.remove)
+    if request:
+        message.request_headers_to_add.extend(_options(request))
+        message.request_headers_to_remove.extend(request.remove)
+    if response:
+        message.response_headers_to_add.extend(_options(response))
+        message.response_headers_to_remove.extend(response.remove)
 
 
 def _options(change: HeaderChange) -> Iterator[base_pb2.HeaderValueOption]:

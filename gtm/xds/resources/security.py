@@ -30,11 +30,10 @@ from envoy.extensions.matching.input_matchers.ip.v3 import ip_pb2
 from envoy.extensions.matching.input_matchers.metadata.v3 import metadata_pb2
 from envoy.type.matcher.v3 import http_inputs_pb2, string_pb2, value_pb2
 from envoy.type.matcher.v3 import metadata_pb2 as envoy_metadata_pb2
-from envoy.type.matcher.v3 import regex_pb2 as envoy_regex_pb2
-from google.protobuf import empty_pb2
+from google.protobuf import any_pb2, empty_pb2
 from google.protobuf.message import Message
 from xds.core.v3 import extension_pb2
-from xds.type.matcher.v3 import matcher_pb2, regex_pb2
+from xds.type.matcher.v3 import matcher_pb2
 from xds.type.matcher.v3 import string_pb2 as xds_string_pb2
 
 from gtm.model.document.destination import ClientTlsPart
@@ -66,6 +65,8 @@ _AUDIT = "audit_"
 _METADATA = "envoy.filters.http.jwt_authn"
 _PAYLOAD = "token"
 _Predicate = matcher_pb2.Matcher.MatcherList.Predicate
+_ADDRESSES = (Of.PEER_ADDRESS, Of.CLIENT_ADDRESS)
+_ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 
 
 def filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm_pb2.HttpFilter]:
@@ -149,22 +150,23 @@ def protect(part: route_components_pb2.VirtualHost | Way, security: ServiceSecur
         chosen = jwt_pb2.PerRouteConfig(requirement_name=_REQUIREMENT)
         part.typed_per_filter_config[_token_filter(security.tokens)].CopyFrom(pack(chosen))
     if security.restricts:
-        part.typed_per_filter_config[ACCESS_FILTER].CopyFrom(pack(_access_here(security)))
+        part.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_access_here(security))
 
 
 def open_to_plaintext(way: route_components_pb2.Route, security: ServiceSecurity) -> None:
     """Let callers without a certificate in by this route, as far as policies allow somebody unknown."""
     access = _access_here(security.for_clients())
-    way.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(pack(access))
+    way.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(access)
 
 
 @lru_cache(maxsize=1 << 6)
-def _access_here(security: ServiceSecurity) -> rbac_pb2.RBACPerRoute:
-    """Mostly the same at all sides of a service: to be packed, never changed."""
-    access = rbac_pb2.RBAC(**_access(security))
+def _access_here(security: ServiceSecurity) -> any_pb2.Any:
+    """Often the same at all sides of a service: to be copied, never changed."""
+    here = rbac_pb2.RBACPerRoute()
+    _access(here.rbac, security)
     if security.audit:
-        access.shadow_rules_stat_prefix = _AUDIT
-    return rbac_pb2.RBACPerRoute(rbac=access)
+        here.rbac.shadow_rules_stat_prefix = _AUDIT
+    return pack(here)
 
 
 def protect_way(way: Way, security: ServiceSecurity, around: ServiceSecurity, change: Change) -> None:
@@ -185,7 +187,9 @@ def for_connections(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
 
     Envoy asks at the first byte of the caller's, none of which gets through before.
     """
-    return network_rbac_pb2.RBAC(stat_prefix="access.", shadow_rules_stat_prefix=_AUDIT, **_access(security))
+    access = network_rbac_pb2.RBAC(stat_prefix="access.", shadow_rules_stat_prefix=_AUDIT)
+    _access(access, security)
+    return access
 
 
 def key_clusters(services: Iterable[ServiceSecurity]) -> list[Resource]:
@@ -271,81 +275,98 @@ def _key_cluster(name: str, url: str) -> Resource:
     return make_resource(CLUSTER, name, cluster)
 
 
-def _access(security: ServiceSecurity) -> dict[str, Message]:
-    """Fields of an RBAC filter: denials first, then what is allowed; none allowed = the rest is denied."""
-    ways = [(each, action_pb2.RBAC.DENY) for each in security.deny]
-    ways += [(each, action_pb2.RBAC.ALLOW) for each in security.allow or ()]
-    otherwise = action_pb2.RBAC.ALLOW if security.allow is None else action_pb2.RBAC.DENY
-    access: dict[str, Message] = {"matcher": _matcher(ways, otherwise)}
+def _access(access: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceSecurity) -> None:
+    """Fill in an RBAC filter: denials first, then what is allowed; none allowed = the rest is denied."""
+    ways = [(each, _DENY) for each in security.deny]
+    ways += [(each, _ALLOW) for each in security.allow or ()]
+    otherwise = _ALLOW if security.allow is None else _DENY
+    _matcher(access.matcher, ways, otherwise)
     if security.audit:
-        counted = [(each, action_pb2.RBAC.ALLOW) for each in security.audit]
-        access["shadow_matcher"] = _matcher(counted, action_pb2.RBAC.DENY)
-    return access
+        counted = [(each, _ALLOW) for each in security.audit]
+        _matcher(access.shadow_matcher, counted, _DENY)
 
 
-def _matcher(ways: Sequence[tuple[Access, int]], otherwise: int) -> matcher_pb2.Matcher:
-    matcher = matcher_pb2.Matcher()
-    matcher.on_no_match.action.CopyFrom(_action("nothing-fits", otherwise))
+def _matcher(matcher: matcher_pb2.Matcher, ways: Sequence[tuple[Access, int]], otherwise: int) -> None:
+    last = _action("nothing-fits", otherwise)
     for access, action in ways:
         if access.when == NEVER:
             continue
         if access.when == ALWAYS:
             # All that follows would never be asked.
-            matcher.on_no_match.action.CopyFrom(_action(access.name, action))
+            last = _action(access.name, action)
             break
         entry = matcher.matcher_list.matchers.add()
-        entry.predicate.CopyFrom(_predicate(access.when))
-        entry.on_match.action.CopyFrom(_action(access.name, action))
-    return matcher
+        _predicate(entry.predicate, access.when)
+        entry.on_match.MergeFromString(_action(access.name, action))
+    matcher.on_no_match.MergeFromString(last)
 
 
-def _action(name: str, action: int) -> extension_pb2.TypedExtensionConfig:
-    return _typed(name, action_pb2.Action(name=name, action=action))
+@lru_cache(maxsize=1 << 6)
+def _action(name: str, action: int) -> bytes:
+    """Serialised once for all sides of a service."""
+    then = matcher_pb2.Matcher.OnMatch()
+    _typed(then.action, name, action_pb2.Action(name=name, action=action))
+    return bytes(then.SerializeToString())
 
 
-def _predicate(condition: Condition) -> matcher_pb2.Matcher.MatcherList.Predicate:
+def _predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
     if isinstance(condition, Check):
-        return _Predicate(single_predicate=_single(condition))
-    if isinstance(condition, Not):
-        return _Predicate(not_matcher=_predicate(condition.part))
-    if len(condition.parts) == 1:
-        return _predicate(condition.parts[0])
-    parts = _Predicate.PredicateList(predicate=[_predicate(part) for part in condition.parts])
-    return _Predicate(and_matcher=parts) if isinstance(condition, All) else _Predicate(or_matcher=parts)
-
-
-def _single(check: Check) -> matcher_pb2.Matcher.MatcherList.Predicate.SinglePredicate:
-    single = _Predicate.SinglePredicate()
-    if check.of in {Of.PEER_ADDRESS, Of.CLIENT_ADDRESS}:
-        peer = check.of is Of.PEER_ADDRESS
-        source = network_inputs_pb2.DirectSourceIPInput() if peer else network_inputs_pb2.SourceIPInput()
-        single.input.CopyFrom(_typed("address", source))
-        single.custom_match.CopyFrom(_typed("ip", _cidr(check.text)))
-    elif check.of is Of.CLAIM:
-        claim = network_inputs_pb2.DynamicMetadataInput(filter=_METADATA)
-        for step in (_PAYLOAD, *check.key):
-            claim.path.add().key = step
-        single.input.CopyFrom(_typed("claim", claim))
-        single.custom_match.CopyFrom(_typed("claim", _claim(check)))
-    elif check.of is Of.NEW_PATH:
-        path = network_inputs_pb2.DynamicMetadataInput(filter=foreseen.FORESEEN_FILTER)
-        path.path.add().key = foreseen.PATH_KEY
-        single.input.CopyFrom(_typed("path", path))
-        whole = string_pb2.StringMatcher(safe_regex=envoy_regex_pb2.RegexMatcher(regex=_path(check)))
-        value = metadata_pb2.Metadata(value=value_pb2.ValueMatcher(string_match=whole))
-        single.custom_match.CopyFrom(_typed("path", value))
-    elif check.of is Of.IDENTITY:
-        single.input.CopyFrom(_typed("identity", ssl_inputs_pb2.UriSanInput()))
-        single.value_match.CopyFrom(_text(check))
-    elif check.of is Of.PATH:
-        header = http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path")
-        single.input.CopyFrom(_typed("path", header))
-        single.value_match.CopyFrom(_text(Check(check.of, "regex", f"(?:{_path(check)})(?:[?#].*)?")))
+        predicate.MergeFromString(_single(condition))
+    elif isinstance(condition, Not):
+        _predicate(predicate.not_matcher, condition.part)
+    elif len(condition.parts) == 1:
+        _predicate(predicate, condition.parts[0])
     else:
-        header = http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=check.key[0])
-        single.input.CopyFrom(_typed("header", header))
-        single.value_match.CopyFrom(_text(check))
-    return single
+        parts = predicate.and_matcher if isinstance(condition, All) else predicate.or_matcher
+        parts.SetInParent()
+        for part in condition.parts:
+            _predicate(parts.predicate.add(), part)
+
+
+@lru_cache(maxsize=1 << 8)
+def _single(check: Check) -> bytes:
+    """A predicate, serialised once for all sides of a service."""
+    predicate = _Predicate.FromString(_input(check.of, check.key))
+    single = predicate.single_predicate
+    if check.of in _ADDRESSES:
+        _typed(single.custom_match, "ip", _cidr(check.text))
+    elif check.of is Of.CLAIM:
+        _typed(single.custom_match, "claim", _claim(check))
+    elif check.of is Of.NEW_PATH:
+        value = metadata_pb2.Metadata()
+        value.value.string_match.safe_regex.regex = _path(check)
+        _typed(single.custom_match, "path", value)
+    elif check.of is Of.PATH:
+        _text(single.value_match, "regex", f"(?:{_path(check)})(?:[?#].*)?")
+    else:
+        _text(single.value_match, check.kind, check.text)
+    return bytes(predicate.SerializeToString())
+
+
+@lru_cache(maxsize=1 << 8)
+def _input(of: Of, key: tuple[str, ...]) -> bytes:
+    """A serialised predicate with nothing but what it looks at."""
+    predicate = _Predicate()
+    looked = predicate.single_predicate.input
+    if of is Of.PEER_ADDRESS:
+        _typed(looked, "address", network_inputs_pb2.DirectSourceIPInput())
+    elif of is Of.CLIENT_ADDRESS:
+        _typed(looked, "address", network_inputs_pb2.SourceIPInput())
+    elif of is Of.CLAIM:
+        _typed(looked, "claim", _noted(_METADATA, _PAYLOAD, *key))
+    elif of is Of.NEW_PATH:
+        _typed(looked, "path", _noted(foreseen.FORESEEN_FILTER, foreseen.PATH_KEY))
+    elif of is Of.IDENTITY:
+        _typed(looked, "identity", ssl_inputs_pb2.UriSanInput())
+    elif of is Of.PATH:
+        _typed(looked, "path", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path"))
+    else:
+        _typed(looked, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0]))
+    return bytes(predicate.SerializeToString())
+
+
+def _noted(by: str, *path: str) -> network_inputs_pb2.DynamicMetadataInput:
+    return network_inputs_pb2.DynamicMetadataInput(filter=by, path=[{"key": step} for step in path])
 
 
 def _path(check: Check) -> str:
@@ -355,19 +376,18 @@ def _path(check: Check) -> str:
     return before + text + (any_rest if check.kind == "prefix" else "")
 
 
-def _typed(name: str, message: Message) -> extension_pb2.TypedExtensionConfig:
-    return extension_pb2.TypedExtensionConfig(name=name, typed_config=pack(message))
+def _typed(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
+    config.name = name
+    config.typed_config.Pack(message, deterministic=True)
 
 
-def _text(check: Check) -> xds_string_pb2.StringMatcher:
-    matcher = xds_string_pb2.StringMatcher()
-    if check.kind in {"regex", "present"}:
-        expression = check.text if check.kind == "regex" else "(?s:.*)"
-        engine = regex_pb2.RegexMatcher.GoogleRE2()
-        matcher.safe_regex.CopyFrom(regex_pb2.RegexMatcher(google_re2=engine, regex=expression))
+def _text(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:
+    if kind in {"regex", "present"}:
+        expression = matcher.safe_regex
+        expression.regex = text if kind == "regex" else "(?s:.*)"
+        expression.google_re2.SetInParent()
     else:
-        setattr(matcher, check.kind, check.text)
-    return matcher
+        setattr(matcher, kind, text)
 
 
 def _claim(check: Check) -> metadata_pb2.Metadata:

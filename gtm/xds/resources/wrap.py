@@ -16,8 +16,15 @@ def pack(message: Any) -> any_pb2.Any:
 
 def seconds(value: float) -> duration_pb2.Duration:
     """A Duration, exact to the millisecond."""
+    duration = duration_pb2.Duration()
+    set_seconds(duration, value)
+    return duration
+
+
+def set_seconds(duration: duration_pb2.Duration, value: float) -> None:
+    """The same in place."""
     whole, milliseconds = divmod(round(value * 1000), 1000)
-    return duration_pb2.Duration(seconds=whole, nanos=milliseconds * 1_000_000)
+    duration.seconds, duration.nanos = whole, milliseconds * 1_000_000
 
 
 def uint32(value: int) -> wrappers_pb2.UInt32Value:
