@@ -186,6 +186,11 @@ class ServiceSecurity:
         """Whether any policy says who may ask, or counts who does."""
         return bool(self.deny or self.audit or self.allow is not None)
 
+    @property
+    def acts(self) -> bool:
+        """Whether it does that, or checks tokens."""
+        return self.restricts or bool(self.tokens)
+
     def admits_all_of(self, other: "ServiceSecurity") -> bool:
         """Whether it is plain that who passes `other` passes these, too: they ask nothing, or the same."""
 
@@ -213,9 +218,11 @@ class ServiceSecurity:
     def where_tokens_lack(self, headers: Collection[str]) -> "ServiceSecurity":
         """The same where these headers are taken off first: a token that would come in one of them counts for
         nothing, and nobody gets in without one that is required."""
+        if not self.tokens:
+            return self._narrowed(Of.CLAIM)
         lost = {source.issuer for source in self.tokens if not source.header_names.isdisjoint(headers)}
         kept = {source.issuer for source in self.tokens} - lost
-        if kept and not lost:
+        if not lost:
             return self
         known = some(Check(Of.CLAIM, "exact", issuer, ("iss",)) for issuer in sorted(kept))
         found = self._narrowed(Of.CLAIM, known)

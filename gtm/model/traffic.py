@@ -71,6 +71,9 @@ class HeaderChange:
         return bool(self.add or self.set or self.remove)
 
 
+NO_CHANGE = HeaderChange()
+
+
 class PortChoice(NamedTuple):
     """A further port of a service, 0 = its first one. Where a rule names none, those that the caller's own
     port may be, which then counts, are `follows`."""
@@ -91,8 +94,8 @@ class Destination:
     subset: str = ""
     port: PortChoice = PortChoice()
     weight: int = 1
-    request: HeaderChange = HeaderChange()
-    response: HeaderChange = HeaderChange()
+    request: HeaderChange = NO_CHANGE
+    response: HeaderChange = NO_CHANGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,8 +202,8 @@ class Rule:
     redirect: Redirect | None = None
     answer: Answer | None = None
     rewrite: Rewrite | None = None
-    request: HeaderChange = HeaderChange()
-    response: HeaderChange = HeaderChange()
+    request: HeaderChange = NO_CHANGE
+    response: HeaderChange = NO_CHANGE
     timeout_s: float | None = None
     retry: Retry | None = None
     fault: Fault | None = None

@@ -31,6 +31,7 @@ from gtm.model.document.index import Rank, Ranked, ranked
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
+    NO_CHANGE,
     Answer,
     Cors,
     Destination,
@@ -259,6 +260,8 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, director
 
 def _change(found: Sequence[HeaderModifierPart | None]) -> HeaderChange:
     given = [each for each in found if each is not None]
+    if not given:
+        return NO_CHANGE
     return HeaderChange(
         add=tuple(_literal(each) for part in given for each in part.add),
         set=tuple(_literal(each) for part in given for each in part.set),

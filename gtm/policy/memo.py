@@ -131,7 +131,9 @@ class Memo:
         if (id(old), id(new)) not in self._changes:
             others = compress(new, map(is_not, new.values(), map(old.get, new, repeat(_ABSENT))))
             changed = {key for key in others if not _same(old.get(key, _ABSENT), new[key])}
-            self._note(old, new, changed | set(old).difference(new))
+            if len(old) + sum(key not in old for key in changed) > len(new):
+                changed |= old.keys() - new.keys()
+            self._note(old, new, changed)
         return self._changes[id(old), id(new)][2]
 
     def _note(self, old: Table, new: Table, changed: set[Hashable]) -> None:
@@ -176,7 +178,11 @@ def _same(one: object, other: object) -> bool:
     if one is other:
         return True
     if isinstance(one, (tuple, list)) and isinstance(other, (tuple, list)):
-        return len(one) == len(other) and (all(map(is_, one, other)) or all(map(_same, one, other)))
+        if len(one) != len(other):
+            return False
+        return all(map(is_, one, other)) or all(
+            a is b or _same(a, b) for a, b in zip(one, other, strict=True)
+        )
     if isinstance(one, dict) and isinstance(other, dict):
-        return list(one) == list(other) and _same(list(one.values()), list(other.values()))
+        return _same(list(one.values()), list(other.values())) and list(one) == list(other)
     return Part not in type(one).__mro__ and one == other

@@ -51,6 +51,8 @@ def open_ports(service: GlobalService, peers: Sequence[PeerAuthentication]) -> f
 
     Plaintext that isn't HTTP doesn't say which service it is for.
     """
+    if not peers:
+        return frozenset()
     found = {each.port: verdict(service, each.port, peers) for each in service.spec.ports if each.is_http}
     return frozenset(port for port, said in found.items() if said is not None and said.opens)
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A world's documents by kind and age, as they are written. Pure; never reads what they say."""
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from itertools import repeat
 from typing import TypeVar, cast
 
@@ -31,13 +31,24 @@ class Shelf:
         """The same by rank."""
         found = self._world.documents_of(*kinds)
         ages = list(map(self._world.created.get, found, repeat(_NEW)))
-        return cast("Mapping[Rank, Kind]", self._memo.call((kinds, "age"), _ranked, found, ages))
+        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), found, ages))
 
     def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
         """Those of a kind whose age doesn't count, by rank."""
         found = self._world.documents_of(kind)
-        return cast("Mapping[Rank, Kind]", self._memo.call(kind, _ranked, found, [0] * len(found)))
+        return cast("Mapping[Rank, Kind]", self._ranked(kind, found, [0] * len(found)))
+
+    def _ranked(
+        self, name: Hashable, found: Mapping[DocumentKey, Document], ages: list[int]
+    ) -> dict[Rank, Document]:
+        # In two steps: ranks that stay the same objects are compared much faster.
+        ranks = self._memo.call(name, _ranks, ages, list(found))
+        return self._memo.call(name, _by_rank, ranks, list(found.values()))
 
 
-def _ranked(documents: Mapping[DocumentKey, Document], ages: list[int]) -> dict[Rank, Document]:
-    return dict(zip(zip(ages, documents, strict=True), documents.values(), strict=True))
+def _ranks(ages: list[int], keys: list[DocumentKey]) -> list[Rank]:
+    return list(zip(ages, keys, strict=True))
+
+
+def _by_rank(ranks: list[Rank], documents: list[Document]) -> dict[Rank, Document]:
+    return dict(zip(ranks, documents, strict=True))

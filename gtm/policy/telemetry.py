@@ -160,13 +160,16 @@ def reach_of(document: Telemetry) -> int:
     return (0 if document.metadata.namespace == ROOT_NAMESPACE else 2) + selects
 
 
+_UNTOLD = ServiceTelemetry()
+
+
 def telemetry_of(
     documents: Sequence[Telemetry], providers: Providers, service: GlobalService | None
 ) -> ServiceTelemetry:
     """All that holds for a service; `documents` are oldest first."""
     found = [document for document, _ in levels(documents, service)]
     if not found:
-        return _alike(ServiceTelemetry())
+        return _UNTOLD
     return _alike(ServiceTelemetry(**{way.value.lower(): _told(found, providers, way) for way in Way}))
 
 

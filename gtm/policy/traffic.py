@@ -28,6 +28,7 @@ from gtm.model.document.traffic_parts import (
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
+    NO_CHANGE,
     Answer,
     Claim,
     Cors,
@@ -292,6 +293,8 @@ def number_of(part: DestinationPart) -> int | None:
 
 def change(part: HeaderOperationsPart) -> HeaderChange:
     """Changes of headers, in the order of their names."""
+    if not (part.add or part.set or part.remove):
+        return NO_CHANGE
     return HeaderChange(
         add=tuple(sorted(part.add.items())), set=tuple(sorted(part.set.items())), remove=part.remove
     )

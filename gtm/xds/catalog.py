@@ -55,17 +55,20 @@ class NarrowerParts:
 class ServiceParts:
     """One service, as it stands in every assignment. `name` is its key as text; `peers` are the exporters
     whose identity can be proved, sorted; `egress` leads to them all, `local` to own endpoints alone;
-    `entrances` are for connections that aren't HTTP, one a port; `narrower` are subsets and further ports.
-    `entered` is all that may hold for its clients.
+    `entrances` are for connections that aren't HTTP, by port; `narrower` are subsets and further ports.
+    `secured` is what checks tokens at its ports, `entered` what may for its clients: listeners need no more.
+    `written` is the policy as documents alone have it.
     `patches` are in all of these already, `tally` says what came of them."""
 
     name: str
+    written: ServicePolicy
     policy: ServicePolicy
     exporters: frozenset[ClusterName]
     peers: tuple[ClusterName, ...]
     egress: Resource
     local: Resource
     hosts: VirtualHosts
+    secured: tuple[ServiceSecurity, ...]
     entered: tuple[ServiceSecurity, ...]
     entrances: tuple[Entrances, ...] = ()
     narrower: tuple[NarrowerParts, ...] = ()
@@ -136,7 +139,7 @@ def read_catalog(
     services = dict(before.services)
     for key in changed:
         services[key] = _parts(
-            services[key].policy, before.shared.patches, world, before.anchors, services[key]
+            services[key].written, before.shared.patches, world, before.anchors, services[key]
         )
     return replace(
         before, services=services, idle=_idle(services), outcomes=_outcomes(before.shared, services)
@@ -192,14 +195,16 @@ def _all_parts(
     services = {}
     for policy in policies:
         parts = known.get(key := policy.service)
-        if parts is None or key in changed or (parts.policy, parts.patches) != (policy, patches.of(key)):
+        if parts is None or key in changed or (parts.written, parts.patches) != (policy, patches.of(key)):
             parts = _parts(policy, patches, world, anchors, parts)
         services[key] = parts
     return services
 
 
 def _idle(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
-    return tuple(f"{key}: {part}" for key, parts in services.items() for part in _missing(parts))
+    return tuple(
+        f"{key}: {part}" for key, parts in services.items() if parts.narrower for part in _missing(parts)
+    )
 
 
 def _outcomes(shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]) -> tuple[Outcome, ...]:
@@ -247,7 +252,7 @@ def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: froz
 
 def _exported_otherwise(before: Catalog, seen: Reports, now: Reports) -> Iterator[ServiceKey]:
     """Known services that are exported by others than before, or with other subsets or ports."""
-    for key, parts in before.services.items():
+    for key, parts in before.services.items() if now is not seen else ():
         reports = now.get(key)
         if reports is not None and reports is seen.get(key):
             continue
@@ -284,13 +289,13 @@ def _has_several(policy: ServicePolicy, reports: Mapping[ClusterName, ServiceRep
 
 
 def _parts(
-    policy: ServicePolicy, patches: Patches, world: World, anchors: Anchors, before: ServiceParts | None
+    written: ServicePolicy, patches: Patches, world: World, anchors: Anchors, before: ServiceParts | None
 ) -> ServiceParts:
-    reports = world.services.get(policy.service, Map())
+    reports = world.services.get(written.service, Map())
     exporters = frozenset(reports)
-    if _has_several(policy, reports) != policy.numbered:
-        policy = _numbered(policy, numbered=not policy.numbered)
-    peers = tuple(name for name in sorted(exporters) if name in anchors.domains)
+    policy = _numbered(written) if _has_several(written, reports) else written
+    ports = (policy, *policy.others)
+    peers = tuple(sorted(anchors.domains.keys() & exporters))
     unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _narrower(policy)}
     own = patches.of(policy.service)
     if before is not None and before.policy == policy and before.patches == own:
@@ -303,6 +308,7 @@ def _parts(
         local, hosts = clusters.local(policy), routes.virtual_hosts(policy)
     parts = ServiceParts(
         name=str(policy.service),
+        written=written,
         policy=policy,
         exporters=exporters,
         peers=peers,
@@ -310,8 +316,9 @@ def _parts(
         egress=clusters.egress(policy, peers),
         local=local,
         hosts=hosts,
+        secured=tuple(each.security for each in ports if each.security.tokens),
         entered=policy.at_entrances,
-        entrances=tuple(entrances(each, anchors.gateways) for each in (policy, *policy.others)),
+        entrances=tuple(entrances(each, anchors.gateways) for each in ports if each.has_connections),
         narrower=tuple(_narrower_parts(policy, peers, unfit)),
     )
     return _patched(parts, own, patches.subjects[policy.service]) if own else parts
@@ -335,9 +342,9 @@ def _narrower(policy: ServicePolicy) -> Iterator[tuple[str, int]]:
         yield from ((subset, other.port) for subset in ("", *other.subsets))
 
 
-def _numbered(policy: ServicePolicy, *, numbered: bool) -> ServicePolicy:
-    others = tuple(replace(each, numbered=numbered) for each in policy.others)
-    return replace(policy, numbered=numbered, others=others)
+def _numbered(policy: ServicePolicy) -> ServicePolicy:
+    others = tuple(replace(each, numbered=True) for each in policy.others)
+    return replace(policy, numbered=True, others=others)
 
 
 def _patched(parts: ServiceParts, patches: tuple[Patch, ...], subject: Subject) -> ServiceParts:

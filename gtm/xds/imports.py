@@ -28,6 +28,7 @@ _NO_SHARDS: Shards = Map()
 class _Basis:
     """What the import of one service rests on."""
 
+    name: str
     reports: Map[ClusterName, ServiceReport]
     shards: Shards
     policy: ServicePolicy | None
@@ -60,13 +61,14 @@ def next_imports(
     resources: dict[str, Resource] = {}
     for key, reports in world.services.items():
         shards, policy = world.endpoints.get(key, _NO_SHARDS), policies.get(key)
-        basis, known = before.bases.get(key), before.resources.get(str(key))
+        basis = before.bases.get(key)
+        known = before.resources.get(basis.name) if basis else None
         if (
             not same
             or basis is None
             or not (basis.reports is reports and basis.shards is shards and basis.policy is policy)
         ):
-            basis = _Basis(reports, shards, policy)
+            basis = _Basis(str(key), reports, shards, policy)
             made = _import(key, basis, declared, lost, profiles)
             known = made if made is None or known != made else known
         bases[key] = basis

@@ -31,6 +31,7 @@ from gtm.model.document.destination import ConsistentHashPart
 from gtm.model.document.index import Index, Rank, Tables, in_order
 from gtm.model.document.istio import by_host, treatment_of
 from gtm.model.document.mixer import MixerDocument
+from gtm.model.document.outside import OutsideService
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.limits import Limit
 from gtm.model.security import ServiceSecurity
@@ -55,7 +56,7 @@ from gtm.policy.shelf import Shelf
 from gtm.policy.telemetry import Providers, read_providers, telemetry_of
 from gtm.policy.traffic import host_rules, longest_waits
 from gtm.xds.resources import names
-from gtm.xds.resources.policy import ServicePolicy, read_policy
+from gtm.xds.resources.policy import ServicePolicy, begin_policy
 
 _OPEN = ServiceSecurity()
 
@@ -242,16 +243,11 @@ def _policy(
     opened, guests = open_ports(document, own.peers), routed.guests.get(key, {})
 
     def at_port(alone: GlobalService) -> ServicePolicy:
-        port, policy = (
-            alone.spec.ports[0],
-            read_policy(alone, hosts[key], shared.localities, taken.get(key, ())),
-        )
         # Ingress gateways' policies hold whatever is behind them, all others for workloads of ours.
-        ours, http = policy.outside is None, policy.speaks == "http"
-        connects = ours and (not http or policy.passes)
-        return replace(
-            policy,
-            further=port != document.spec.ports[0],
+        port, ours = alone.spec.ports[0], not isinstance(alone, OutsideService)
+        http, connects = port.is_http, ours and (not port.is_http or alone.spec.passthrough)
+        return begin_policy(alone, hosts[key], shared.localities, taken.get(key, ()))(
+            further=port is not document.spec.ports[0],
             unnamed=unnamed_sides(document, port),
             treatment=treatment_of(alone, own.rules),
             traffic=routed.traffic.get(key, ()),
@@ -274,11 +270,11 @@ def _policy(
 
 def _leading(policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy]) -> ServicePolicy:
     """The policy with what holds for other services that its rules lead to."""
-    if not policy.traffic:
-        return policy
     rules = [rule for group in policy.traffic for rule in group.rules]
     ways = {way.service for rule in rules for way in rule.destinations if way.service is not None}
     copies = {copy.service for rule in rules for copy in rule.mirrors}
+    if ways <= {policy.service} and not copies and not policy.others:
+        return policy
     elsewhere, copied = (
         tuple((key, known[key].security) for key in sorted(keys) if known[key].security != _OPEN)
         for keys in (ways - {policy.service}, copies)
@@ -319,15 +315,22 @@ def _hashes(policy: ServicePolicy) -> Iterator[tuple[str, ConsistentHashPart]]:
 def services_of(shelf: Shelf, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
     """All services, the oldest first, ties by name; behind them hosts outside all clusters, by their entries'
     age. Without rules' locality settings, which are for the plan alone."""
-    documents, entries = memo.call("", _by_service, shelf.by_age(GlobalService)), shelf.of(ServiceEntry)
+    written, entries = shelf.by_age(GlobalService), shelf.of(ServiceEntry)
+    documents = memo.call("", _by_service, written, memo.each(_key, written))
     if not entries:
         return documents
     services, rules = list(documents.values()), shelf.of(DestinationRule)
     return {**documents, **memo.call("", outside_services, entries, services, rules)}
 
 
-def _by_service(services: Mapping[Rank, GlobalService]) -> dict[ServiceKey, GlobalService]:
-    return {document.service: document for document in in_order(services)}
+def _key(document: GlobalService) -> ServiceKey:
+    return document.service
+
+
+def _by_service(
+    services: Mapping[Rank, GlobalService], keys: Mapping[Rank, ServiceKey]
+) -> dict[ServiceKey, GlobalService]:
+    return {keys[rank]: services[rank] for rank in sorted(services)}
 
 
 def _read_routes(
@@ -366,8 +369,10 @@ def _read_traffic(
     routed: Mapping[Rank, RouteDocument],
     directory: Directory,
     memo: Memo,
-) -> dict[ServiceKey, tuple[HostRules, ...]]:
+) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     owners = owners_of(virtual, directory, memo)
     rules, first = host_rules(virtual, directory, owners, memo), route_rules(routed, directory, owners, memo)
+    if not (rules and first):
+        return rules or first
     # Clients come by Gateways, so what names one comes before a VirtualService that names none.
     return {**rules, **first, **{key: first[key] + rules[key] for key in first.keys() & rules.keys()}}

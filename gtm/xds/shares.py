@@ -6,9 +6,9 @@ nowhere else, so that a gateway cut off from everything still serves its own end
 takes it out.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
@@ -35,6 +35,8 @@ Priorities = Sequence[Sequence[Share]]
 Places = Mapping[ClusterName, Locality]
 Edge = tuple[tuple[str, tuple[GatewayAddress, ...]], ...]
 Doors = Mapping[ClusterName, Edge]
+Peers = Callable[[ClusterName, tuple[str, ...]], Place | None]
+"""A peer behind those of its gateways that serve a service; None where others may address none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -50,14 +52,12 @@ class Ways:
     shares_doors: bool = False
 
 
-def read_ways(
-    planned: ServicePlan | None, proved: Collection[ClusterName], places: Places, doors: Doors
-) -> Ways:
+def read_ways(planned: ServicePlan | None, proved: Collection[ClusterName], behind: Peers) -> Ways:
     """The ways to one service, the same for all callers. `proved`: clusters whose identity can be proved."""
     peers = {}
     for name in proved:
         part = planned.clusters.get(name) if planned is not None else None
-        place = part and _behind(name, places.get(name), doors.get(name, ()), part.ingress_gateways)
+        place = part and behind(name, part.ingress_gateways)
         if place:
             peers[name] = place
     addresses = [place.addresses for place in peers.values()]
@@ -150,12 +150,16 @@ def read_doors(plan: RoutingPlan) -> Doors:
     }
 
 
-@lru_cache(maxsize=1 << 12)
-def _behind(cluster: ClusterName, at: Locality | None, edge: Edge, serving: tuple[str, ...]) -> Place | None:
-    """A peer behind those of its gateways that serve a service; None where others may address none."""
-    gateways = tuple(address for name, addresses in edge if name in serving for address in addresses)
-    at = at or Locality()
-    return peer_place(cluster, at.region, at.zone, gateways) if gateways else None
+def peers_at(places: Places, doors: Doors) -> Peers:
+    """For all services of one plan, most of which are behind the same gateways."""
+
+    @cache
+    def behind(cluster: ClusterName, serving: tuple[str, ...]) -> Place | None:
+        edge, at = doors.get(cluster, ()), places.get(cluster) or Locality()
+        gateways = tuple(address for name, addresses in edge if name in serving for address in addresses)
+        return peer_place(cluster, at.region, at.zone, gateways) if gateways else None
+
+    return behind
 
 
 def _left_out(route: Route, cluster: ClusterName) -> Why:

@@ -8,7 +8,7 @@ document costs its own service alone.
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from google.protobuf import wrappers_pb2
@@ -36,7 +36,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources import endpoints, listeners, names, observe, partners, routes, security, tcp
 from gtm.xds.resources.clients import Territory
 from gtm.xds.resources.closing import closing
-from gtm.xds.shares import Doors, Ways, localities, read_doors, read_ways
+from gtm.xds.shares import Doors, Ways, localities, peers_at, read_doors, read_ways
 
 __all__ = [
     "Assembly",
@@ -122,7 +122,7 @@ def _ways(
     moved: set[ClusterName] = set()
     if same is not None and same.doors is not doors:
         moved = {name for name in {*same.doors, *doors} if same.doors.get(name) != doors.get(name)}
-    found = {}
+    found, behind = {}, peers_at(catalog.places, doors)
     for key, parts in catalog.services.items():
         if parts.policy.outside is not None:
             continue
@@ -134,7 +134,7 @@ def _ways(
             or (moved and not moved.isdisjoint(parts.peers))
         ):
             was = None
-        found[key] = was or read_ways(planned, parts.peers, catalog.places, doors)
+        found[key] = was or read_ways(planned, parts.peers, behind)
     return found
 
 
@@ -200,7 +200,7 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
     services = catalog.services.values()
     exported = [parts for parts in services if cluster in parts.exporters]
     hosts = [parts.hosts for parts in services]
-    secured = [each.security for parts in services for each in (parts.policy, *parts.policy.others)]
+    secured = [held for parts in services for held in parts.secured]
     entered = [held for parts in services for held in parts.entered]
     told = catalog.telemetry
     envoy_clusters = [
@@ -213,7 +213,7 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
         *catalog.shared.clusters,
         *partners.egress_clusters(catalog.partners, cluster, catalog.anchors.domains.get(cluster, "")),
     ]
-    taken = frozenset(host for parts in services for host in parts.policy.domains)
+    taken = frozenset(host for parts in services if catalog.partners for host in parts.policy.domains)
     theirs = partners.egress_hosts(catalog.partners, cluster, taken)
     doors = [one for parts in services for one in parts.entrances]
     inside, outside = (
@@ -261,15 +261,16 @@ def _load_assignments(edition: Edition, cluster: ClusterName, before: Assembly |
     changed = {resource.name: resource for resource in made if old.get(resource.name) != resource}
     left: set[str] = set()
     if before is not None and before.edition.catalog is not edition.catalog:
-        left = _assigned(before.edition.catalog) - _assigned(edition.catalog)
+        keys = [*dirty, *(ways.keys() - edition.ways.keys())]
+        left = _assigned(before.edition, keys) - _assigned(edition, keys)
     if not changed and not left:
         return old
     return {name: resource for name, resource in {**old, **changed}.items() if name not in left}
 
 
-def _assigned(catalog: Catalog) -> set[str]:
-    """EnvoyClusters that have load assignments."""
-    services = [parts for parts in catalog.services.values() if parts.policy.outside is None]
+def _assigned(edition: Edition, keys: Iterable[ServiceKey]) -> set[str]:
+    """EnvoyClusters of these services that have load assignments."""
+    services = [edition.catalog.services[key] for key in keys if key in edition.ways]
     return {parts.egress.name for parts in services} | {
         one.egress.name for parts in services for one in parts.narrower
     }

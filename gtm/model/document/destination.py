@@ -304,9 +304,9 @@ class EndpointPolicyPart(Part):
     @property
     def acts(self) -> bool:
         """Whether it says anything beyond locality."""
-        balancer = self.load_balancer.model_copy(update={"locality_lb_setting": None})
-        parts = (self.connection_pool, self.outlier_detection, self.tls, self.retry_budget)
-        return balancer != LoadBalancerPart() or any(part is not None for part in parts)
+        if self.connection_pool or self.outlier_detection or self.tls or self.retry_budget:
+            return True
+        return self.load_balancer.model_copy(update={"locality_lb_setting": None}) != LoadBalancerPart()
 
 
 class PortPolicyPart(EndpointPolicyPart):

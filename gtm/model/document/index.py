@@ -55,7 +55,8 @@ class Index(Tables, Generic[Subject, Item]):
         self._filed: dict[Hashable, list[Rank]] = {}
         for rank, each in asked:
             # The rarest: a label that all documents ask for tells none apart.
-            self._filed.setdefault(min(each, key=counts.__getitem__), []).append(rank)
+            mark = min(each, key=counts.__getitem__) if len(each) > 1 else each[0]
+            self._filed.setdefault(mark, []).append(rank)
 
     def of(self, subject: Subject) -> tuple[Item, ...]:
         """The items that fit, by rank."""

@@ -67,14 +67,17 @@ class Change:
     headers: Mapping[str, str | None] = field(default_factory=dict)
     made: Mapping[str, tuple[Step, ...]] = field(default_factory=dict)
 
+    def __bool__(self) -> bool:
+        return self.path is not None or bool(self.rewrite or self.headers or self.made)
+
     def before(self, security: ServiceSecurity) -> ServiceSecurity:
         """Policies for changed requests, as they hold for the same requests before.
 
         An ingress asks again, by what is left of the request. What holds there holds for own endpoints, too.
         """
-        changed = self._translated(security) if self != UNCHANGED else security
+        changed = self._translated(security) if self else security
         left = changed.where_tokens_lack({*self.headers, *self.made})
-        return changed if left == changed else changed.joined(left)
+        return changed if left is changed or left == changed else changed.joined(left)
 
     def _translated(self, security: ServiceSecurity) -> ServiceSecurity:
         def each(policies: tuple[Access, ...]) -> tuple[Access, ...]:

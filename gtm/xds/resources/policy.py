@@ -4,7 +4,7 @@ the rules that say how its endpoints are treated."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import lru_cache, reduce
+from functools import lru_cache, partial, reduce
 from typing import Literal, NamedTuple
 
 from gtm.model.document import GlobalService
@@ -124,9 +124,14 @@ class ServicePolicy:
         return all(each.speaks == "http" for each in (self, *self.others))
 
     @property
+    def has_connections(self) -> bool:
+        """Whether gateways pass on anything at this port that they don't see as requests."""
+        return self.speaks != "http" or self.passes or bool(self.listens_at)
+
+    @property
     def takes_plaintext(self) -> bool:
         """Whether callers without a certificate are let in at any of its ports."""
-        return any(each.plaintext for each in (self, *self.others))
+        return self.plaintext or any(each.plaintext for each in self.others)
 
     def waits_at(self, ways: Iterable[Destination]) -> Waits:
         """How long gateways wait where a rule leads: as the services there say, the longest of several."""
@@ -143,8 +148,10 @@ class ServicePolicy:
 
     def endpoints(self, subset: str = "") -> EndpointPolicyPart:
         """How the endpoints of a subset ('' = all) are treated."""
-        own = (part.policy for part in self.treatment.subsets if part.name == subset)
-        return next(own, self.treatment.policy)
+        for part in self.treatment.subsets:
+            if part.name == subset:
+                return part.policy
+        return self.treatment.policy
 
     def for_clients(
         self, key: ServiceKey | None = None, change: Change = UNCHANGED, cluster: str = ""
@@ -153,7 +160,7 @@ class ServicePolicy:
         `change` is what becomes of their requests on the way, `cluster` the EnvoyCluster at its end."""
         if not self.is_guarded:
             return self.security
-        if change == UNCHANGED:
+        if not change:
             return _as_they_come(self._held(key, cluster), self.entrance)
         return change.before(self._held(key, cluster)).joined(self.entrance).for_clients()
 
@@ -162,13 +169,12 @@ class ServicePolicy:
     ) -> ServiceSecurity:
         """The same at egress sides, which don't know who calls and stand for no ingress gateway."""
         held = self._held(key, cluster)
-        return _as_they_call(held) if change == UNCHANGED else change.before(held.whoever_calls())
+        return _as_they_call(held) if not change else change.before(held.whoever_calls())
 
     @property
     def is_guarded(self) -> bool:
         """Whether any policy holds for its clients, here or where rules lead them."""
-        own = (self.security, self.entrance)
-        return bool(self.elsewhere or self.by_port) or any(each.restricts or each.tokens for each in own)
+        return bool(self.elsewhere or self.by_port or self.security.acts or self.entrance.acts)
 
     @property
     def is_even(self) -> bool:
@@ -182,10 +188,11 @@ class ServicePolicy:
         )
 
     def _held(self, key: ServiceKey | None, cluster: str = "") -> ServiceSecurity:
-        if (found := dict(self.by_port).get(cluster)) is not None:
+        if self.by_port and (found := dict(self.by_port).get(cluster)) is not None:
             return found
-        rest = self.security if key == self.service else ServiceSecurity()
-        return self.security if key is None else dict(self.elsewhere).get(key, rest)
+        if key is None:
+            return self.security
+        return dict(self.elsewhere).get(key, self.security if key == self.service else ServiceSecurity())
 
     def may_copy(self, to: ServiceKey, ways: Collection[ServiceKey]) -> bool:
         """Whether a public side may send copies of requests for `ways` to a service as well. Nobody asks that
@@ -207,12 +214,13 @@ class ServicePolicy:
 
     @property
     def at_entrances(self) -> tuple[ServiceSecurity, ...]:
-        """All that may hold for its clients, at any port."""
-        ports = (self, *self.others)
-        found = [each.for_clients(key) for each in ports for key in (None, *dict(each.elsewhere))]
-        for name, _ in self.by_port:
-            found += [each.for_clients(cluster=name) for each in ports]
-        return tuple(found)
+        """All that may hold for its clients, at any port, as far as it checks tokens."""
+        return tuple(
+            _as_they_come(held, each.entrance)
+            for each in (self, *self.others)
+            for _, held in ((None, each.security), *each.elsewhere, *self.by_port)
+            if held.tokens or each.entrance.tokens
+        )
 
     def local_cluster(self, subset: str = "") -> str:
         """Name of the EnvoyCluster of its endpoints, or of a subset's, in the own cluster."""
@@ -253,16 +261,17 @@ def _as_they_call(held: ServiceSecurity) -> ServiceSecurity:
     return UNCHANGED.before(held.whoever_calls())
 
 
-def read_policy(
+def begin_policy(
     document: GlobalService,
     hosts: tuple[str, ...],
     localities: tuple[str, ...] = (),
     taken: Collection[int] = (),
-) -> ServicePolicy:
-    """The policy of one document; `hosts` are those of its hosts that no other service has claimed, `taken`
-    the gateways' ports that another one has."""
+) -> partial[ServicePolicy]:
+    """The policy of one document, but for what others add. `hosts` are those of its hosts that no other
+    service has claimed, `taken` the gateways' ports that another one has."""
     first, waits = document.spec.ports[0], document.spec.timeouts
-    return ServicePolicy(
+    return partial(
+        ServicePolicy,
         service=document.service,
         domains=(*document.inner_hosts, *hosts),
         public_domains=hosts,
