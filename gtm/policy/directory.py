@@ -237,9 +237,7 @@ def directory_of(
         hosts=names,
         ports=memo.each(_ports, services),
         subsets=subsets,
-        by_name=memo.call(
-            "", _by_name, keys, memo.each(_spellings, services), memo.each(_names, services, names)
-        ),
+        by_name=memo.each(_bearer, memo.gather(_names, services, names)),
         inner=memo.each(_inner, services),
         grants=frozenset(grant for each in grants for grant in each.grants),
         closed=memo.each(_closed, services),
@@ -277,30 +275,22 @@ def _doors(gateway: Gateway) -> tuple[Door, ...]:
     return tuple(gateway.doors)
 
 
-def _spellings(service: GlobalService) -> dict[str, ServiceKey]:
-    return dict.fromkeys(spellings_of(key := service.service), key)
+def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -> dict[str, bool]:
+    """All that it is called, and whether that is an authority of it."""
+    key = service.service
+    return dict.fromkeys(spellings_of(key), False) | dict.fromkeys(names[key], True)
 
 
-def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -> dict[str, ServiceKey]:
-    return dict.fromkeys(names[key := service.service], key)
-
-
-def _by_name(
-    keys: Sequence[ServiceKey], *tables: Mapping[ServiceKey, dict[str, ServiceKey]]
-) -> dict[str, ServiceKey]:
-    """The last that has a name counts."""
-    found: dict[str, ServiceKey] = {}
-    for table in tables:
-        for key in keys:
-            found |= table[key]
-    return found
+def _bearer(called: Mapping[ServiceKey, bool]) -> ServiceKey:
+    """One service's authority comes before another's name within its cluster."""
+    return max(sorted(called), key=called.__getitem__) if len(called) > 1 else next(iter(called))
 
 
 def _opened(
     keys: Iterable[ServiceKey], listening: Mapping[ServiceKey, list[int]]
 ) -> dict[int, list[tuple[int, ServiceKey]]]:
     found: dict[int, list[tuple[int, ServiceKey]]] = {}
-    for number, key in enumerate(keys):
+    for number, key in enumerate(keys) if listening else ():
         for port in listening.get(key, ()):
             found.setdefault(port, []).append((number, key))
     return found

@@ -145,12 +145,13 @@ def _again(
 ) -> tuple[_Pass, set[Hashable]]:
     """The pass with its stale items done anew, and those for which that has made a difference."""
     noted: list[Hashable] = []
-    numbers, asked, made = count(), dict(before.asked), dict.fromkeys(stale)
+    numbers, asked, made = count(), dict(before.asked), dict[Hashable, object]()
     stand_ins = [watched(each, noted, numbers) for each in arguments]
-    for key in stale:
+    items = before.items
+    # A first reading keeps the order of its items, so that nothing there can go by the hashes of a process.
+    for key in items if stale == items.keys() else stale:
         asked.pop(key, None)
-        if key in before.items:
-            made[key] = function(before.items[key], *stand_ins)
+        made[key] = function(items[key], *stand_ins) if key in items else None
         if noted:
             asked[key] = frozenset(noted)
             noted.clear()
@@ -160,6 +161,9 @@ def _again(
 
 def _updated(table: Table, values: Table) -> tuple[Table, set[Hashable]]:
     """The table with these values, None for none, and the keys that differ. What is the same stays."""
+    if not table:
+        first = {key: value for key, value in values.items() if value is not None}
+        return first or table, set(first)
     changed, found = set(), dict(table)
     for key, value in values.items():
         old = table.get(key)

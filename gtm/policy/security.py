@@ -5,7 +5,7 @@ Owns whom a document is for and what its texts mean. Never knows Envoy (gtm.xds.
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -18,7 +18,7 @@ from gtm.model.document import (
     RequestAuthentication,
     Telemetry,
 )
-from gtm.model.document.index import Index, Marks, Ranked
+from gtm.model.document.index import Index, Marks, Rank, Ranked
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.document.security import (
     AccessRulePart,
@@ -108,7 +108,7 @@ def is_for_entrance(document: Policy | Telemetry) -> bool:
 def is_for(service: GlobalService, document: Policy | Telemetry) -> bool:
     """Whether a document is about a service."""
     namespace = document.metadata.namespace
-    if namespace not in {service.service.namespace, ROOT_NAMESPACE}:
+    if namespace not in {service.metadata.namespace, ROOT_NAMESPACE}:
         return False
     spec = document.spec
     refs = _targets(spec) if isinstance(spec, TargetedSpec) else ()
@@ -119,12 +119,15 @@ def is_for(service: GlobalService, document: Policy | Telemetry) -> bool:
     return all(labels.get(key) == value for key, value in wanted.match_labels.items())
 
 
-def by_target(documents: Ranked[Targeting]) -> Index[GlobalService, Targeting]:
-    """Documents by the services that they are about."""
-    return Index(documents, asks=_asks, marks=_marks, fits=is_for)
+def by_target(
+    documents: Ranked[Targeting], asked: Mapping[Rank, list[Marks]] | None = None
+) -> Index[GlobalService, Targeting]:
+    """Documents by the services that they are about; `asked` are their `marks_asked`, where known."""
+    return Index(documents, asks=asked or marks_asked, marks=_marks, fits=is_for)
 
 
-def _asks(document: Policy | Telemetry) -> list[Marks]:
+def marks_asked(document: Policy | Telemetry) -> list[Marks]:
+    """What a service must be known by for the document to be about it: all of one alternative."""
     namespace, spec = document.metadata.namespace, document.spec
     if refs := _targets(spec) if isinstance(spec, TargetedSpec) else ():
         return [[(namespace, ref.name)] for ref in refs]

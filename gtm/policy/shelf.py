@@ -30,7 +30,7 @@ class Shelf:
     def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
         """The same by rank."""
         found = self._world.documents_of(*kinds)
-        ages = list(map(self._world.created.get, found, repeat(_NEW)))
+        ages = self._memo.call(kinds, _ages, list(found), self._world.created)
         return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), found, ages))
 
     def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
@@ -44,6 +44,10 @@ class Shelf:
         # In two steps: ranks that stay the same objects are compared much faster.
         ranks = self._memo.call(name, _ranks, ages, list(found))
         return self._memo.call(name, _by_rank, ranks, list(found.values()))
+
+
+def _ages(keys: list[DocumentKey], created: Mapping[DocumentKey, int]) -> list[int]:
+    return list(map(created.get, keys, repeat(_NEW)))
 
 
 def _ranks(ages: list[int], keys: list[DocumentKey]) -> list[Rank]:

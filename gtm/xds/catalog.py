@@ -303,17 +303,18 @@ def _parts(
         if same and {(part.subset, part.port): part.unfit for part in before.narrower} == unfit:
             return before
     if before is not None and before.policy == policy and not before.patches:
-        local, hosts = before.local, before.hosts
+        hosts = before.hosts
     else:
-        local, hosts = clusters.local(policy), routes.virtual_hosts(policy)
+        hosts = routes.virtual_hosts(policy)
+    # The own cluster's match is never used, but makes `egress` the same in all assignments.
+    egress, local = clusters.both(policy, peers)
     parts = ServiceParts(
         name=str(policy.service),
         written=written,
         policy=policy,
         exporters=exporters,
         peers=peers,
-        # The own cluster's match is never used, but makes this resource the same in all assignments.
-        egress=clusters.egress(policy, peers),
+        egress=egress,
         local=local,
         hosts=hosts,
         secured=tuple(each.security for each in ports if each.security.tokens),
@@ -331,7 +332,7 @@ def _narrower_parts(
 ) -> Iterator[NarrowerParts]:
     policies = {each.beyond: each for each in (policy, *policy.others)}
     for (subset, port), without in unfit.items():
-        egress, local = clusters.egress(policies[port], peers, subset), clusters.local(policies[port], subset)
+        egress, local = clusters.both(policies[port], peers, subset)
         yield NarrowerParts(subset=subset, port=port, unfit=without, egress=egress, local=local)
 
 

@@ -6,6 +6,8 @@ from typing import TypeVar
 
 Result = TypeVar("Result")
 _MOST_BYTES = 32 << 20
+_LARGEST_BYTES = 1 << 18
+"""Nothing is kept of a larger message: a few of them would push all others out."""
 _ENTRY_BYTES = 512
 """About what an entry takes beside its message."""
 
@@ -21,6 +23,8 @@ class Kept(dict[bytes, Result]):
         self._function, self._bytes = function, 0
 
     def __missing__(self, body: bytes) -> Result:
+        if len(body) > _LARGEST_BYTES:
+            return self._function(body)
         if self._bytes > _MOST_BYTES:
             self.clear()
             self._bytes = 0

@@ -38,7 +38,7 @@ from gtm.xds.resources.clusters import PEER_LABEL
 from gtm.xds.resources.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import AGENT_SECRETS, LOCAL_ZONE, is_local_cluster
 from gtm.xds.resources.public_sds import is_from_outside
-from gtm.xds.tables import read_hosts
+from gtm.xds.tables import read_outlines
 
 MAX_PRIORITY = 128
 _LEVELS = tuple(range(1, MAX_PRIORITY + 1))
@@ -367,7 +367,7 @@ def _listeners(snapshot: XdsSnapshot) -> Iterator[str]:
 def _routes(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
     there = set(snapshot.of(CLUSTER) if doubtful else ())
     for name, resource in doubtful.items():
-        hosts = read_hosts(resource)
+        hosts = read_outlines(resource)
         listed = [domain for host in hosts for domain in host.listed]
         for domain, count in Counter(listed).items() if len(set(listed)) < len(listed) else ():
             if count > 1:

@@ -5,6 +5,7 @@ Owns who has an authority or a port that several ask for, and what of all docume
 service, each of its ports by itself. Never makes a resource.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
@@ -29,7 +30,7 @@ from gtm.model.document import (
 )
 from gtm.model.document.destination import ConsistentHashPart
 from gtm.model.document.index import Index, Rank, Tables, in_order
-from gtm.model.document.istio import by_host, treatment_of
+from gtm.model.document.istio import by_host, hosts_asked, treatment_of
 from gtm.model.document.mixer import MixerDocument
 from gtm.model.document.outside import OutsideService
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -51,7 +52,14 @@ from gtm.policy.outside import outside_services
 from gtm.policy.owners import owners_of
 from gtm.policy.peer_authentication import open_ports
 from gtm.policy.ports import port_owners, ports_lost, unnamed_sides
-from gtm.policy.security import Targeting, by_target, entrance_security, is_for_entrance, security_of
+from gtm.policy.security import (
+    Targeting,
+    by_target,
+    entrance_security,
+    is_for_entrance,
+    marks_asked,
+    security_of,
+)
 from gtm.policy.shelf import Shelf
 from gtm.policy.telemetry import Providers, read_providers, telemetry_of
 from gtm.policy.traffic import host_rules, longest_waits
@@ -117,14 +125,6 @@ class _Routed(Tables):
     longest_s: Mapping[ServiceKey, float]
 
 
-class _Asked(NamedTuple):
-    """A service's internal and public hosts, and its document if that asks for ports of gateways."""
-
-    inner: tuple[str, ...]
-    hosts: tuple[str, ...]
-    listening: GlobalService | None
-
-
 class _Claims(NamedTuple):
     """By service the public hosts that it has, and gateways' ports that others have; and all that is lost."""
 
@@ -143,42 +143,57 @@ def read_policies(
     memo = memo or Memo()
     shelf = Shelf(world, memo)
     documents = services_of(shelf, memo)
-    claims = memo.call("", _read_claims, list(documents), memo.each(_asked, documents))
+    claims = memo.call("", _read_claims, _rivals(documents, memo))
+    public = memo.each(_public, documents, claims.public)
     indexes, shared = _read_documents(world, shelf, localities, memo)
     own = memo.each(_read_own, documents, indexes)
     subsets, doors, grants = memo.each(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
-    directory = directory_of(documents, claims.public, subsets, doors, grants, memo)
+    directory = directory_of(documents, public, subsets, doors, grants, memo)
     routed = _read_routes(shelf, documents, directory, memo)
-    alone = memo.each(_policy, documents, own, routed, shared, claims.public, claims.taken)
+    alone = memo.each(_policy, documents, own, routed, shared, public, claims.taken)
     policies = memo.each(_leading, alone, alone)
     return [policies[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
 
 
-def _asked(document: GlobalService) -> _Asked:
-    listens = any(port.listens_at for port in document.spec.ports)
-    return _Asked(document.inner_hosts, document.spec.hosts, document if listens else None)
+def _rivals(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
+    """Services that ask for a host or port that is asked for twice, in order; the rest get theirs."""
+    contested = memo.each(_contested, memo.gather(_asked, documents))
+    keys = {key for asking in contested.values() for key in asking}
+    return [document for key, document in documents.items() if key in keys]
 
 
-def _read_claims(keys: Sequence[ServiceKey], asks: Mapping[ServiceKey, _Asked]) -> _Claims:
+def _asked(document: GlobalService) -> dict[str | int, int]:
+    """Its hosts and ports of gateways, and how often it asks for each."""
+    ports = [port.listens_at for port in document.spec.ports if port.listens_at]
+    return Counter([*document.inner_hosts, *document.spec.hosts, *ports])
+
+
+def _contested(asking: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] | None:
+    return frozenset(asking) if sum(asking.values()) > 1 else None
+
+
+def _public(document: GlobalService, left: Mapping[ServiceKey, tuple[str, ...]]) -> tuple[str, ...]:
+    return left.get(document.service, document.spec.hosts)
+
+
+def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
     """An authority may stand only once in a route configuration, else Envoy refuses all of it. Internal hosts
     go first, then the services from the oldest on, ties by name: the later claim is left out."""
-    services = [(key, *asks[key]) for key in keys]
-    inner = {host: key for key, names, _, _ in services for host in names}
-    listening = port_owners(document for _, _, _, document in services if document)
-    owners, found = dict(inner), _Claims({}, {}, [])
-    for key, _, asked, document in services:
-        hosts = []
+    inner = {host: document for document in documents for host in document.inner_hosts}
+    owners, listening, found = dict(inner), port_owners(documents), _Claims({}, {}, [])
+    for document in documents:
+        key, asked, hosts = document.service, document.spec.hosts, []
         for host in asked:
-            owner = owners.setdefault(host, key)
-            if owner != key:
+            owner = owners.setdefault(host, document)
+            if owner is not document:
                 found.conflicts.append(
-                    f"GlobalService/{key}: hosts: {host} belongs to {owner} already; left out"
+                    f"GlobalService/{key}: hosts: {host} belongs to {owner.service} already; left out"
                 )
             elif host not in inner:
                 hosts.append(host)
-        found.public[key] = asked if len(hosts) == len(asked) else tuple(hosts)
-        for _, port, first in ports_lost(document, listening) if document else ():
-            found.taken[key] = (*found.taken.get(key, ()), port)
+        found.public[key], found.taken[key] = asked if len(hosts) == len(asked) else tuple(hosts), ()
+        for _, port, first in ports_lost(document, listening) if listening else ():
+            found.taken[key] += (port,)
             found.conflicts.append(
                 f"GlobalService/{key}: gateways' port {port} belongs to {first} already; left out"
             )
@@ -190,7 +205,8 @@ def _read_documents(
 ) -> tuple[_Indexes, _Shared]:
     access, entrance_access = _guards(AuthorizationPolicy, shelf, memo)
     tokens, entrance_tokens = _guards(RequestAuthentication, shelf, memo)
-    rules = memo.call("", by_host, shelf.by_key(DestinationRule))
+    written = shelf.by_key(DestinationRule)
+    rules = memo.call("", by_host, written, memo.each(hosts_asked, written))
     peers = memo.call("peers", by_target, shelf.by_age(PeerAuthentication))
     telemetries = memo.call("telemetries", by_target, shelf.by_age(Telemetry))
     mixer = memo.call("", read_mixer, shelf.of(MixerDocument))
@@ -205,8 +221,9 @@ def _read_documents(
 def _guards(
     kind: type[Targeting], shelf: Shelf, memo: Memo
 ) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
-    documents = shelf.by_key(kind)
-    return memo.call(kind, by_target, documents), in_order(memo.each(_at_entrance, documents, name=kind))
+    documents, name = shelf.by_key(kind), kind.__name__
+    index = memo.call(name, by_target, documents, memo.each(marks_asked, documents, name=name))
+    return index, in_order(memo.each(_at_entrance, documents, name=name))
 
 
 def _at_entrance(document: Targeting) -> Targeting | None:

@@ -16,6 +16,7 @@ from google.protobuf import wrappers_pb2
 from gtm.model.ids import ClusterName, Position, ServiceKey
 from gtm.model.plan import Liveness, RoutingPlan, SourceKind
 from gtm.model.world import World
+from gtm.policy.memo import Memo
 from gtm.xds.catalog import Catalog, Reports, read_catalog
 from gtm.xds.draining import drained
 from gtm.xds.imports import Imports, next_imports
@@ -77,6 +78,7 @@ class Assembly:
     snapshot: XdsSnapshot
     findings: tuple[str, ...]
     edition: Edition
+    memo: Memo
 
 
 def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> XdsSnapshot:
@@ -158,9 +160,10 @@ def assemble(edition: Edition, cluster: ClusterName, before: Assembly | None = N
     catalog, is_drained = edition.catalog, cluster in edition.drained
     stands = before is not None and is_drained is (cluster in before.edition.drained)
     if before is not None and stands and before.edition.catalog is catalog:
-        parts, findings = before.snapshot.resources, before.findings
+        parts, findings, memo = before.snapshot.resources, before.findings, before.memo
     else:
-        parts, findings = _standing_parts(catalog, cluster), _findings(catalog, cluster)
+        memo = before.memo.following() if before else Memo()
+        parts, findings = _standing_parts(catalog, cluster, memo), _findings(catalog, cluster)
         if is_drained:
             parts = {**parts, LISTENER: {name: closing(one) for name, one in parts[LISTENER].items()}}
     resources = {
@@ -168,7 +171,9 @@ def assemble(edition: Edition, cluster: ClusterName, before: Assembly | None = N
         ENDPOINT: _load_assignments(edition, cluster, before),
         IMPORT: edition.imports.resources,
     }
-    return Assembly(snapshot=_close(edition, resources, before), findings=findings, edition=edition)
+    return Assembly(
+        snapshot=_close(edition, resources, before), findings=findings, edition=edition, memo=memo
+    )
 
 
 def mark(position: Position, resources: Mapping[str, Named]) -> XdsSnapshot:
@@ -195,7 +200,7 @@ def _close(edition: Edition, resources: Mapping[str, Named], before: Assembly | 
     return mark(position, resources)
 
 
-def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
+def _standing_parts(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, Named]:
     """All that doesn't depend on the plan."""
     services = catalog.services.values()
     exported = [parts for parts in services if cluster in parts.exporters]
@@ -214,18 +219,19 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName) -> dict[str, Named]:
         *partners.egress_clusters(catalog.partners, cluster, catalog.anchors.domains.get(cluster, "")),
     ]
     taken = frozenset(host for parts in services if catalog.partners for host in parts.policy.domains)
-    theirs = partners.egress_hosts(catalog.partners, cluster, taken)
+    theirs = list(partners.egress_hosts(catalog.partners, cluster, taken))
     doors = [one for parts in services for one in parts.entrances]
-    inside, outside = (
-        listeners.egress(cluster, secured, told),
-        listeners.public(cluster, catalog.clients, entered, told),
-    )
+    inside = memo.call("", listeners.egress, cluster, secured, told)
+    outside = memo.call("", listeners.public, cluster, catalog.clients, entered, told)
     listening = [
         tcp.beside(inside, [one.egress for one in doors]),
         tcp.beside(outside, [one.public for one in doors]),
         *(one.listener for one in doors if one.listener is not None),
     ]
-    routing = [routes.egress(hosts, cluster, theirs), routes.public(hosts, cluster)]
+    routing = [
+        memo.call("", routes.egress, hosts, cluster, theirs),
+        memo.call("", routes.public, hosts, cluster),
+    ]
     if catalog.anchors.pem:
         plaintext = any(parts.policy.takes_plaintext for parts in exported)
         arriving = listeners.ingress(

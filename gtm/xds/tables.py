@@ -5,7 +5,7 @@ Pure. Owns composition: which of the old and the new virtual hosts stand side by
 only once in a configuration, else Envoy refuses all of it.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from itertools import chain
@@ -19,15 +19,20 @@ from gtm.xds.resources.names import is_service
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Host:
-    """One virtual host: its serialised form, its authorities (as `listed`, and each once) and the
-    EnvoyClusters it leads to."""
+class Outline:
+    """Of one virtual host its authorities as they are `listed`, and the EnvoyClusters it leads to."""
 
     name: str
-    body: bytes
     listed: tuple[str, ...]
-    domains: frozenset[str]
     clusters: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Host(Outline):
+    """The same with its serialised form, and each authority once."""
+
+    body: bytes
+    domains: frozenset[str]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,24 +73,32 @@ def read_hosts(resource: Resource) -> list[Host]:
     The same ones stand in the configurations of all clusters and gateways, and in the next version of each:
     one that was read lately isn't read again.
     """
-    if len(resource.parts) > 1:
-        return list(chain.from_iterable(map(_PARTS.__getitem__, resource.parts)))
     hosts = route_pb2.RouteConfiguration.FromString(resource.body).virtual_hosts
     return [_HOSTS[host.SerializeToString(deterministic=True)] for host in hosts]
 
 
-def _read_part(part: bytes) -> list[Host]:
-    hosts = route_pb2.RouteConfiguration.FromString(part).virtual_hosts
-    return [_host(host, host.SerializeToString(deterministic=True)) for host in hosts[:]]
+def read_outlines(resource: Resource) -> Sequence[Outline]:
+    """Their outlines, for which one in parts needn't be put together."""
+    if len(resource.parts) == 1:
+        return read_hosts(resource)
+    return list(chain.from_iterable(map(_PARTS.__getitem__, resource.parts)))
 
 
-def _host(host: route_components_pb2.VirtualHost, body: bytes) -> Host:
+def _read_part(part: bytes) -> tuple[Outline, ...]:
+    return tuple(
+        Outline(name=host.name, listed=tuple(host.domains[:]), clusters=frozenset(clusters_of(host)))
+        for host in route_pb2.RouteConfiguration.FromString(part).virtual_hosts[:]
+    )
+
+
+def _read_host(body: bytes) -> Host:
+    host = route_components_pb2.VirtualHost.FromString(body)
     listed, clusters = tuple(host.domains[:]), frozenset(clusters_of(host))
     return Host(name=host.name, body=body, listed=listed, domains=frozenset(listed), clusters=clusters)
 
 
 _PARTS = Kept(_read_part)
-_HOSTS = Kept(lambda body: _host(route_components_pb2.VirtualHost.FromString(body), body))
+_HOSTS = Kept(_read_host)
 
 
 def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:

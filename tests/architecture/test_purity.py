@@ -56,6 +56,7 @@ PURE = (
         "gtm.xds.silence",
         "gtm.xds.subscription",
         "gtm.xds.tables",
+        "gtm.xds.kept",
         "gtm.xds.wire",
     ),
     *("gtm.federation.spiffe_id", "gtm.federation.svid", "gtm.federation.bundle", "gtm.federation.stored"),

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from gtm.model.document import GlobalServiceSpec, Routing, ServicePortPart
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.xds.catalog import Catalog, read_catalog
+from gtm.xds.catalog import Catalog
 from gtm.xds.lint import check_snapshot
 from gtm.xds.resource import CLUSTER, ENDPOINT, ROUTE, XdsSnapshot
 from gtm.xds.shares import localities
@@ -169,6 +169,9 @@ def _held(catalog: Catalog) -> list[object]:
             each.egress,
             each.local,
             each.hosts,
+            each.secured,
+            each.entered,
+            each.entrances,
             each.patches,
             [one.egress for one in each.narrower],
         )
@@ -178,13 +181,16 @@ def _held(catalog: Catalog) -> list[object]:
 
 
 def _follow(world: World, changes: list[Change]) -> bool:
-    """Whether any change made a difference; after each the catalog is as from nothing."""
-    catalog, differed = read_catalog(world), False
+    """Whether any change made a difference; after each catalog and assignment are as from nothing."""
+    (plan, _), cluster = compute_plan(world), min(world.clusters())
+    made, differed = assemble(next_edition(world, plan), cluster), False
     for change in changes:
-        before, seen, world = catalog, world.services, change(world)
-        catalog = read_catalog(world, before, seen)
-        assert _held(catalog) == _held(read_catalog(world)), change
-        differed |= _held(catalog) != _held(before)
+        before, world = made.edition, change(world)
+        made = assemble(next_edition(world, plan, before), cluster, made)
+        whole = assemble(next_edition(world, plan), cluster)
+        assert _held(made.edition.catalog) == _held(whole.edition.catalog), change
+        assert made.snapshot.resources == whole.snapshot.resources, change
+        differed |= _held(made.edition.catalog) != _held(before.catalog)
     return differed
 
 
@@ -216,6 +222,9 @@ def test_no_kind_of_document_leaves_a_policy_stale(world: World, sample: str) ->
     changes: list[Change] = [partial(write, sample, one, other, number) for number in (1, 2)]
     changes += [partial(write, sample, other, one, 2), partial(age, sample, other, 1)]
     assert _follow(world, [*changes, partial(erase, sample, one), partial(erase, sample, other)])
+    # What a document names may go and come.
+    again = [partial(write, "GlobalService", name, name, 2) for name in (one, other)]
+    _follow(world, [*changes, partial(erase, "GlobalService", other), *again])
 
 
 @settings(max_examples=tries(25), deadline=None)

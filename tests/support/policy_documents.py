@@ -32,6 +32,9 @@ _GROUPS = {
         "VirtualService subset": "hosts: [$name], "
         "http: [{route: [{destination: {host: $to, subset: v$n}}], mirror: {host: $to.example.org}}]",
         "VirtualService guest": f"hosts: [$name.g$n.example.net], gateways: [$name], http: [{{{_TO}}}]",
+        "VirtualService pattern": f"hosts: ['*.bench.global'], http: [{{timeout: ${{n}}s, {_TO}}}]",
+        "VirtualService company": f"hosts: [h$n.example.com, '*'], gateways: [a], http: [{{{_TO}}}]",
+        "VirtualService stray": "hosts: [$to.g$n.test], gateways: [a], http: [{redirect: {uri: /$n}}]",
         "VirtualService root": "hosts: [$name], http: [{delegate: {name: $to}}]",
         "VirtualService delegate": f"http: [{{timeout: ${{n}}s, {_TO}}}]",
         "VirtualService tcp": f"hosts: [$name], tcp: [{{match: [{{sourceSubnet: 10.$n.0.0/16}}], {_TO}}}]",
@@ -45,6 +48,7 @@ _GROUPS = {
     },
     "security.istio.io/v1": {
         "AuthorizationPolicy": _SELECTOR + ", rules: [{to: [{operation: {paths: [/$n]}}]}]",
+        "AuthorizationPolicy all": "rules: [{to: [{operation: {paths: [/$n]}}]}]",
         "AuthorizationPolicy entrance": "selector: {matchLabels: {istio: ingressgateway}}, "
         "rules: [{to: [{operation: {paths: [/$n]}}]}]",
         "RequestAuthentication": _SELECTOR + ", jwtRules: [{issuer: i$n, jwksUri: 'https://a.test/keys'}]",

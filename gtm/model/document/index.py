@@ -37,20 +37,22 @@ class Tables:
 class Index(Tables, Generic[Subject, Item]):
     """Items by what they ask of a subject.
 
-    `asks` gives an item's alternatives, none of them empty. Wherever `fits` holds, the subject's `marks` must
-    include all of one alternative.
+    `asks` gives an item's alternatives, none of them empty, or has them by rank. Wherever `fits` holds, the
+    subject's `marks` must include all of one alternative.
     """
 
     def __init__(
         self,
         items: Ranked[Item],
         *,
-        asks: Callable[[Item], Iterable[Marks]],
+        asks: Callable[[Item], Iterable[Marks]] | Mapping[Rank, Iterable[Marks]],
         marks: Callable[[Subject], Iterable[Hashable]],
         fits: Callable[[Subject, Item], bool],
     ) -> None:
         self._items, self._marks, self._fits = ranked(items), marks, fits
-        asked = [(rank, each) for rank, item in self._items.items() for each in asks(item)]
+        if callable(asks):
+            asks = {rank: asks(item) for rank, item in self._items.items()}
+        asked = [(rank, each) for rank, alternatives in asks.items() for each in alternatives]
         counts = Counter(mark for _, each in asked for mark in each)
         self._filed: dict[Hashable, list[Rank]] = {}
         for rank, each in asked:

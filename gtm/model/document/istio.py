@@ -16,7 +16,7 @@ from gtm.model.document.destination import (
     for_port,
     for_subset,
 )
-from gtm.model.document.index import Index, Marks, Ranked
+from gtm.model.document.index import Index, Marks, Rank, Ranked
 from gtm.model.document.locality import LocalityLbSettingPart
 from gtm.model.document.service import GlobalService, Routing
 from gtm.model.ids import ServiceKey
@@ -113,10 +113,11 @@ def rules_for(document: GlobalService, rules: Iterable[DestinationRule]) -> list
 
     As in Istio those of other namespaces are for callers there alone, and gateways don't know callers.
     """
-    own = document.service.namespace
+    own = document.metadata.namespace
     near = (rule for rule in rules if _reaches(document, rule))
     named = [(rank, rule) for rule in near if (rank := nearness(document, rule)) is not None]
-    named.sort(key=lambda each: (each[0], each[1].metadata.namespace != own, each[1].key))
+    if len(named) > 1:
+        named.sort(key=lambda each: (each[0], each[1].metadata.namespace != own, each[1].key))
     return [rule for _, rule in named]
 
 
@@ -211,16 +212,20 @@ def nearness(document: GlobalService, rule: DestinationRule) -> int | None:
 
 
 def by_host(
-    rules: Ranked[DestinationRule], *, anywhere: bool = False
+    rules: Ranked[DestinationRule], asked: Mapping[Rank, list[Marks]] | None = None, *, anywhere: bool = False
 ) -> Index[GlobalService, DestinationRule]:
-    """Rules by the services that they name. `anywhere`: also those that are for some callers alone."""
+    """Rules by the services that they name; `asked` are their `hosts_asked`, where known. `anywhere`: also
+    those that are for some callers alone."""
+    if anywhere:
+        return Index(rules, asks=lambda rule: [[rule.spec.host]], marks=_marks, fits=_is_named)
+    return Index(rules, asks=asked or hosts_asked, marks=_marks, fits=_is_ruled)
 
-    def asks(rule: DestinationRule) -> list[Marks]:
-        # Many namespaces may have a `web`, or a rule for `*`.
-        host, namespace = rule.spec.host, rule.metadata.namespace
-        return [[host] if anywhere or namespace == ROOT_NAMESPACE else [host, (namespace,)]]
 
-    return Index(rules, asks=asks, marks=_marks, fits=_is_named if anywhere else _is_ruled)
+def hosts_asked(rule: DestinationRule) -> list[Marks]:
+    """What a service must be known by for the rule to hold for it."""
+    # Many namespaces may have a `web`, or a rule for `*`.
+    host, namespace = rule.spec.host, rule.metadata.namespace
+    return [[host] if namespace == ROOT_NAMESPACE else [host, (namespace,)]]
 
 
 def _is_named(document: GlobalService, rule: DestinationRule) -> bool:

@@ -19,7 +19,7 @@ from gtm.model.ids import ClusterName
 from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_of
 from gtm.xds.resources import names, outside, transport, treatment
 from gtm.xds.resources.policy import ServicePolicy
-from gtm.xds.resources.wrap import boolean, from_stream, seconds, uint32
+from gtm.xds.resources.wrap import boolean, from_stream, pack_into, seconds, uint32
 
 PEER_LABEL = "gw"
 """Key of the endpoint metadata that picks the transport socket."""
@@ -34,7 +34,16 @@ _UNACKNOWLEDGED_MS = 4000
 """Three probes in a row: a quiet connection outlives a link that loses some."""
 
 
-def egress(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = "") -> Resource:
+def both(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = "") -> tuple[Resource, Resource]:
+    """Of a service or one subset: the EnvoyCluster that spreads over clusters, and that of own endpoints."""
+    base, twin = _base(policy, subset), cluster_pb2.Cluster()
+    twin.CopyFrom(base)
+    return _egress(base, policy, peers, subset), _local(twin, policy, subset)
+
+
+def _egress(
+    cluster: cluster_pb2.Cluster, policy: ServicePolicy, peers: Sequence[ClusterName], subset: str
+) -> Resource:
     """The service, or one subset of it, over all clusters: own endpoints, each peer by its own identity.
 
     One transport socket per peer, chosen by the endpoint's label: a pooled validator would let any
@@ -42,7 +51,7 @@ def egress(policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = ""
     refused.
     """
     name = names.egress_cluster(policy.service, subset, policy.beyond)
-    cluster = _base(name, policy, subset)
+    cluster.name = name
     if policy.outside is not None:
         labels = next((dict(part.labels) for part in policy.treatment.subsets if part.name == subset), {})
         host, tls, protocols = policy.service.name, _tls(policy, subset), _protocols(policy, subset)
@@ -74,10 +83,10 @@ def _to_peer(peer: ClusterName, protocols: tuple[str, ...], host: str) -> bytes:
     return bytes(cluster.SerializeToString())
 
 
-def local(policy: ServicePolicy, subset: str = "") -> Resource:
+def _local(cluster: cluster_pb2.Cluster, policy: ServicePolicy, subset: str) -> Resource:
     """The endpoints of the service, or of one subset, in the own cluster: what an ingress may route to."""
     name = policy.local_cluster(subset)
-    cluster = _base(name, policy, subset)
+    cluster.name = name
     tls = _tls(policy, subset)
     if tls is not None:
         cluster.transport_socket.CopyFrom(transport.to_endpoint(tls, _protocols(policy, subset)))
@@ -145,21 +154,20 @@ def _untreated(*, fail_open: bool) -> bytes:
     return bytes(cluster.SerializeToString())
 
 
-def _base(name: str, policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
+def _base(policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster.FromString(_untreated(fail_open=policy.fail_open))
-    cluster.name = name
-    rule = policy.endpoints(subset)
+    rule, http2 = policy.endpoints(subset), _speaks_http2(policy, subset)
     if policy.outside is not None:
         outside.patience(cluster)
     treatment.treat(cluster, rule)
-    if _speaks_http2(policy, subset) and not cluster.HasField("upstream_connection_options"):
+    if http2 and not cluster.HasField("upstream_connection_options"):
         _end_without_acknowledgement(cluster)
     if policy.speaks == "http":
-        options = _protocol(http2=_speaks_http2(policy, subset))
+        options = _protocol(http2=http2)
         treatment.treat_protocol(options, rule)
         if policy.outside is not None:
             outside.keep_ours(options)
-        cluster.typed_extension_protocol_options[_HTTP_OPTIONS].Pack(options, deterministic=True)
+        pack_into(cluster.typed_extension_protocol_options[_HTTP_OPTIONS], options)
     if policy.numbered:
         # Nor does an agent know otherwise which of its endpoints' ports is meant.
         told = cluster.metadata.filter_metadata[names.PORT_METADATA].fields

@@ -41,8 +41,9 @@ from gtm.xds.resources.names import (
     ListenerName,
 )
 from gtm.xds.resources.policy import ServicePolicy
-from gtm.xds.resources.wrap import boolean
+from gtm.xds.resources.wrap import as_field, boolean
 
+_HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
 _LOOP = 508
 _NOT_FOUND = 404
 _MISDIRECTED = 421
@@ -140,7 +141,8 @@ def _of_port(policy: ServicePolicy) -> _Hosts:
     ways = ways if seen_outside == seen else _outward(policy, seen_outside)
     outside = _host(str(policy.service), policy.public_domains, ways)
     _for_clients(outside, policy)
-    outside.virtual_clusters.extend(clients.virtual_clusters(policy.localities))
+    if policy.localities:
+        outside.virtual_clusters.extend(clients.virtual_clusters(policy.localities))
     arriving = _inward(policy)
     security.protect(arriving, policy.security)
     limits.restrict(inside, policy.limits, "egress")
@@ -162,7 +164,7 @@ def _protect_inside(host: route_components_pb2.VirtualHost, policy: ServicePolic
         if (there := policy.for_callers(names.service_of(cluster), change, cluster)) != held:
             security.protect_way(way, there, held, change)
             security.prepare_for(host, there)
-    for route in host.routes:
+    for route in host.routes[:]:
         if not route.HasField("route"):
             # What a rule answers itself reaches no ingress. Claims may still lead to another rule.
             security.protect_way(route, ServiceSecurity(tokens=held.tokens), held, changed.UNCHANGED)
@@ -278,10 +280,7 @@ def _hash(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None
 
 
 def _alone(host: route_components_pb2.VirtualHost) -> bytes:
-    message = route_pb2.RouteConfiguration()
-    message.virtual_hosts.add().CopyFrom(host)
-    body: bytes = message.SerializeToString(deterministic=True)
-    return body
+    return as_field(_HOSTS_FIELD, host)
 
 
 def _configuration(message: route_pb2.RouteConfiguration, hosts: list[bytes]) -> Resource:

@@ -52,7 +52,7 @@ from gtm.model.security import (
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import foreseen, peers, transport
 from gtm.xds.resources.changed import Change, Way
-from gtm.xds.resources.wrap import pack, seconds
+from gtm.xds.resources.wrap import pack, pack_into, seconds
 
 JWT_FILTER = "gtm.jwt"
 ACCESS_FILTER = "gtm.access"
@@ -65,6 +65,7 @@ _AUDIT = "audit_"
 _METADATA = "envoy.filters.http.jwt_authn"
 _PAYLOAD = "token"
 _Predicate = matcher_pb2.Matcher.MatcherList.Predicate
+_UNRESTRICTED = pack(rbac_pb2.RBACPerRoute())
 _ADDRESSES = (Of.PEER_ADDRESS, Of.CLIENT_ADDRESS)
 _ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 
@@ -178,7 +179,7 @@ def protect_way(way: Way, security: ServiceSecurity, around: ServiceSecurity, ch
         off = jwt_pb2.PerRouteConfig(disabled=True)
         way.typed_per_filter_config[_token_filter(around.tokens)].CopyFrom(pack(off))
     if around.restricts and not security.restricts:
-        way.typed_per_filter_config[ACCESS_FILTER].CopyFrom(pack(rbac_pb2.RBACPerRoute()))
+        way.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
     protect(way, security)
 
 
@@ -378,7 +379,7 @@ def _path(check: Check) -> str:
 
 def _typed(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
     config.name = name
-    config.typed_config.Pack(message, deterministic=True)
+    pack_into(config.typed_config, message)
 
 
 def _text(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:

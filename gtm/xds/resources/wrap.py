@@ -1,17 +1,36 @@
 # SPDX-License-Identifier: Apache-2.0
 """Well-known protobuf wrappers, so that equal values have equal bytes. Never builds an Envoy resource."""
 
-from typing import Any
-
 from envoy.config.core.v3 import config_source_pb2
 from google.protobuf import any_pb2, duration_pb2, wrappers_pb2
+from google.protobuf.message import Message
+
+_TYPES = "type.googleapis.com/"
+_DELIMITED = 2
+"""https://protobuf.dev/programming-guides/encoding/#length-types"""
 
 
-def pack(message: Any) -> any_pb2.Any:
+def pack(message: Message) -> any_pb2.Any:
     """The message in its carrier, with equal bytes for equal messages."""
     packed = any_pb2.Any()
-    packed.Pack(message, deterministic=True)
+    pack_into(packed, message)
     return packed
+
+
+def pack_into(carrier: any_pb2.Any, message: Message) -> None:
+    """The same in place."""
+    carrier.type_url = _TYPES + message.DESCRIPTOR.full_name
+    carrier.value = message.SerializeToString(deterministic=True)
+
+
+def as_field(number: int, message: Message) -> bytes:
+    """A serialised message with nothing but this one, in a field below 16. It spares a deep copy."""
+    body = message.SerializeToString(deterministic=True)
+    head, size = [number << 3 | _DELIMITED], len(body)
+    while size >> 7:
+        head.append(size & 0x7F | 0x80)
+        size >>= 7
+    return bytes([*head, size]) + body
 
 
 def seconds(value: float) -> duration_pb2.Duration:
