@@ -70,6 +70,21 @@ def outside_services(
     return found
 
 
+def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
+    """What the entries' hosts begin with, and so all names of their services."""
+    return {host.partition(".")[0]: True for entry in entries for host in entry.spec.hosts}
+
+
+def near_service(service: GlobalService, labels: Mapping[str, bool]) -> GlobalService | None:
+    """The service, if it may have a host of entries with these `first_labels`."""
+    return service if any(host.partition(".")[0] in labels for host in _owners([service])) else None
+
+
+def near_rule(rule: DestinationRule, labels: Mapping[str, bool]) -> DestinationRule | None:
+    """The rule, if it may be for one."""
+    return rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in labels else None
+
+
 def _begun(rule: DestinationRule) -> frozenset[int]:
     """Ports that the rule names for gateways to begin TLS there."""
     parts = rule.spec.traffic_policy.port_level_settings or ()

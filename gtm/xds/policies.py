@@ -48,7 +48,7 @@ from gtm.policy.gateway_routes import RouteDocument, route_rules
 from gtm.policy.limits import limits_of
 from gtm.policy.memo import Memo
 from gtm.policy.mixer import Mixer, quota_limits, read_mixer
-from gtm.policy.outside import outside_services
+from gtm.policy.outside import first_labels, near_rule, near_service, outside_services
 from gtm.policy.owners import owners_of
 from gtm.policy.peer_authentication import open_ports
 from gtm.policy.ports import port_owners, ports_lost, unnamed_sides
@@ -336,7 +336,9 @@ def services_of(shelf: Shelf, memo: Memo) -> Mapping[ServiceKey, GlobalService]:
     documents = memo.call("", _by_service, written, memo.each(_key, written))
     if not entries:
         return documents
-    services, rules = list(documents.values()), shelf.of(DestinationRule)
+    labels = memo.call("", first_labels, entries)
+    services = in_order(memo.each(near_service, written, labels))
+    rules = in_order(memo.each(near_rule, shelf.by_key(DestinationRule), labels))
     return {**documents, **memo.call("", outside_services, entries, services, rules)}
 
 
