@@ -74,7 +74,8 @@ def beside(listener: Resource, chains: Iterable[bytes]) -> Resource:
 
     Joined without parsing: serialised messages one behind the other are their merger.
     """
-    return resource_of(LISTENER, listener.name, [listener.body, *(chain for chain in chains if chain)])
+    # Whole, not in parts: an agent that puts the same listener together must come to the same version.
+    return resource_of(LISTENER, listener.name, b"".join([listener.body, *chains]))
 
 
 def _alone(*chains: FilterChain) -> bytes:
