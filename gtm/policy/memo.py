@@ -145,7 +145,7 @@ def _again(
 ) -> tuple[_Pass, set[Hashable]]:
     """The pass with its stale items done anew, and those for which that has made a difference."""
     noted: list[Hashable] = []
-    numbers, asked, made = count(), dict(before.asked), dict[Hashable, object]()
+    numbers, asked, made = count(), _copy(before.asked), dict[Hashable, object]()
     stand_ins = [watched(each, noted, numbers) for each in arguments]
     items = before.items
     # A first reading keeps the order of its items, so that nothing there can go by the hashes of a process.
@@ -164,7 +164,7 @@ def _updated(table: Table, values: Table) -> tuple[Table, set[Hashable]]:
     if not table:
         first = {key: value for key, value in values.items() if value is not None}
         return first or table, set(first)
-    changed, found = set(), dict(table)
+    changed, found = set(), _copy(table)
     for key, value in values.items():
         old = table.get(key)
         if old is value or (old is not None and _same(old, value)):
@@ -175,6 +175,11 @@ def _updated(table: Table, values: Table) -> tuple[Table, set[Hashable]]:
         else:
             found[key] = value
     return found if changed else table, changed
+
+
+def _copy(table: Mapping[Key, Item]) -> dict[Key, Item]:
+    """`dict()` puts entries in one by one once any was deleted; `copy` takes them as they lie."""
+    return table.copy() if isinstance(table, dict) else dict(table)
 
 
 def _same(one: object, other: object) -> bool:

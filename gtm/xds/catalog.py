@@ -162,7 +162,9 @@ def _read_anew(
     unproved = [f"{name}: left out everywhere, for want of a trust bundle" for name in silent]
     patches = read_patches(world, memo)
     services = _all_parts(policies, patches, world, anchors, before, changed)
-    shared = memo.call("", share, patches, policies if patches.ordered else [])
+    secured = [held for parts in services.values() for held in parts.secured]
+    entered = [held for parts in services.values() for held in parts.entered]
+    shared = share(patches, policies, secured, entered, memo)
     return Catalog(
         services=services,
         places=_places(world),

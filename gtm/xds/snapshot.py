@@ -245,7 +245,10 @@ def _standing_parts(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
         LISTENER: {
             resource.name: resource
-            for resource in (*map(catalog.shared.listener, listening), *catalog.shared.listeners)
+            for resource in (
+                *(catalog.shared.listener(each, memo) for each in listening),
+                *catalog.shared.listeners,
+            )
         },
         ROUTE: {resource.name: resource for resource in map(catalog.shared.routing, routing)},
     }

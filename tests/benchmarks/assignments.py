@@ -5,6 +5,7 @@ Times are of the processor, so that what else the machine does counts little. Ex
 one gateway waits for is over its budget.
 
 Run: python -m tests.benchmarks.assignments [--services N] [--clusters N] [--policies [HTTPRoute]]
+     [--filters N]
 """
 
 import argparse
@@ -38,7 +39,7 @@ from gtm.xds.local import GatewayKeys, LocalEndpoint, LocalGateway, fill_in, for
 from gtm.xds.phases import PhaseState, step
 from gtm.xds.snapshot import Assembly, Edition, assemble, next_edition
 from tests.benchmarks.routing_worlds import Size, large_world
-from tests.support.policy_documents import with_documents
+from tests.support.policy_documents import with_documents, written
 
 _FIRST_MS, _CHANGE_MS = 1000, 20
 """Budgets for one gateway: from nothing, and after a change to one service."""
@@ -251,10 +252,13 @@ def main() -> None:
         choices=("VirtualService", "HTTPRoute"),
         help="each service has one of this kind, a DestinationRule and an AuthorizationPolicy",
     )
+    parser.add_argument("--filters", type=int, default=0, help="so many services bring an HTTP filter")
     arguments = parser.parse_args()
     stay_responsive()
     kinds = (arguments.policies, "DestinationRule", "AuthorizationPolicy") if arguments.policies else ()
     world = reachable_world(Size(services=arguments.services, clusters=arguments.clusters))
+    filtered = sorted(world.services)[::-1][: arguments.filters]
+    world = with_documents(world, [written("EnvoyFilter script", key.name) for key in filtered])
     world, cluster, builder = with_policies(world, kinds), min(world.profiles), Builder()
     print(f"{arguments.services} services, {arguments.clusters} clusters, {_memory_mib():.0f} MiB before")
     print(

@@ -45,6 +45,10 @@ _GROUPS = {
     "networking.istio.io/v1alpha3": {
         "EnvoyFilter": "workloadSelector: {labels: {app: $name}}, "
         "configPatches: [{applyTo: CLUSTER, patch: {operation: MERGE, value: {connect_timeout: 1${n}s}}}]",
+        "EnvoyFilter script": "workloadSelector: {labels: {app: $name}}, "
+        "configPatches: [{applyTo: HTTP_FILTER, patch: {operation: ADD, value: {name: lua, typed_config: "
+        "{'@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua, "
+        "inline_code: '-- $n outbound|80||$to.bench.global'}}}}]",
     },
     "security.istio.io/v1": {
         "AuthorizationPolicy": _SELECTOR + ", rules: [{to: [{operation: {paths: [/$n]}}]}]",

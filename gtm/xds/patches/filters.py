@@ -100,7 +100,8 @@ def change_manager(manager: hcm_pb2.HttpConnectionManager, patch: Patch, side: L
     if wanted and not found and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None
     index = _place_for(filters, patch, found, floor_of(manager, side))
-    return write_filters(manager, "http_filters", [*filters[:index], _added(patch), *filters[index:]])
+    manager.http_filters.insert(index, _added(patch))
+    return ""
 
 
 def _find(filters: list[hcm_pb2.HttpFilter], patch: Patch, wanted: str) -> list[int]:

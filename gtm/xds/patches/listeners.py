@@ -5,7 +5,7 @@ Order as in Istio: the listener, its listener filters, its filter chains, their 
 mergers into filters after what was put in, new filter chains last.
 """
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
@@ -19,7 +19,7 @@ from gtm.xds import footprints
 from gtm.xds.patches.filters import change_manager, filter_name, merge_filter, place, write_filters
 from gtm.xds.patches.guard import listener_fault
 from gtm.xds.patches.merge import merge_packed
-from gtm.xds.patches.patch import Patch, Place, Tally
+from gtm.xds.patches.patch import Patch, Tally
 from gtm.xds.patches.trial import attempt, mark, merge_value
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.names import ListenerName
@@ -32,15 +32,12 @@ _ISTIO_LISTENERS = {"virtualInbound": ListenerName.INGRESS, "virtualOutbound": L
 _Step = Callable[[listener_pb2.Listener, Patch], str | None]
 
 
-def amend_listener(
-    resource: Resource,
-    side: ListenerName,
-    patches: Iterable[Patch],
-    tally: Tally,
-    covering: Container[Place] = (),
-) -> Resource:
-    """A side's listener with the patches that are for it; `covering` are those for any service."""
-    found = [patch for patch in patches if _is_for(patch, side, covering)]
+def amend_listener(resource: Resource, patches: Iterable[Patch], tally: Tally | None = None) -> Resource:
+    """A side's listener with the patches that are for it; those of single services are theirs alone."""
+    if resource.name not in set(ListenerName):
+        return resource
+    side, tally = ListenerName(resource.name), tally or Tally()
+    found = [patch for patch in patches if _is_for(patch, side)]
     if not found:
         return resource
     message = before = listener_pb2.Listener.FromString(resource.body)
@@ -104,7 +101,7 @@ def added_listeners(patches: Iterable[Patch], tally: Tally) -> list[Resource]:
     return list(found.values())
 
 
-def _is_for(patch: Patch, side: ListenerName, covering: Container[Place]) -> bool:
+def _is_for(patch: Patch, side: ListenerName) -> bool:
     match = patch.config.match.listener
     name = match.name if match is not None else ""
     named = not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == side
@@ -113,7 +110,7 @@ def _is_for(patch: Patch, side: ListenerName, covering: Container[Place]) -> boo
     if patch.apply_to == "FILTER_CHAIN" and patch.brings and side is ListenerName.INGRESS:
         # What is for all sides goes to the others: there is one way into an ingress.
         return len(patch.sides) == 1
-    return patch.whole or (patch.document, patch.index) in covering
+    return True
 
 
 def _steps(side: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:

@@ -17,8 +17,9 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 from google.protobuf.message import Message
 from pydantic import JsonValue
 
-from gtm.model.document import EnvoyFilter, GlobalService
+from gtm.model.document import EnvoyFilter
 from gtm.model.document.envoy_filter import ConfigPatchPart
+from gtm.model.document.index import Index
 from gtm.model.document.istio import ROOT_NAMESPACE
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
@@ -35,13 +36,14 @@ from gtm.xds.resources import names
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Patches:
     """All patches in order, and the services that they may be for. `own` change what a service has by
-    itself, `covering` are for any service at all. `ranks` say which document has a name that several give."""
+    itself, `on_listeners` are for listeners and any service at all. `ranks` say which document has a name
+    that several give."""
 
     ordered: tuple[Patch, ...] = ()
     subjects: Mapping[ServiceKey, Subject] = field(default_factory=dict)
     own: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     ranks: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
-    covering: frozenset[Place] = frozenset()
+    on_listeners: tuple[Patch, ...] = ()
     tally: Tally = field(default_factory=Tally)
 
     def of(self, service: ServiceKey) -> tuple[Patch, ...]:
@@ -50,35 +52,58 @@ class Patches:
 
 
 NO_PATCHES = Patches()
+_IN_LISTENERS = frozenset({"LISTENER", "LISTENER_FILTER", "FILTER_CHAIN", "NETWORK_FILTER", "HTTP_FILTER"})
 
 
 def read_patches(world: World, memo: Memo) -> Patches:
     """Lower priorities first, then those of istio-system, then the oldest, then by name."""
-    if all(key.kind != "EnvoyFilter" for key in world.documents):
+    if not world.documents_of(EnvoyFilter):
         return NO_PATCHES
-    shelf = Shelf(world)
-    return memo.within(_read_all, shelf.of(EnvoyFilter), list(services_of(shelf, memo).values()))
-
-
-def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], services: Iterable[GlobalService]) -> Patches:
-    subjects = {document.service: subject_of(document) for document in services}
-    found = sorted(
-        documents, key=lambda each: (each.spec.priority, each.metadata.namespace != ROOT_NAMESPACE)
-    )
-    tally, hosts = Tally(), {host: subject for subject in subjects.values() for host in subject.hosts}
-    ordered = tuple(
-        _inline([patch for document in found for patch in _read(document, hosts, tally, memo)], tally)
-    )
-    index = by_subject(ordered)
-    near = {key: index.of(subject) for key, subject in subjects.items()}
-    return Patches(
-        ordered=ordered,
+    shelf = Shelf(world, memo)
+    services = services_of(shelf, memo)
+    subjects = memo.each(subject_of, services)
+    asked = frozenset().union(*memo.each(_hosts_named, shelf.by_age(EnvoyFilter)).values())
+    # A host is the oldest service's.
+    keys = reversed(list(services)) if asked else ()
+    hosts = {host: subjects[key] for key in keys for host in subjects[key].hosts & asked}
+    written = memo.within(_read_all, shelf.of(EnvoyFilter), hosts)
+    near = memo.each(_near, subjects, memo.call("", by_subject, written.ordered))
+    covering = frozenset().union(*memo.each(_for_some, near).values())
+    return replace(
+        written,
         subjects=subjects,
-        ranks={each.key: (each.key.namespace != ROOT_NAMESPACE, age) for age, each in enumerate(documents)},
-        own={key: tuple(patch for patch in each if patch.own) for key, each in near.items()},
-        covering=frozenset((patch.document, patch.index) for each in near.values() for patch in each),
-        tally=tally,
+        own=memo.each(_own, near),
+        on_listeners=memo.call("", _on_listeners, written.ordered, covering),
     )
+
+
+def _hosts_named(document: EnvoyFilter) -> frozenset[str]:
+    return frozenset(found[4] for found in ISTIO_NAME.finditer(document.spec.model_dump_json()))
+
+
+def _near(subject: Subject, index: Index[Subject, Patch]) -> tuple[Patch, ...] | None:
+    return index.of(subject) or None
+
+
+def _own(near: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
+    return tuple(patch for patch in near if patch.own) or None
+
+
+def _for_some(near: tuple[Patch, ...]) -> frozenset[Place] | None:
+    return frozenset((patch.document, patch.index) for patch in near if not patch.whole) or None
+
+
+def _on_listeners(ordered: Iterable[Patch], covering: frozenset[Place]) -> tuple[Patch, ...]:
+    found = (patch for patch in ordered if patch.apply_to in _IN_LISTENERS)
+    return tuple(patch for patch in found if patch.whole or (patch.document, patch.index) in covering)
+
+
+def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, Subject]) -> Patches:
+    """As far as they don't rest on services."""
+    ranks = {each.key: (each.key.namespace != ROOT_NAMESPACE, age) for age, each in enumerate(documents)}
+    found, tally = sorted(documents, key=lambda each: (each.spec.priority, ranks[each.key])), Tally()
+    patches = [patch for document in found for patch in _read(document, hosts, tally, memo)]
+    return Patches(ordered=tuple(_inline(patches, tally)), ranks=ranks, tally=tally)
 
 
 def _read(document: EnvoyFilter, hosts: Mapping[str, Subject], tally: Tally, memo: Memo) -> Iterator[Patch]:
@@ -187,7 +212,8 @@ def outcomes(patches: Patches, tallies: Iterable[Tally]) -> tuple[Outcome, ...]:
         return ()
     whole = Tally()
     for tally in (patches.tally, *tallies):
-        whole.add(tally)
+        if tally.acted or tally.refused:
+            whole.add(tally)
     nothing = "changes nothing: no gateway has what it asks for, or its namespace has no such service"
     places = [(patch.document, patch.index) for patch in patches.ordered]
     idle = [place for place in places if place not in whole.acted and place not in whole.refused]

@@ -10,7 +10,9 @@ from dataclasses import dataclass
 
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
+from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
+from gtm.policy.memo import Memo
 from gtm.xds.patches.clusters import added_clusters
 from gtm.xds.patches.listeners import added_listeners, amend_listener
 from gtm.xds.patches.patch import Patch, Tally
@@ -37,34 +39,32 @@ class SharedPatches:
     routes: dict[ListenerName, bytes]
     tally: Tally
 
-    def listener(self, resource: Resource) -> Resource:
+    def listener(self, resource: Resource, memo: Memo) -> Resource:
         """One cluster's listener as patches make it."""
-        if not self.patches.ordered or resource.name not in set(ListenerName):
-            return resource  # listeners of single services pass connections on, and are theirs alone
-        side = ListenerName(resource.name)
-        return amend_listener(resource, side, self.patches.ordered, Tally(), self.patches.covering)
+        patches = self.patches.on_listeners
+        return memo.call(resource.name, amend_listener, resource, patches) if patches else resource
 
     def routing(self, resource: Resource) -> Resource:
         """One cluster's route configuration as patches make it: serialised messages joined are merged."""
         added = self.routes.get(ListenerName(resource.name))
-        return resource_of(ROUTE, resource.name, [resource.body, added]) if added else resource
+        return resource_of(ROUTE, resource.name, [*resource.parts, added]) if added else resource
 
 
-def share(patches: Patches, policies: Sequence[ServicePolicy]) -> SharedPatches:
-    """Try what is shared, once."""
-    tally = Tally()
+def share(
+    patches: Patches,
+    policies: Sequence[ServicePolicy],
+    secured: Sequence[ServiceSecurity],
+    entered: Sequence[ServiceSecurity],
+    memo: Memo,
+) -> SharedPatches:
+    """Try what is shared, once. `secured` and `entered` check tokens, as in gtm.xds.catalog."""
     if not patches.ordered:
-        return SharedPatches(patches=patches, routes={}, tally=tally)
-    secured, told = [policy.security for policy in policies], FleetTelemetry()
-    entered = [held for policy in policies for held in policy.at_entrances]
-    for resource in (
-        listeners.egress("cluster", secured, told),
-        listeners.public("cluster", Clients(), entered, told),
-        listeners.ingress("cluster", ["spiffe://domain/gateway"], secured, told, plaintext=True),
-    ):
-        amend_listener(resource, ListenerName(resource.name), patches.ordered, tally, patches.covering)
+        return SharedPatches(patches=patches, routes={}, tally=Tally())
+    brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.brings for patch in patches.ordered)
+    authorities = {host for policy in policies if brings for host in (*policy.domains, *policy.guests)}
+    tally = Tally()
+    tally.add(memo.call("", _tried_on_listeners, patches.on_listeners, secured, entered))
     taken = {resource.name for resource in security.key_clusters([*secured, *entered])}
-    authorities = {host for policy in policies for host in (*policy.domains, *policy.guests)}
     ranked = sorted(patches.ordered, key=lambda patch: patches.ranks[patch.document])
     return SharedPatches(
         patches=patches,
@@ -73,6 +73,19 @@ def share(patches: Patches, policies: Sequence[ServicePolicy]) -> SharedPatches:
         routes={side: _additions(side, patches.ordered, authorities, tally) for side in ListenerName},
         tally=tally,
     )
+
+
+def _tried_on_listeners(
+    patches: Sequence[Patch], secured: Sequence[ServiceSecurity], entered: Sequence[ServiceSecurity]
+) -> Tally:
+    tally, told = Tally(), FleetTelemetry()
+    for resource in (
+        listeners.egress("cluster", secured, told),
+        listeners.public("cluster", Clients(), entered, told),
+        listeners.ingress("cluster", ["spiffe://domain/gateway"], secured, told, plaintext=True),
+    ):
+        amend_listener(resource, patches, tally)
+    return tally
 
 
 def _additions(side: ListenerName, patches: Iterable[Patch], authorities: set[str], tally: Tally) -> bytes:
