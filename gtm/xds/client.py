@@ -23,7 +23,7 @@ from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position
 from gtm.xds.assignment import Accumulated
 from gtm.xds.resource import ASSIGNMENT, PUSH_ORDER, Resource, XdsSnapshot
-from gtm.xds.wire import JOINED_FEATURE, POSITION_KEY, SERVING_KEY, WINDOW_OPTIONS
+from gtm.xds.wire import JOINED_FEATURE, POSITION_KEY, SERVING_KEY
 
 _log = structlog.get_logger()
 
@@ -33,7 +33,6 @@ PATIENCE_FIRST_S = 2.0
 """With a manager that doesn't serve yet. Another one may: changes don't wait for who is slowest."""
 
 _OPTIONS = (
-    *WINDOW_OPTIONS,
     ("grpc.max_receive_message_length", -1),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),

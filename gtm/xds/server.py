@@ -29,7 +29,7 @@ from gtm.xds.services import services
 from gtm.xds.status import ClientStatus, join
 from gtm.xds.stream import Stream
 from gtm.xds.subscription import Refusal, Response, Variant
-from gtm.xds.wire import WINDOW_OPTIONS, NodeInfo, PeerIdentity, read_node
+from gtm.xds.wire import NodeInfo, PeerIdentity, read_node
 
 __all__ = ["ClientStatus", "NodeInfo", "PeerIdentity", "SnapshotBoard", "XdsServer"]
 
@@ -40,7 +40,6 @@ _Untyped = Any
 
 _MESSAGE_LIMIT_BYTES = 64 * 1024 * 1024
 _OPTIONS = (
-    *WINDOW_OPTIONS,
     ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", _MESSAGE_LIMIT_BYTES),
     ("grpc.max_send_message_length", -1),

@@ -30,9 +30,6 @@ TTL_FEATURE = "xds.config.supports-resource-ttl"
 JOINED_FEATURE = "gtm.joined-marker"
 """An agent's: it takes resources of another type in the delta response that brings the marker."""
 
-WINDOW_OPTIONS = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
-"""Of gRPC: a wide window that stays. To find one by itself it follows each rare message with a ping."""
-
 MAX_NAMES = 100_000
 """Names that one request may list; more is a broken or hostile client."""
 
