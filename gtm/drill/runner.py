@@ -377,7 +377,8 @@ class Runner:
 
     def _say(self, what: str) -> None:
         self._events.append(Event(round(time.monotonic() - self._began, 3), what))
-        self._tell(what)
+        with suppress(OSError):  # a terminal that is gone mustn't keep a drill from being undone
+            self._tell(what)
 
 
 class _Drill:

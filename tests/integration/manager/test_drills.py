@@ -334,13 +334,14 @@ def from_a_shell() -> Iterator[None]:
 
 @pytest.mark.usefixtures("from_a_shell")
 async def test_where_its_terminal_goes_away_it_is_undone_at_once(drills: Drills) -> None:
-    async with asked(drills, LONG) as (process, terminal, _said):
+    async with asked(drills, LONG) as (process, terminal, said):
         os.write(terminal, b"us\n")
-        await drills.drained()
+        await until(lambda: b"begun" in said)
         asyncio.get_running_loop().remove_reader(terminal)
         nothing = os.open(os.devnull, os.O_RDONLY)
         os.dup2(nothing, terminal)  # our end is closed
         os.close(nothing)
+        await drills.drained()  # it has more to say before the signal comes
         process.send_signal(signal.SIGHUP)
         assert await process.wait() == 130
     await drills.restored()
