@@ -174,7 +174,9 @@ def test_ci_fails_if_any_step_fails(tmp_path, failing):
     assert ran.returncode == (1 if failing else 0), ran.stderr
 
 
-@pytest.mark.parametrize("group", ["toolchains", "peers", "servers", "browser", "xds-clients", "spire"])
+@pytest.mark.parametrize(
+    "group", ["toolchains", "peers", "xds-peer", "servers", "browser", "xds-clients", "spire"]
+)
 @pytest.mark.parametrize(("ci", "code"), [("true", 1), ("", 0)])
 def test_a_tool_that_cannot_be_installed_fails_setup_only_in_ci(tmp_path, group, ci, code):
     for name in (".ci", "bin", "tests/spire"):

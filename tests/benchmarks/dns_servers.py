@@ -62,8 +62,8 @@ class Peer:
             self.process.wait()
 
 
-def cpu_seconds(pid: int) -> float:
-    """User and system time so far of a process, its threads and all that descend from it."""
+def cpu_seconds(pid: int, *, descendants: bool = True) -> float:
+    """Return the user and system time of a process and, by default, of its descendants."""
     ticks: dict[int, int] = {}
     children: dict[int, list[int]] = {}
     for stat in Path("/proc").glob("[0-9]*/stat"):
@@ -75,7 +75,7 @@ def cpu_seconds(pid: int) -> float:
         ticks[found] = int(fields[11]) + int(fields[12])
         children.setdefault(int(fields[1]), []).append(found)
     family = [pid]
-    for member in family:
+    for member in family if descendants else ():
         family += children.get(member, [])
     return sum(ticks.get(member, 0) for member in family) / os.sysconf("SC_CLK_TCK")
 

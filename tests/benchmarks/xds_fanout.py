@@ -1,182 +1,214 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One endpoint change to 500 connected delta clients: from its publication to its arrival at each of them.
+"""Times one endpoint change from its publication to 500 delta xDS clients, on gtm and on go-control-plane.
 
-    python -m tests.benchmarks.xds_fanout [--streams 500] [--pushes 40] [--endpoints 1] [--unshared]
+    python -m tests.benchmarks.xds_fanout [--streams 500] [--rounds 5] [--pushes 20] [--endpoints 1]
 
-One server, the product's; clients in processes of their own, each stream with a TCP connection of its own,
-subscribed to all clusters and endpoints by the wildcard, and acknowledging everything. The machine's
-monotonic clock is common to all. The next change comes once all have acknowledged the one before.
+Both servers get the same resources, changes and clients, and take turns in rounds. Each serves one snapshot
+to all clients, in plaintext, and may use every core. Each client has its own connection, subscribes to all
+clusters and endpoints, and ACKs every response. A change is published once the server has every ACK of the
+previous one. The clients are written in Go, because Python clients cost as much CPU as the server and would
+hide the difference. `.ci/setup xds-peer` builds the clients and the go-control-plane server.
 """
 
 import argparse
 import asyncio
+import base64
 import json
-import multiprocessing
 import os
+import statistics
 import time
 from collections import Counter
-from multiprocessing.connection import Connection
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
 
-import grpc
-from envoy.service.discovery.v3 import ads_pb2_grpc, discovery_pb2
+import uvloop
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import Position
-from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_snapshot
+from gtm.telemetry.responsive import tune_interpreter_for_latency
+from gtm.xds.resource import ENDPOINT, Resource, make_snapshot
 from gtm.xds.server import response_cache
 from gtm.xds.server.grpc_server import ClientStatus, SnapshotCache, XdsServer
+from tests.benchmarks.dns_servers import cpu_seconds
 from tests.integration.xds_engine.config import cluster, endpoints
-from tests.support.xds_client import node
 
+PROGRAM = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gtm" / "xds-peer"
+PEER = "go-control-plane"
 VIEW = "all"
-AIM_P99_S, BUDGET_P99_S = 0.1, 0.5
-Arrivals = list[tuple[str, float]]
+CHANGING = "s0"
+BUDGET_P99_S = 0.5
+TIMEOUT_S = 60
 
 
-class Held:
-    """Who holds which version of the endpoints that change. Runs beside the server, so it only counts."""
+@dataclass(frozen=True, slots=True)
+class Server:
+    """`publish` adds or replaces resources, waits for every ACK, and returns when it began, in Unix ns."""
 
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._held: dict[str, str] = {}
-        self._holders: Counter[str] = Counter()
-        self._streams = 0
-        self._changed = asyncio.Event()
+    port: int
+    pid: int
+    publish: Callable[[Sequence[Resource]], Awaitable[int]]
 
-    def take(self, _view: str, node_id: str, status: ClientStatus) -> None:
-        version, before = status.acknowledged.get(ENDPOINT, {}).get(self._name, ""), self._held.get(node_id)
-        if version != before:
-            self._held[node_id] = version
-            self._holders[version] += 1
-            self._holders[before or ""] -= 1
-            if self._holders[version] == self._streams:
-                self._changed.set()
 
-    async def until(self, version: str, streams: int) -> None:
+@dataclass(slots=True)
+class Samples:
+    """One server's delivery times in each round, and its CPU time in all rounds."""
+
+    rounds_ms: list[list[float]] = field(default_factory=list)
+    cpu_s: float = 0.0
+
+    def summary(self) -> dict[str, float]:
+        """Each percentile is the median of the rounds' percentiles, so one stall does not decide it."""
+        cuts = [statistics.quantiles(times, n=100, method="inclusive") for times in self.rounds_ms]
+        return {
+            "p50_ms": statistics.median(each[49] for each in cuts),
+            "p99_ms": statistics.median(each[98] for each in cuts),
+            "max_ms": max(map(max, self.rounds_ms)),
+            "cpu_us_per_push": self.cpu_s / sum(map(len, self.rounds_ms)) * 1e6,
+        }
+
+
+class AckCounter:
+    """Counts the clients that have ACKed each version of the changing endpoints."""
+
+    def __init__(self, streams: int) -> None:
         self._streams = streams
-        async with asyncio.timeout(60):
-            while self._holders[version] < streams:
-                self._changed.clear()
-                await self._changed.wait()
+        self._versions: dict[str, str] = {}
+        self._counts: Counter[str] = Counter()
+        self.all_acked = asyncio.Event()
+
+    def on_status(self, _view: str, node_id: str, status: ClientStatus) -> None:
+        version = status.acknowledged.get(ENDPOINT, {}).get(CHANGING)
+        if version and version != self._versions.get(node_id):
+            self._versions[node_id] = version
+            self._counts[version] += 1
+            if self._counts[version] == self._streams:
+                self.all_acked.set()
 
 
-async def follow(target: str, number: int, arrivals: Arrivals) -> None:
-    """One client: takes all, acknowledges all, notes when each version of the endpoints came."""
-    options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
-    async with grpc.aio.insecure_channel(target, options=options) as channel:
-        call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(channel).DeltaAggregatedResources()
-        first = node(f"n{number}")
-        for type_url in (CLUSTER, ENDPOINT):
-            await call.write(
-                discovery_pb2.DeltaDiscoveryRequest(
-                    node=first, type_url=type_url, resource_names_subscribe=["*"]
-                )
-            )
-            first = None
-        while (response := await call.read()) is not grpc.aio.EOF:
-            answer = discovery_pb2.DeltaDiscoveryRequest(
-                type_url=response.type_url, response_nonce=response.nonce
-            )
-            if response.type_url == ENDPOINT and len(response.resources) == 1:
-                arrivals.append((response.resources[0].version, time.monotonic()))
-            await call.write(answer)
-
-
-def clients(pipe: Connection, target: str, numbers: list[int]) -> None:
-    """A process of clients, until it is told to say what came."""
-    arrivals: Arrivals = []
-
-    async def run() -> None:
-        loop = asyncio.get_running_loop()
-        done = asyncio.Event()
-        loop.add_reader(pipe.fileno(), done.set)
-        following = [asyncio.create_task(follow(target, number, arrivals)) for number in numbers]
-        await done.wait()
-        for task in following:
-            task.cancel()
-        await asyncio.gather(*following, return_exceptions=True)
-
-    asyncio.run(run())
-    pipe.recv()
-    pipe.send(arrivals)
-
-
-async def measure(chosen: argparse.Namespace) -> dict[str, float]:
-    streams, services, pushes = chosen.streams, chosen.services, chosen.pushes
-    board, held, registry = SnapshotCache(), Held("s0"), CollectorRegistry()
-    server = XdsServer(
-        board,
-        identify=lambda _peer, _node: VIEW,
-        on_status=held.take,
-        registry=registry,
+@asynccontextmanager
+async def go_program(*arguments: object) -> AsyncIterator[asyncio.subprocess.Process]:
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        PROGRAM, *map(str, arguments), stdin=pipe, stdout=pipe, limit=1 << 24
     )
-    rest = [cluster(f"s{n}") for n in range(services)] + [endpoints(f"s{n}", 80) for n in range(1, services)]
+    try:
+        yield process
+    finally:
+        if process.returncode is None:
+            process.terminate()
+        await process.communicate()
 
-    def publish(revision: int, changed: Resource) -> None:
-        board.publish(VIEW, make_snapshot(Position(1, revision), [*rest, changed]))
 
-    last = endpoints("s0", 1)
-    publish(1, last)
+async def read_json(process: asyncio.subprocess.Process) -> Any:
+    line = await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
+    if not line:
+        raise RuntimeError(f"{PROGRAM.name} exited with {await process.wait()}")
+    return json.loads(line)
+
+
+async def start_gtm(stack: AsyncExitStack, streams: int) -> Server:
+    """Start gtm's server in this process."""
+    cache, acks = SnapshotCache(), AckCounter(streams)
+    server = XdsServer(
+        cache, identify=lambda _peer, _node: VIEW, on_status=acks.on_status, registry=CollectorRegistry()
+    )
+    current: dict[tuple[str, str], Resource] = {}
+    revision = 0
+
+    async def publish(changed: Sequence[Resource]) -> int:
+        nonlocal revision
+        revision += 1
+        current.update({(one.type_url, one.name): one for one in changed})
+        acks.all_acked.clear()
+        began = time.time_ns()
+        cache.publish(VIEW, make_snapshot(Position(1, revision), current.values()))
+        await asyncio.wait_for(acks.all_acked.wait(), TIMEOUT_S)
+        return began
+
     port = await server.start("127.0.0.1:0", None)
-    context, pipes, started = multiprocessing.get_context("spawn"), [], []
-    for number in range(chosen.processes):
-        ours, theirs = context.Pipe()
-        mine = list(range(number, streams, chosen.processes))
-        process = context.Process(target=clients, args=(theirs, f"127.0.0.1:{port}", mine))
-        process.start()
-        pipes.append(ours)
-        started.append(process)
-    began = time.monotonic()
-    await held.until(last.version, streams)
-    connected_s = time.monotonic() - began
-    published: dict[str, float] = {}
-    cpu = time.process_time()
-    for revision in range(2, pushes + 2):
-        last = endpoints("s0", revision, *range(1000, 999 + chosen.endpoints))
-        published[last.version] = time.monotonic()
-        publish(revision, last)
-        await held.until(last.version, streams)
-    cpu = time.process_time() - cpu
-    found: Arrivals = []
-    for pipe, process in zip(pipes, started, strict=True):
-        pipe.send("done")
-        found += await asyncio.to_thread(pipe.recv)
-        await asyncio.to_thread(process.join)
-    serialised = registry.get_sample_value("gtm_xds_server_serialised_total") or 0.0
-    await server.stop()
-    took = sorted(at - published[version] for version, at in found if version in published)
-    return {
-        "arrivals": len(took),
-        "lost": streams * pushes - len(took),
-        "p50_ms": took[len(took) // 2] * 1e3,
-        "p99_ms": took[len(took) * 99 // 100] * 1e3,
-        "max_ms": took[-1] * 1e3,
-        "server_cpu_us_a_stream_and_push": cpu / streams / pushes * 1e6,
-        "serialised_in_all": serialised,
-        "connected_s": connected_s,
-    }
+    stack.push_async_callback(server.stop)
+    return Server(port, os.getpid(), publish)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+async def start_peer(stack: AsyncExitStack, streams: int) -> Server:
+    """Start the go-control-plane server."""
+    process = await stack.enter_async_context(go_program("server", streams))
+
+    async def publish(changed: Sequence[Resource]) -> int:
+        packed = [{"type_url": one.type_url, "value": base64.b64encode(one.body).decode()} for one in changed]
+        process.stdin.write(json.dumps(packed).encode() + b"\n")
+        return await read_json(process)
+
+    return Server(await read_json(process), process.pid, publish)
+
+
+async def push(
+    server: Server, clients: asyncio.subprocess.Process, changed: Sequence[Resource]
+) -> list[float]:
+    """Publish a change, and return each client's delivery time in milliseconds."""
+    began = await server.publish(changed)
+    return [(arrived - began) / 1e6 for arrived in await read_json(clients)]
+
+
+async def measure(options: argparse.Namespace) -> dict[str, Samples]:
+    """Connect the clients, then alternate between the servers."""
+    names = [f"s{number}" for number in range(options.services)]
+    initial = [*map(cluster, names), *(endpoints(name, 1) for name in names)]
+    unchanged_ports = range(1000, 999 + options.endpoints)
+    async with AsyncExitStack() as stack:
+        pairs = {}
+        for name, start in (("gtm", start_gtm), (PEER, start_peer)):
+            server = await start(stack, options.streams)
+            command = go_program("clients", options.streams, f"127.0.0.1:{server.port}", CHANGING)
+            pairs[name] = server, await stack.enter_async_context(command)
+            await push(*pairs[name], initial)
+        results = {name: Samples() for name in pairs}
+        for number in range(options.rounds):
+            ports = range(2 + number * options.pushes, 2 + (number + 1) * options.pushes)
+            changes = [endpoints(CHANGING, port, *unchanged_ports) for port in ports]
+            for name, (server, clients) in pairs.items():
+                times: list[float] = []
+                before = cpu_seconds(server.pid, descendants=False)
+                for change in changes:
+                    times += await push(server, clients, [change])
+                results[name].cpu_s += cpu_seconds(server.pid, descendants=False) - before
+                results[name].rounds_ms.append(times)
+    return results
+
+
+def run(arguments: Sequence[str] | None) -> dict[str, float]:
+    """Measure, print the results and return the ratios."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--streams", type=int, default=500)
     parser.add_argument("--services", type=int, default=100)
-    parser.add_argument("--pushes", type=int, default=40)
-    parser.add_argument("--processes", type=int, default=2)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--pushes", type=int, default=20, help="changes per round")
     parser.add_argument("--endpoints", type=int, default=1, help="of the service that changes")
-    parser.add_argument("--unshared", action="store_true", help="serialise for each stream, to compare")
-    chosen = parser.parse_args()
-    if chosen.unshared:
+    parser.add_argument("--unshared", action="store_true", help="make gtm serialise for each stream")
+    options = parser.parse_args(arguments)
+    if not PROGRAM.exists():
+        raise RuntimeError("the go-control-plane server is not built; run .ci/setup xds-peer (needs Go)")
+    if options.unshared:
         response_cache.MAX_CACHED_BYTES = 0
+    tune_interpreter_for_latency()  # as in managers and agents, which also use uvloop
     load = os.getloadavg()[0]
-    found = asyncio.run(measure(chosen))
-    print(f"{chosen.streams} streams, {chosen.services} services, {chosen.pushes} changes, load {load:.1f}")
-    for name, value in found.items():
-        print(f"{name:>34} {value:10.1f}")
-    print(f"{'p99 to the aim':>34} {found['p99_ms'] / 1e3 / AIM_P99_S:10.2f}")
-    print(f"{'p99 to the budget':>34} {found['p99_ms'] / 1e3 / BUDGET_P99_S:10.2f}")
-    print(json.dumps({"load": load, **vars(chosen), **found}))
+    found = {name: samples.summary() for name, samples in uvloop.run(measure(options)).items()}
+    ratio = {key: ours / max(found[PEER][key], 1e-9) for key, ours in found["gtm"].items()}
+    print(f"{options.streams} streams, {options.rounds} rounds of {options.pushes} changes, load {load:.1f}")
+    print(f"{'':16} {'gtm':>10} {PEER:>17} {'ratio':>7}")
+    for key, ours in found["gtm"].items():
+        print(f"{key:16} {ours:10.1f} {found[PEER][key]:17.1f} {ratio[key]:7.2f}")
+    print(json.dumps({"load": load, **vars(options), **found}))
+    return {"fanout_p99": ratio["p99_ms"]}
+
+
+def ratios() -> dict[str, float]:
+    """Return gtm's p99 delivery time divided by go-control-plane's, at the default size."""
+    return run([])
 
 
 if __name__ == "__main__":
-    main()
+    run(None)
