@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo test test-quick coverage soak soak-store soak-retries check format reference golden test-upgrade test-install pictures bench fuzz fuzz-api endurance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties lock clean
+.PHONY: help setup demo test test-quick coverage soak soak-store soak-retries check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -59,12 +59,22 @@ golden: setup ## Regenerate the golden files in tests/golden
 pictures: setup ## Retake the dashboard screenshots in docs/images (needs Chromium)
 	$(BIN)/python -m tests.integration.dashboard.screen
 
-bench: setup ## Run the benchmarks (installs gdnsd and dnsperf if it has permission)
+bench-tools: setup ## Install the servers that the benchmarks compare with (needs root or sudo, and Go or micromamba)
 	@.ci/setup peers
-	@for script in $$(grep -l __main__ tests/benchmarks/*.py); do \
+	@.ci/setup xds-peer
+
+bench: bench-tools ## Measure gtm against its peers and print each ratio and target; ARGS="dns_tcp latency" selects rows
+	@PATH="$$PATH:/usr/sbin" $(BIN)/python -m tests.benchmarks.targets $(ARGS)
+
+bench-all: bench-tools kubernetes-tools ## Run every script in tests/benchmarks with its defaults, and list those that fail
+	@failed=; for script in $$(grep -l __main__ tests/benchmarks/*.py | grep -v /targets.py); do \
 		name=$$(basename "$$script" .py); echo "== $$name"; \
-		PATH="$$PATH:/usr/sbin" $(BIN)/python -m "tests.benchmarks.$$name"; \
-	done
+		PATH="$$PATH:/usr/sbin" $(BIN)/python -m "tests.benchmarks.$$name" || failed+=" $$name"; \
+	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
+
+test-sanitizers: setup ## Run the compiled DNS loop's differential tests and fuzzer under AddressSanitizer and UBSan
+	@$(BIN)/python -m tests.fuzz.native_differential
+	@$(BIN)/python -m tests.fuzz.native_fuzz
 
 fuzz: setup ## Fuzz the DNS message and zone file parsers for FUZZ_SECONDS each (default 60; installs atheris)
 	@$(BIN)/python -c 'import atheris' 2>/dev/null || $(BIN)/python -m pip install --quiet atheris

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures gtm against its peers and prints each ratio beside its target. `make bench` runs this script.
+
+    python -m tests.benchmarks.targets [ROW or MODULE ...]
+
+A ratio is gtm's figure divided by the peer's or the control's, from the same run. Each module's `ratios()`
+runs in a process of its own. The exit code is 1 if a row could not be measured, and 0 otherwise, even if a
+target was missed.
+"""
+
+import argparse
+import importlib
+import json
+import subprocess
+import sys
+import tempfile
+import traceback
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+Result = Mapping[str, float] | str
+"""A module's ratios by key, or the reason why it has none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One target. If the module also returns `{key}_cpu`, the table shows that ratio beside the result."""
+
+    module: str
+    key: str
+    title: str
+    bound: Literal[">=", "<="]
+    target: float
+
+    def is_met(self, ratio: float) -> bool:
+        return ratio >= self.target if self.bound == ">=" else ratio <= self.target
+
+
+ROWS = (
+    Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.9),
+    Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 1),
+    Row("dns_peers", "dns_tcp", "DNS queries/s over TCP / gdnsd", ">=", 0.9),
+    Row("dns_signed", "dns_signed", "DNS queries/s, signed steered answers / unsigned", ">=", 0.85),
+    # The target is to stay level with gdnsd. Level means at least 0.93 times its speed.
+    Row("dns_peers", "dns_udp_cpu", "DNS CPU per UDP query / gdnsd", "<=", 1.07),
+    Row("xds_takeup", "envoy_memory", "Envoy memory, 1,000 services in 30 clusters / in 3", "<=", 1.6),
+    Row("xds_takeup", "envoy_load_cpu", "Envoy CPU to load them, 30 clusters / 3", "<=", 2),
+    Row("gateway_throughput", "gateway_throughput", "Requests per core / minimal Envoy pair", ">=", 0.7),
+    Row("latency", "reroute_p50", "Time to reroute, p50, 1,000 x 100 / small lab", "<=", 1.5),
+    Row("latency", "reroute_p99", "Time to reroute, p99, 1,000 x 100 / small lab", "<=", 3),
+    Row("xds_agents", "manager_cpu_per_change", "Manager CPU per change, 500 agents / 4edc36f", "<=", 0.2),
+    Row("xds_agents", "manager_cpu_two_managers", "CPU per manager, two managers / one", "<=", 0.6),
+    Row("xds_fanout", "fanout_p99", "Push to 500 xDS clients, p99 / go-control-plane", "<=", 2),
+)
+
+
+def write_result(module: str, file: str) -> None:
+    """Call a module's `ratios()` and write its Result to `file` as JSON. This runs in the child process."""
+    try:
+        result = importlib.import_module(module).ratios()
+    except Exception as error:
+        traceback.print_exc()
+        result = f"{type(error).__name__}: {error}".splitlines()[0]
+    Path(file).write_text(json.dumps(result))
+
+
+def measure(module: str) -> Result:
+    """Run a module's `ratios()` in a new process, which shares this one's output."""
+    code = "import sys; from tests.benchmarks.targets import write_result; write_result(*sys.argv[1:])"
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "result.json"
+        done = subprocess.run([sys.executable, "-c", code, module, file], check=False)
+        return json.loads(file.read_text()) if file.exists() else f"exited with {done.returncode}"
+
+
+def print_table(rows: Sequence[Row], results: Mapping[str, Result]) -> bool:
+    """Print the rows, given each module's result. Return whether all rows were measured."""
+    complete = True
+    print(f"\n{'Row':25} {'Comparison':51} {'Ratio':>6}  {'Target':8} Result")
+    for row in rows:
+        result = results[row.module]
+        if isinstance(result, str) or row.key not in result:
+            reason = result if isinstance(result, str) else f"{row.module} did not return this ratio"
+            ratio, verdict, complete = "-", f"not measured: {reason}", False
+        else:
+            ratio, verdict = f"{result[row.key]:.2f}", "met" if row.is_met(result[row.key]) else "missed"
+            if (cpu := result.get(f"{row.key}_cpu")) is not None:
+                verdict += f" (CPU per query: {cpu:.2f})"
+        print(f"{row.key:25} {row.title:51} {ratio:>6}  {row.bound} {row.target:<5g} {verdict}")
+    return complete
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    known = sorted({name for row in ROWS for name in (row.key, row.module)})
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("names", nargs="*", help=f"rows or modules (default: all): {', '.join(known)}")
+    names = set(parser.parse_args(arguments).names or known)
+    if unknown := sorted(names.difference(known)):
+        parser.error(f"unknown name {', '.join(unknown)}; choose from {', '.join(known)}")
+    rows = [row for row in ROWS if names & {row.key, row.module}]
+    results = {}
+    for module in dict.fromkeys(row.module for row in rows):
+        print(f"== {module}", flush=True)
+        results[module] = measure(f"tests.benchmarks.{module}")
+    return 0 if print_table(rows, results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
