@@ -5,10 +5,13 @@
 
 The same zone everywhere: 10,000 static names of four types, one weighted name, one steered by client
 network. Each server has one serving thread; runs alternate between the servers. CPU is the server's own, from
-/proc. Prints a table, the ratios to each peer, the targets and one line of JSON.
+/proc. Prints a table, the ratios to each peer and one line of JSON.
 
 Two loads run with response rate limiting in gtm and Knot; gdnsd has none. "rate limits" is "mixed types",
 which stays below the limit. "limited flood" is "weighted", which exceeds it and gets truncated responses.
+
+On two cores dnsperf can be the bottleneck, which pulls ratios of rates toward 1. So every rate comes with the
+server's CPU per query.
 """
 
 import argparse
@@ -23,10 +26,12 @@ import struct
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
+from operator import truediv
 from pathlib import Path
 
 import msgspec
@@ -65,14 +70,14 @@ LOADS = ("weighted", "mixed types", "random names", "client subnets", "cookies",
 RATE_LIMITS = RateLimits(answers_per_s=1000, slip=1)
 """With `slip` 1 no response is dropped, so dnsperf never waits for a timeout."""
 
-TARGETS = (
-    ("Rate limiting on, against gdnsd without it", "rate limits/gdnsd", 0.9),
-    ("Rate limiting on, against Knot with its RRL", "rate limits/knotd", 1.0),
-    ("A rate-limited flood, against gdnsd without limits", "limited flood/gdnsd", 0.9),
-    ("A rate-limited flood, against Knot with its RRL", "limited flood/knotd", 1.0),
-    ("TCP, against gdnsd", "tcp/gdnsd", 0.9),
-    ("UDP, against gdnsd", "weighted/gdnsd", 1.0),
-)
+TARGET_RUNS = {
+    "dns_udp": ("weighted", "gdnsd"),
+    "dns_tcp": ("tcp", "gdnsd"),
+    "dns_rate_limited": ("rate limits", "gdnsd"),
+    "dns_rate_limited_knot": ("rate limits", "knotd"),
+}
+"""The load and peer behind each key of `ratios`."""
+
 Servers = dict[str, tuple[int, int, frozenset[str]]]
 """The port, process ID and unsupported loads of each server."""
 
@@ -84,6 +89,25 @@ class Samples:
     rates: list[float] = field(default_factory=list)
     cpu_us: list[float] = field(default_factory=list)
     lost: int = 0
+
+    async def add_run(self, port: int, pid: int, file: Path, seconds: float, *, tcp: bool = False) -> None:
+        """Run dnsperf against a server and record the result."""
+        before = cpu_seconds(pid)
+        completed, rate, lost = await asyncio.to_thread(run_dnsperf, port, file, seconds, tcp=tcp)
+        if not completed:
+            raise RuntimeError(f"the server on port {port} answered no query of {file.name}")
+        self.rates.append(rate)
+        self.cpu_us.append((cpu_seconds(pid) - before) / completed * 1e6)
+        self.lost += lost
+
+    def ratios_to(self, other: "Samples") -> tuple[float, float]:
+        """Return the ratios of rate and of CPU per query. Each is the median of the rounds' ratios, because
+        the machine's speed drifts less within a round than between rounds.
+        """
+        return (
+            statistics.median(map(truediv, self.rates, other.rates)),
+            statistics.median(map(truediv, self.cpu_us, other.cpu_us)),
+        )
 
 
 def message(name: str, qtype: str = "A", options: bytes = b"") -> bytes:
@@ -153,14 +177,17 @@ def run_dnsperf(port: int, file: Path, seconds: float, *, tcp: bool) -> tuple[in
     return int(completed), rate, int(lost)
 
 
-async def start_servers(stack: AsyncExitStack, folder: Path, options: ServerOptions) -> Servers:
-    """Start gtm and its peers. With rate limits in `options`, Knot has the same limit and gdnsd has none."""
+async def start_servers(
+    stack: AsyncExitStack, folder: Path, options: ServerOptions, names: Collection[str]
+) -> Servers:
+    """Start gtm and the named peers. Knot gets the rate limit in `options`; gdnsd has no such feature."""
     port = free_port()
     pool = WorkerPool([("127.0.0.1", port)], 1, folder / "gtm", CollectorRegistry(), options=options)
     await stack.enter_async_context(pool)
     await pool.publish(our_table())
     rate = options.rates.answers_per_s
     starts = {"gdnsd": start_gdnsd, "knotd": partial(start_knot, rate_limit=rate)} if rate else STARTS
+    starts = {name: start for name, start in starts.items() if name in names}
     peers = await asyncio.to_thread(start_peers, folder, [free_port() for _ in starts], starts)
     for peer in peers.values():
         stack.callback(peer.stop)
@@ -169,9 +196,11 @@ async def start_servers(stack: AsyncExitStack, folder: Path, options: ServerOpti
 
 
 async def measure(
-    folder: Path, seconds: float, rounds: int, loads: list[str], options: ServerOptions
+    folder: Path, seconds: float, rounds: int, runs: Sequence[tuple[str, str]], options: ServerOptions
 ) -> dict[tuple[str, str], Samples]:
-    """Alternate between the servers, loads and rounds."""
+    """Alternate between gtm and its peers. `runs` lists pairs of a load and a peer."""
+    os.chmod(folder, 0o755)  # servers that drop their privileges read their files in it
+    loads = dict.fromkeys(load for load, _ in runs)
     files = {load: folder / f"{load.replace(' ', '-')}.bin" for load in loads}
     for load, file in files.items():
         file.write_bytes(b"".join(queries(load)))
@@ -180,26 +209,16 @@ async def measure(
         groups: dict[bool, Servers] = {}
         for limited in {load in LIMITED_LOADS for load in loads}:
             chosen = msgspec.structs.replace(options, rates=RATE_LIMITS) if limited else options
-            groups[limited] = await start_servers(stack, folder / ("limited" if limited else "plain"), chosen)
+            names = {name for load, name in runs if (load in LIMITED_LOADS) == limited}
+            directory = folder / ("limited" if limited else "plain")
+            groups[limited] = await start_servers(stack, directory, chosen, names)
         for _ in range(rounds):
             for load, file in files.items():
                 for name, (at, pid, lacks) in groups[load in LIMITED_LOADS].items():
-                    if load in lacks:
-                        continue
-                    before = cpu_seconds(pid)
-                    completed, rate, lost = await asyncio.to_thread(
-                        run_dnsperf, at, file, seconds, tcp=load == "tcp"
-                    )
-                    found = results.setdefault((load, name), Samples())
-                    found.rates.append(rate)
-                    found.cpu_us.append((cpu_seconds(pid) - before) / max(1, completed) * 1e6)
-                    found.lost += lost
+                    if name == "gtm" or ((load, name) in runs and load not in lacks):
+                        found = results.setdefault((load, name), Samples())
+                        await found.add_run(at, pid, file, seconds, tcp=load == "tcp")
     return results
-
-
-def print_ratio(title: str, by_rate: float, by_cpu: float, target: float) -> None:
-    """Print one comparison. Ratios above 1 favor the first subject of the title."""
-    print(f"{title + ':':52} {by_rate:.2f} x by rate, {by_cpu:.2f} x by CPU per query (target {target} x)")
 
 
 def report(results: dict[tuple[str, str], Samples]) -> dict[str, dict[str, float]]:
@@ -210,8 +229,8 @@ def report(results: dict[tuple[str, str], Samples]) -> dict[str, dict[str, float
     for (load, name), found in results.items():
         ours = results[(load, "gtm")]
         rate, cpu = statistics.median(found.rates), statistics.median(found.cpu_us)
-        ratio = statistics.median(ours.rates) / max(rate, 1)
-        by_cpu = cpu / max(statistics.median(ours.cpu_us), 0.01)
+        ratio, cpu_ratio = ours.ratios_to(found)
+        by_cpu = 1 / cpu_ratio
         print(f"{load:15} {name:6} {rate:12,.0f} {cpu:12.2f} {found.lost:12} {ratio:12.2f} {by_cpu:12.2f}")
         out[f"{load}/{name}"] = {
             "qps": round(rate),
@@ -220,10 +239,28 @@ def report(results: dict[tuple[str, str], Samples]) -> dict[str, dict[str, float
             "ratio": round(ratio, 3),
             "ratio_cpu": round(by_cpu, 3),
         }
-    for title, key, target in TARGETS:
-        if key in out:
-            print_ratio(title, out[key]["ratio"], out[key]["ratio_cpu"], target)
     return out
+
+
+def require_programs(*programs: str) -> None:
+    """Raise RuntimeError unless all programs are installed."""
+    if missing := [program for program in programs if not shutil.which(program)]:
+        raise RuntimeError(f"{', '.join(missing)} not found on the PATH; run .ci/setup peers")
+
+
+def ratios(seconds: float = 1.5, rounds: int = 7) -> dict[str, float]:
+    """Return gtm's rates divided by its peers'. Keys that end in `_cpu` are ratios of CPU per query."""
+    require_programs("dnsperf", "gdnsd", "knotd")
+    runs = list(TARGET_RUNS.values())
+    with tempfile.TemporaryDirectory() as folder:
+        results = asyncio.run(measure(Path(folder), seconds, rounds, runs, ServerOptions()))
+    report(results)
+    if missing := {name for load, name in runs if (load, name) not in results}:
+        raise RuntimeError(f"{', '.join(missing)} did not start; run .ci/setup peers")
+    found = {}
+    for key, (load, name) in TARGET_RUNS.items():
+        found[key], found[f"{key}_cpu"] = results[load, "gtm"].ratios_to(results[load, name])
+    return found
 
 
 def main() -> int:
@@ -238,10 +275,9 @@ def main() -> int:
         print("dnsperf is not installed: skipped (Debian: apt install dnsperf gdnsd knot nsd)")
         return 0
     with tempfile.TemporaryDirectory() as folder:
-        os.chmod(folder, 0o755)  # servers that drop their privileges read their files in it
         options = ServerOptions(compiled_loop=given.loop)
-        loads = given.load or list(LOADS)
-        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, loads, options))
+        runs = list(product(given.load or LOADS, STARTS))
+        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, runs, options))
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}, dnsperf -q 200 -c 8 -T 1, medians")
     print(json.dumps(report(results)))
     return 0

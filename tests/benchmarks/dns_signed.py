@@ -25,8 +25,8 @@ from prometheus_client import CollectorRegistry
 from gtm.dns.config import DnssecOptions, ServerOptions
 from gtm.dns.dnssec.key_dir import write_keys
 from gtm.dns.supervisor.standalone import WorkerPool
-from tests.benchmarks.dns_peers import Samples, message, our_table, print_ratio, queries, run_dnsperf
-from tests.benchmarks.dns_servers import ADDRESSES, Peer, answers, cpu_seconds, static_records
+from tests.benchmarks.dns_peers import Samples, message, our_table, queries, require_programs
+from tests.benchmarks.dns_servers import ADDRESSES, Peer, answers, static_records
 from tests.support.dnssec import active_pair
 from tests.support.ports import free_port
 
@@ -86,34 +86,50 @@ async def start(stack: AsyncExitStack, folder: Path, denials_per_s: int) -> Serv
     return Server(port, pool.pids()[0])
 
 
-async def measure(folder: Path, seconds: float, rounds: int) -> Mapping[str, Samples]:
-    """All runs in turn."""
-    files = {
-        "unsigned": [message("www")],
-        "signed": [with_do(message("www"))],
-        "missing": [with_do(query) for query in queries("random names")],
-    }
+async def measure(folder: Path, seconds: float, rounds: int, *, everything: bool) -> Mapping[str, Samples]:
+    """Alternate between the runs. Knot and the nonexistent names are included only with `everything`."""
+    files = {"unsigned": [message("www")], "signed": [with_do(message("www"))]}
+    if everything:
+        files["missing"] = [with_do(query) for query in queries("random names")]
     for name, found in files.items():
         (folder / name).write_bytes(b"".join(found))
     results: dict[str, Samples] = {}
     async with AsyncExitStack() as stack:
-        free, bounded = await start(stack, folder / "free", 0), await start(stack, folder / "bounded", 500)
-        runs = [("gtm", free, file) for file in files] + [("gtm, bounded", bounded, "missing")]
-        peer = await asyncio.to_thread(start_signing_knot, folder / "knot", free_port())
-        if peer is not None:
-            stack.callback(peer.stop)
-            runs += [("knot", Server(peer.port, peer.process.pid), file) for file in ("signed", "missing")]
+        free = await start(stack, folder / "free", 0)
+        runs = [("gtm", free, file) for file in files]
+        if everything:
+            runs.append(("gtm, bounded", await start(stack, folder / "bounded", 500), "missing"))
+            if peer := await asyncio.to_thread(start_signing_knot, folder / "knot", free_port()):
+                stack.callback(peer.stop)
+                knot = Server(peer.port, peer.process.pid)
+                runs += [("knot", knot, file) for file in ("signed", "missing")]
         for _ in range(rounds):
             for name, server, file in runs:
-                before = cpu_seconds(server.pid)
-                completed, rate, lost = await asyncio.to_thread(
-                    run_dnsperf, server.port, folder / file, seconds, tcp=False
-                )
-                found = results.setdefault(f"{file}/{name}", Samples())
-                found.rates.append(rate)
-                found.cpu_us.append((cpu_seconds(server.pid) - before) / max(1, completed) * 1e6)
-                found.lost += lost
+                samples = results.setdefault(f"{file}/{name}", Samples())
+                await samples.add_run(server.port, server.pid, folder / file, seconds)
     return results
+
+
+def run(seconds: float, rounds: int, *, everything: bool) -> dict[str, float]:
+    """Measure, print the results and return the ratios."""
+    with tempfile.TemporaryDirectory() as folder:
+        results = asyncio.run(measure(Path(folder), seconds, rounds, everything=everything))
+    out = {}
+    print(f"{'load/server':22} {'queries/s':>12} {'us CPU/query':>13}")
+    for name, found in results.items():
+        rate, cpu = statistics.median(found.rates), statistics.median(found.cpu_us)
+        print(f"{name:22} {rate:12,.0f} {cpu:13.2f}")
+        out[name] = {"qps": round(rate), "cpu_us": round(cpu, 2), "lost": found.lost}
+    by_rate, by_cpu = results["signed/gtm"].ratios_to(results["unsigned/gtm"])
+    print(f"Signed against unsigned: {by_rate:.2f} x the rate, {by_cpu:.2f} x the CPU per query")
+    print(json.dumps(out))
+    return {"dns_signed": by_rate, "dns_signed_cpu": by_cpu}
+
+
+def ratios(seconds: float = 1.5, rounds: int = 7) -> dict[str, float]:
+    """Return the rate and the CPU per query of signed steered answers, divided by those of unsigned ones."""
+    require_programs("dnsperf")
+    return run(seconds, rounds, everything=False)
 
 
 def main() -> int:
@@ -125,18 +141,7 @@ def main() -> int:
     if not shutil.which("dnsperf"):
         print("dnsperf is not installed: skipped (Debian: apt install dnsperf knot)")
         return 0
-    with tempfile.TemporaryDirectory() as folder:
-        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds))
-    out = {}
-    print(f"{'load/server':22} {'queries/s':>12} {'us CPU/query':>13}")
-    for name, found in results.items():
-        rate, cpu = statistics.median(found.rates), statistics.median(found.cpu_us)
-        print(f"{name:22} {rate:12,.0f} {cpu:13.2f}")
-        out[name] = {"qps": round(rate), "cpu_us": round(cpu, 2), "lost": found.lost}
-    signed, unsigned = out["signed/gtm"], out["unsigned/gtm"]
-    by_rate, by_cpu = signed["qps"] / unsigned["qps"], unsigned["cpu_us"] / signed["cpu_us"]
-    print_ratio("Signed steered answers, against unsigned", by_rate, by_cpu, 0.85)
-    print(json.dumps(out))
+    run(given.seconds, given.rounds, everything=True)
     return 0
 
 
