@@ -18,10 +18,11 @@ import os
 import statistics
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from subprocess import PIPE, Popen
 from typing import Any
 
 import uvloop
@@ -88,24 +89,20 @@ class AckCounter:
                 self.all_acked.set()
 
 
-@asynccontextmanager
-async def go_program(*arguments: object) -> AsyncIterator[asyncio.subprocess.Process]:
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        PROGRAM, *map(str, arguments), stdin=pipe, stdout=pipe, limit=1 << 24
-    )
-    try:
-        yield process
-    finally:
-        if process.returncode is None:
+@contextmanager
+def go_program(*arguments: object) -> Iterator[Popen[bytes]]:
+    # Not uvloop's subprocesses: they use fork(), and beside a running gRPC server the child can crash.
+    with Popen([PROGRAM, *map(str, arguments)], stdin=PIPE, stdout=PIPE) as process:
+        try:
+            yield process
+        finally:
             process.terminate()
-        await process.communicate()
 
 
-async def read_json(process: asyncio.subprocess.Process) -> Any:
-    line = await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
+async def read_json(process: Popen[bytes]) -> Any:
+    line = await asyncio.wait_for(asyncio.to_thread(process.stdout.readline), TIMEOUT_S)
     if not line:
-        raise RuntimeError(f"{PROGRAM.name} exited with {await process.wait()}")
+        raise RuntimeError(f"{PROGRAM.name} exited with {process.wait()}")
     return json.loads(line)
 
 
@@ -135,19 +132,18 @@ async def start_gtm(stack: AsyncExitStack, streams: int) -> Server:
 
 async def start_peer(stack: AsyncExitStack, streams: int) -> Server:
     """Start the go-control-plane server."""
-    process = await stack.enter_async_context(go_program("server", streams))
+    process = stack.enter_context(go_program("server", streams))
 
     async def publish(changed: Sequence[Resource]) -> int:
         packed = [{"type_url": one.type_url, "value": base64.b64encode(one.body).decode()} for one in changed]
         process.stdin.write(json.dumps(packed).encode() + b"\n")
+        process.stdin.flush()
         return await read_json(process)
 
     return Server(await read_json(process), process.pid, publish)
 
 
-async def push(
-    server: Server, clients: asyncio.subprocess.Process, changed: Sequence[Resource]
-) -> list[float]:
+async def push(server: Server, clients: Popen[bytes], changed: Sequence[Resource]) -> list[float]:
     """Publish a change, and return each client's delivery time in milliseconds."""
     began = await server.publish(changed)
     return [(arrived - began) / 1e6 for arrived in await read_json(clients)]
@@ -163,7 +159,7 @@ async def measure(options: argparse.Namespace) -> dict[str, Samples]:
         for name, start in (("gtm", start_gtm), (PEER, start_peer)):
             server = await start(stack, options.streams)
             command = go_program("clients", options.streams, f"127.0.0.1:{server.port}", CHANGING)
-            pairs[name] = server, await stack.enter_async_context(command)
+            pairs[name] = server, stack.enter_context(command)
             await push(*pairs[name], initial)
         results = {name: Samples() for name in pairs}
         for number in range(options.rounds):
