@@ -23,7 +23,7 @@ from gtm.store import codec, keys
 from gtm.store.etcd.channel import EtcdOptions
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Listing, Put
-from tests.benchmarks.kubernetes_source import FLIPS, IDLE_S, SERVICES, SLICES, endpoints, fill
+from tests.benchmarks.kubernetes_source import FLIPS, SERVICES, SLICES, endpoints, fill, idle_cores
 from tests.support.etcd import EtcdCluster
 from tests.support.gateway_world import cluster_document
 from tests.support.kubernetes import ControlPlane
@@ -80,8 +80,8 @@ async def measure(api: KubernetesApi, store: EtcdStore, pid: int, began: float) 
         print(
             f"{len(known)} reports in etcd {took:.1f} s after the start, {processor:.1f} s of them computing"
         )
-        await asyncio.sleep(IDLE_S)
-        print(f"idle: {(used(pid)[0] - processor) / IDLE_S:.3f} of a core; memory: {memory:.0f} MiB at most")
+        idle = await idle_cores(lambda: used(pid)[0])
+        print(f"idle: {idle:.3f} of a core; memory: {memory:.0f} MiB at most")
         times = []
         for flip in range(FLIPS):
             name, turned = f"s{flip // 2}", {"endpoints": endpoints(flip // 2, ready=bool(flip % 2))}

@@ -9,6 +9,7 @@ import asyncio
 import resource
 import statistics
 import time
+from collections.abc import Callable
 
 import msgspec
 from prometheus_client import CollectorRegistry
@@ -42,6 +43,13 @@ def stored(kind: str, version: str, name: str, labels: dict[str, str], **more: o
     metadata = {"namespace": "default", "name": name, "uid": name, "labels": labels}
     metadata["creationTimestamp"] = "2026-01-01T00:00:00Z"
     return msgspec.json.encode({"apiVersion": version, "kind": kind, "metadata": metadata} | more)
+
+
+async def idle_cores(cpu_s: Callable[[], float]) -> float:
+    """Return the cores that a process uses while nothing changes. `cpu_s` reads its CPU time."""
+    before = cpu_s()
+    await asyncio.sleep(IDLE_S)
+    return (cpu_s() - before) / IDLE_S
 
 
 async def fill(etcd: EtcdCluster, cluster: str) -> None:
@@ -80,9 +88,7 @@ async def measure(api: KubernetesApi) -> None:
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     print(f"{len(services)} services, {count} endpoints known after {took:.1f} s")
     print(f"memory: {peak:.0f} MiB at most, {before:.0f} MiB before")
-    cpu = time.process_time()
-    await asyncio.sleep(IDLE_S)
-    print(f"idle: {(time.process_time() - cpu) / IDLE_S:.3f} of a core")
+    print(f"idle: {await idle_cores(time.process_time):.3f} of a core")
     times = []
     for flip in range(FLIPS):
         key, ready = ServiceKey("default", f"s{flip // 2}"), bool(flip % 2)

@@ -193,7 +193,7 @@ class Stage:
     async def weights(self, service: str, source: str) -> dict[str, int]:
         """The plan's weights now; `source` as `cluster:eu` or `clients:eu`."""
         plan: Api = await self.ask("plan")
-        return _weights_for(plan["services"][service]["routes"], source)
+        return weights_for(plan["services"][service]["routes"], source)
 
     async def settled(self) -> bool:
         """Every manager that runs is settled, and their digests are equal."""
@@ -260,7 +260,7 @@ class Stage:
                 replies = [await resolver.query(CHECKOUT_HOST) for _ in range(DNS_CYCLE_QUERIES)]
                 counts = Counter(owner[reply.addresses[0]] for reply in replies if reply.addresses)
                 asked += len(replies)
-                weights = _weights_for(routes, f"clients:{cluster.name}")
+                weights = weights_for(routes, f"clients:{cluster.name}")
                 for name in {*counts, *weights}:
                     share = 100 * counts[name] / len(replies)
                     worst = max(worst, abs(share - weights.get(name, 0)))
@@ -276,7 +276,7 @@ class Stage:
         self.lab.processes.signal(name, signal.SIGCONT)
 
 
-def _weights_for(routes: list[Api], source: str) -> dict[str, int]:
+def weights_for(routes: list[Api], source: str) -> dict[str, int]:
     for route in routes:
         if f"{route['source']['kind']}:{route['source']['name']}" == source:
             return {target["cluster"]: target["weight"] for target in route.get("targets", ())}
