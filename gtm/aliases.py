@@ -935,7 +935,7 @@ ALIASES: dict[str, str] = {
     "gtm.routing.damping:decayed": "gtm.routing.timing.flap_damping:decayed_penalty",
     "gtm.routing.demand": "gtm.routing.inputs.demand",
     "gtm.routing.demand:AT_LEAST": "gtm.routing.inputs.demand:MIN_REQUEST_RATE",
-    "gtm.routing.demand:AT_MOST": "gtm.routing.inputs.demand:MAX_REQUEST_RATE",
+    "gtm.routing.demand:AT_MOST": "gtm.model.report:MAX_REQUEST_RATE",
     "gtm.routing.demand:Heard": "gtm.routing.inputs.demand:ClusterLoadReports",
     "gtm.routing.demand:LANDED_S": "gtm.routing.inputs.demand:LOST_DEMAND_EXPIRY_S",
     "gtm.routing.demand:next_landing": "gtm.routing.inputs.demand:next_demand_expiry",

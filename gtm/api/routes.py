@@ -10,6 +10,7 @@ from importlib.resources import files
 from aiohttp import web
 
 from gtm.api.auth.middleware import Sessions
+from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.demand.seeds import Seed
 from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
 from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
@@ -24,7 +25,7 @@ from gtm.api.handlers.log_levels import LogLevelHandlers, NewLogLevels
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
 from gtm.api.handlers.switchover import Switches
 from gtm.api.handlers.traffic import TrafficReads
-from gtm.api.http.route import MAX_BACKUP_BYTES, MAX_MANIFEST_BYTES, ApiRoute
+from gtm.api.http.route import MAX_MANIFEST_BYTES, ApiRoute
 from gtm.api.roles import Role
 from gtm.api.schemas import fleet as rows
 from gtm.api.schemas import responses as out
@@ -36,7 +37,7 @@ from gtm.api.views.rollouts import RolloutRow
 from gtm.api.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import State
-from gtm.forecast.outlook import DemandForecast, DrainAdvice
+from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.plan import RoutingPlan
 from gtm.routing.forecast.impact import Loss, Outlook

@@ -11,7 +11,6 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import remark
-from gtm.model.document_base import NamespacedBase
 from gtm.model.errors import ConfigError
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, read_text
 
@@ -40,6 +39,7 @@ DefaultNamespaceOption = Annotated[
 def is_namespaced(kind: str) -> bool:
     """Return whether resources of this kind have a namespace. False for an unknown kind."""
     from gtm.model.document import KINDS
+    from gtm.model.document_base import NamespacedBase
 
     return kind in KINDS and issubclass(KINDS[kind], NamespacedBase)
 

@@ -23,7 +23,7 @@ from rich.text import Text
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.lab.context import default_folder, read_context
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
-from gtm.model.syntax.quantity import parse_duration
+from gtm.model.syntax.units import parse_duration
 from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import Instance, instance_at, nearby, only, running_instances
 

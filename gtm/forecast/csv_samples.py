@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
 
 from gtm.model.errors import ConfigError
-from gtm.routing.inputs.demand import MAX_REQUEST_RATE
+from gtm.model.report import MAX_REQUEST_RATE
 
 _Row = tuple[int, list[str]]
 """A line number and the line's cells."""

@@ -11,7 +11,8 @@ from functools import cache
 
 import numpy as np
 
-from gtm.forecast.series import DAY, HOUR, WEEK, Series, Steps, Values
+from gtm.forecast.series import Series, Steps, Values
+from gtm.forecast.steps import DAY, HOUR, WEEK
 
 INTERVAL_PERCENT = 80
 """How often the actual value should lie within the interval."""

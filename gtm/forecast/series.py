@@ -7,21 +7,10 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from gtm.forecast.steps import HISTORY_STEPS, STEP_S
+
 Values = NDArray[np.float64]
 Steps = NDArray[np.int64]
-
-STEP_S = 300
-HOUR, DAY, WEEK = 12, 288, 2016
-"""Lengths in steps."""
-HISTORY_DAYS = 22
-"""Three weeks for the weekly models, and a day to compare their level with."""
-HISTORY_STEPS = HISTORY_DAYS * DAY
-MAX_HORIZON_S = WEEK * STEP_S
-
-
-def step_at(time_s: float) -> int:
-    """Return the number of the step that contains a Unix time."""
-    return int(time_s // STEP_S)
 
 
 @dataclass(frozen=True, slots=True)

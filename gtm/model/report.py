@@ -6,6 +6,9 @@ import msgspec
 from gtm.model.locality import Coordinates, Locality
 from gtm.model.multicluster_service import Export
 
+MAX_REQUEST_RATE = 1e9
+"""Reported rates are capped at this many requests per second."""
+
 
 class GatewayPorts(msgspec.Struct, frozen=True):
     """TCP ports of a gateway's two inbound listeners. 0 means that the listener is not offered."""

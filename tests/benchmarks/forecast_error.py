@@ -14,7 +14,8 @@ import numpy as np
 
 from gtm.forecast.csv_samples import read_samples
 from gtm.forecast.models import predict
-from gtm.forecast.series import HISTORY_STEPS, STEP_S, resample, step_at
+from gtm.forecast.series import resample
+from gtm.forecast.steps import HISTORY_STEPS, STEP_S, step_at
 
 DAY_S = 86400
 

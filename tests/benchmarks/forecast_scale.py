@@ -16,7 +16,8 @@ from prometheus_client import generate_latest
 
 from gtm.api.demand.forecaster import DemandForecaster
 from gtm.api.demand.history_file import HistoryFile
-from gtm.forecast.series import HISTORY_STEPS, Series, step_at
+from gtm.forecast.series import Series
+from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.routing.compute import compute_plan
 from gtm.store.memory import MemoryStore
 from tests.benchmarks.routing_worlds import Size, large_world

@@ -23,8 +23,9 @@ from gtm.api.demand.seeds import copy_seeds, remove_expired_seeds
 from gtm.api.http.responses import NotFound
 from gtm.forecast.headroom import Headroom, headrooms
 from gtm.forecast.models import Prediction, predict
-from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between, utc
-from gtm.forecast.series import HOUR, MAX_HORIZON_S, STEP_S, Series, step_at
+from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
+from gtm.forecast.series import Series
+from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, step_at, utc
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World

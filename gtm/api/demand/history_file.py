@@ -13,7 +13,8 @@ from pathlib import Path
 import numpy as np
 import structlog
 
-from gtm.forecast.series import DAY, HISTORY_DAYS, Series, merge
+from gtm.forecast.series import Series, merge
+from gtm.forecast.steps import DAY, HISTORY_DAYS
 
 SeriesName = tuple[str, str]
 """A service and a source."""

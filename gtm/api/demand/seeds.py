@@ -10,9 +10,10 @@ import numpy as np
 import structlog
 
 from gtm.api.demand.history_file import HistoryFile
-from gtm.forecast.series import HISTORY_STEPS, Series, step_at
+from gtm.forecast.series import Series
+from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
-from gtm.routing.inputs.demand import MAX_REQUEST_RATE
+from gtm.model.report import MAX_REQUEST_RATE
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Store
 

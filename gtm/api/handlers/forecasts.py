@@ -17,8 +17,9 @@ from gtm.api.http.responses import NotFound, json_response, read_body, sanitize_
 from gtm.api.writes import transactions
 from gtm.forecast.headroom import Headroom, headrooms
 from gtm.forecast.models import predict
-from gtm.forecast.outlook import DemandForecast, DrainAdvice, drain_warning, forecast_demand, steps_between
-from gtm.forecast.series import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, step_at
+from gtm.forecast.outlook import drain_warning, forecast_demand, steps_between
+from gtm.forecast.results import DemandForecast, DrainAdvice
+from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, step_at
 from gtm.model.errors import ConfigError
 from gtm.store import keys
 from gtm.store.protocol import Delete, Put

@@ -1,20 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reports the progress of a bulk change in the HTTP response, and reads such a response.
+"""Reports the progress of a bulk change in the HTTP response.
 
 The response starts with one line break for each percent that is written, which JSON parsers skip. Its status
 is sent with the first of them, so a later error arrives as an error body with status 200.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from aiohttp import web
 
+from gtm.api.bulk import PERCENT
 from gtm.api.http.responses import errors
-from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
-
-PERCENT = 100
 
 
 async def with_progress(
@@ -43,15 +41,3 @@ async def with_progress(
     with suppress(ConnectionError):
         await stream.write_eof(response.body)
     return stream
-
-
-def raise_late_error(value: Mapping[str, object]) -> None:
-    """Raise the error that a response reports after its progress, if there is one."""
-    error = value.get("error")
-    if not isinstance(error, dict):
-        return
-    code, faults = error["code"], error["faults"]
-    if code in ("invalid", "too-large"):
-        raise ConfigError(faults)
-    kinds = {"refused": GuardRefused, "stale": StaleWrite, "unavailable": StoreUnavailable}
-    raise kinds.get(code, GtmError)("; ".join(faults))

@@ -14,7 +14,6 @@ from gtm.api.roles import Role
 PREFIX = "/api/v1/"
 MAX_BODY_BYTES = 8 << 20
 MAX_MANIFEST_BYTES = 64 << 20
-MAX_BACKUP_BYTES = 256 << 20
 
 
 @dataclass(frozen=True, slots=True)

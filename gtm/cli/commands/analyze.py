@@ -11,16 +11,12 @@ import typer
 from rich.console import Console
 
 from gtm import __version__
-from gtm.api.writes.findings import findings_of
 from gtm.cli.commands.documents import SEPARATOR
 from gtm.cli.manifests import FILE_OPTION, DefaultNamespaceOption, read_manifests
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, api_command, make_grid, show
 from gtm.cli.render.sarif import LocatedFinding, render_sarif
-from gtm.model.document import GlobalService
 from gtm.model.errors import ConfigError
-from gtm.policy.analysis.rules import RULES
 from gtm.policy.finding import Finding, Severity, describe_rules, rule_of, with_dead_ends_as_errors
-from gtm.policy.load import load_text
 
 LONGEST_S = 300.0
 """How long a manager may take to analyze a large fleet."""
@@ -98,6 +94,11 @@ async def analyze(
 
 
 def _analyze_offline(text: str) -> _Analysis:
+    from gtm.api.writes.findings import findings_of
+    from gtm.model.document import GlobalService
+    from gtm.policy.analysis.rules import RULES
+    from gtm.policy.load import load_text
+
     loaded = load_text(text)
     findings = findings_of(loaded.documents, {}, told=loaded.findings)
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.

@@ -10,8 +10,8 @@ import msgspec
 import typer
 from rich.console import Console
 
+from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
-from gtm.api.http.route import MAX_BACKUP_BYTES
 from gtm.cli.commands.documents import (
     LONGEST_APPLY_S,
     DryRunOption,

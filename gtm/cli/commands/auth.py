@@ -9,13 +9,11 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
-from gtm.api.auth.tokens import new_token
 from gtm.api.roles import Role
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, emit, make_table, show, sync_command
 from gtm.federation.key_files import replace_file
-from gtm.model.document_base import LABEL
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.quantity import parse_duration
+from gtm.model.syntax.units import parse_duration
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -55,6 +53,9 @@ def new(
 
     Example: gtm token new ci --role operator --out ci.token
     """
+    from gtm.api.auth.tokens import new_token
+    from gtm.model.document_base import LABEL
+
     if not re.fullmatch(LABEL, name):
         raise ConfigError(
             [

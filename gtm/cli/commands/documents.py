@@ -12,8 +12,8 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
+from gtm.api.bulk import PERCENT, raise_late_error
 from gtm.api.client import TOTAL_S, ApiClient, ApiUnreachable, ResponseLost
-from gtm.api.http.progress import PERCENT, raise_late_error
 from gtm.cli.manifests import (
     FILE_OPTION,
     DefaultNamespaceOption,
@@ -36,7 +36,6 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import show_refusals
 from gtm.cli.watch import Row
-from gtm.model.document_base import API_VERSION
 from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
@@ -314,6 +313,8 @@ async def get(
                 cells.append("; ".join(refusals_of("/".join(cells), gateways)) or "-")
             rows.add_row(*cells)
         console.print(rows)
+
+    from gtm.model.document_base import API_VERSION
 
     whole = {"apiVersion": API_VERSION, "kind": "List", "items": value}
     show(value[0] if name and len(value) == 1 else whole, output, table)

@@ -19,10 +19,9 @@ from gtm.cli.commands.forecast import ServiceArgument
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, remark, show_line
 from gtm.forecast.csv_samples import read_samples
-from gtm.forecast.outlook import utc
-from gtm.forecast.series import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, resample, step_at
+from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, step_at, utc
 from gtm.model.errors import ConfigError, GtmError
-from gtm.routing.inputs.demand import MAX_REQUEST_RATE
+from gtm.model.report import MAX_REQUEST_RATE
 
 _MAX_BYTES = 64 << 20
 _QUERY_TIMEOUT_S = 150
@@ -165,6 +164,8 @@ async def _query(url: str, query: str, token: str, ca_file: Path | None) -> _Sam
 
 def _seed(samples: _Samples, *, end_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
+    from gtm.forecast.series import resample
+
     now_s, last_s = time.time(), max(at for at, _ in samples)
     if end_now:
         shift = (step_at(now_s) - step_at(last_s)) * STEP_S

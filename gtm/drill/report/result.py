@@ -3,13 +3,16 @@
 
 from collections.abc import Iterable
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from gtm.drill.records import Event
 from gtm.drill.report.measurements import Counts, GatewayCounts, Second
-from gtm.model.document.drill_plan import ExpectPart
 from gtm.model.impact import Impact
+
+if TYPE_CHECKING:
+    from gtm.model.document.drill_plan import ExpectPart
 
 SCHEMA = "gtm.drill-report/1"
 
@@ -110,7 +113,7 @@ def phase_marks(events: Iterable[Event]) -> list[Event]:
 
 
 def evaluate_expectations(
-    expect: ExpectPart,
+    expect: "ExpectPart",
     times: Times,
     requests: Counts,
     forecast_error: float | None,

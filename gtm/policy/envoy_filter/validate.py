@@ -5,15 +5,14 @@ gtm.xds.patches applies the patches and limits what they may change.
 """
 
 from collections.abc import Iterator, Mapping
-
-from google.protobuf.message import Message
+from typing import TYPE_CHECKING
 
 from gtm.model.document.istio.envoy_filter import ConfigPatchPart, EnvoyFilter
-from gtm.policy.envoy_filter.parse import parse_envoy_message
-from gtm.policy.envoy_filter.proto_constraints import violations
-from gtm.policy.envoy_filter.type_registry import message_type
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
 
 PATCH_MESSAGE_TYPES: Mapping[str, str] = {
     "LISTENER": "envoy.config.listener.v3.Listener",
@@ -58,8 +57,13 @@ def is_add_patch(patch: ConfigPatchPart) -> bool:
     return patch.patch.operation in _ADDS
 
 
-def parse_patch_value(patch: ConfigPatchPart) -> tuple[Message | None, list[FieldError]]:
+def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[FieldError]]:
     """Return a patch's message (None if it has none) and its errors, with paths relative to `patch.value`."""
+    # Only EnvoyFilters need protobuf, which is slow to import.
+    from gtm.policy.envoy_filter.parse import parse_envoy_message
+    from gtm.policy.envoy_filter.proto_constraints import violations
+    from gtm.policy.envoy_filter.type_registry import message_type
+
     value, name = patch.patch.value, PATCH_MESSAGE_TYPES.get(patch.apply_to)
     kind = message_type(name) if name is not None else None
     if value is None or kind is None:

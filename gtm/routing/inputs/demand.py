@@ -16,11 +16,9 @@ from immutables import Map
 
 from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import SourceKind
-from gtm.model.report import LoadReport
+from gtm.model.report import MAX_REQUEST_RATE, LoadReport
 from gtm.model.world import World
 
-MAX_REQUEST_RATE = 1e9
-"""Rates are capped at this many requests per second."""
 MIN_REQUEST_RATE = 0.001
 """Rates below this count as 0. Agents do not report more digits."""
 LOST_DEMAND_EXPIRY_S = 300.0

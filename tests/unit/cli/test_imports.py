@@ -3,23 +3,48 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
-PLANNER = ("gtm.routing.compute", "numpy", "grpc", "envoy.config.listener")
-API_ONLY = (
-    "audit auth doctor documents explain federation overrides rollout status whatif xds_log xds_status "
-    "drill.control"
+from gtm.cli import commands
+
+PLANNER = {"gtm.routing.compute", "numpy", "grpc", "google.protobuf"}
+NOT_API_CLIENTS = (
+    "bootstrap ca config lab_demo serve sync up xds xds_sidecar drill.run "
+    "dns.bench dns.fetch dns.keys dns.publish dns.serve dns.zones"
 )
+"""The modules whose commands run servers, or work on resources, keys or protobufs themselves."""
 
 
-def imported(commands):
-    modules = ", ".join(f"gtm.cli.commands.{name}" for name in commands.split())
-    code = f"import sys, gtm.cli.app, {modules}; print(*sys.modules)"
-    return set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
+def imported(code):
+    """Run `code` in a new process, and return the modules that it loaded."""
+    output = subprocess.check_output(
+        [sys.executable, "-c", f"import sys; {code}; print(*sys.modules)"], text=True
+    )
+    return set(output.split())
 
 
-def test_api_commands_import_no_planner_protobufs_or_resource_models():
-    assert not imported(API_ONLY) & {*PLANNER, "google.protobuf", "gtm.model.document"}
+def test_api_commands_import_no_planner_protobufs_resource_models_or_server():
+    root = Path(commands.__file__).parent
+    names = {".".join(path.relative_to(root).with_suffix("").parts) for path in root.rglob("[!_]*.py")}
+    modules = [f"gtm.cli.commands.{name}" for name in sorted(names - set(NOT_API_CLIENTS.split()))]
+    loaded = imported(f"import gtm.cli.app, {', '.join(modules)}")
+    assert "gtm.cli.commands.status" in loaded
+    assert not loaded & {*PLANNER, "gtm.model.document", "pydantic", "aiohttp.web"}
 
 
-def test_analyze_imports_no_planner_or_envoy_resources():
-    assert not imported("analyze") & set(PLANNER)
+def test_running_a_drill_imports_no_planner_or_protobufs():
+    assert not imported("import gtm.cli.commands.drill.run") & PLANNER
+
+
+def test_analyzing_a_service_imports_no_planner_or_protobufs(tmp_path):
+    manifest = tmp_path / "web.yaml"
+    manifest.write_text(
+        "apiVersion: gtm.internal/v1alpha1\n"
+        "kind: GlobalService\n"
+        "metadata: {namespace: shop, name: web}\n"
+        "spec: {ports: [{name: http, port: 80}]}\n"
+    )
+    arguments = ["analyze", "-f", str(manifest)]
+    loaded = imported(f"from gtm.cli.app import app; assert not app({arguments}, standalone_mode=False)")
+    assert "gtm.policy.analysis.rules" in loaded
+    assert not loaded & PLANNER

@@ -12,7 +12,8 @@ from gtm.api.demand.history_file import TOTAL, HistoryFile
 from gtm.api.demand.seeds import Seed
 from gtm.forecast.headroom import headrooms
 from gtm.forecast.outlook import forecast_demand
-from gtm.forecast.series import DAY, HISTORY_DAYS, HOUR, STEP_S, Series
+from gtm.forecast.series import Series
+from gtm.forecast.steps import DAY, HISTORY_DAYS, HOUR, STEP_S
 from gtm.model.document import Routing
 from gtm.model.errors import ConfigError
 from gtm.routing.compute import compute_plan

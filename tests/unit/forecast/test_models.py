@@ -5,7 +5,8 @@ import numpy as np
 import pytest
 
 from gtm.forecast.models import predict
-from gtm.forecast.series import DAY, HISTORY_STEPS, HOUR, STEP_S, WEEK, Series, resample
+from gtm.forecast.series import Series, resample
+from gtm.forecast.steps import DAY, HISTORY_STEPS, HOUR, STEP_S, WEEK
 from tests.benchmarks.forecast_error import evaluate, synthetic
 
 WAVE = 100 + 60 * np.sin(2 * np.pi * np.arange(HISTORY_STEPS + WEEK) / DAY)

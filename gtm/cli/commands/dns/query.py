@@ -5,14 +5,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from socket import AF_INET, AF_INET6, SOCK_DGRAM, socket
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiUnreachable
-from gtm.cli.commands.dns.fetch import FleetDns, fetch_fleet
 from gtm.cli.output import (
     EXIT_FAILED,
     EXIT_UNREACHABLE,
@@ -34,9 +33,12 @@ from gtm.dns.protocol.name import InvalidNameError, name_from_text
 from gtm.dns.rdata.parser import RdataError
 from gtm.dns.tools.client import QueryFailed, Reply, Subnet
 from gtm.dns.tools.client import query as ask
-from gtm.dns.tools.trace import Trace, trace
 from gtm.model.errors import ConfigError, GtmError
 from gtm.settings.address import DialAddress
+
+if TYPE_CHECKING:
+    from gtm.cli.commands.dns.fetch import FleetDns
+    from gtm.dns.tools.trace import Trace
 
 
 @api_command
@@ -171,8 +173,10 @@ def _own_address(server: DialAddress) -> IPv4Address | IPv6Address:
 
 async def _trace(
     manager: ApiClient, name: str, rtype: str, reply: Reply, subnet: IPAddress | None, source: IPAddress
-) -> Trace:
+) -> "Trace":
     """Explain the answer for the address that the server located: the subnet's, or else the source."""
+    from gtm.dns.tools.trace import trace
+
     try:
         client = subnet or source
         fleet, problem = await _fleet_for(manager, client)
@@ -191,8 +195,10 @@ async def _trace(
     return replace(told, scope=scope, steps=(warning, *told.steps) if problem else told.steps)
 
 
-async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple[FleetDns, str]:
+async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple["FleetDns", str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
+    from gtm.cli.commands.dns.fetch import fetch_fleet
+
     try:
         found = await manager.get("client-location", address=str(client))
     except ApiUnreachable:
@@ -219,7 +225,7 @@ def _reply_table(server: DialAddress, reply: Reply, console: Console) -> None:
             console.print(rows)
 
 
-def _trace_table(told: Trace, reply: Reply, console: Console) -> None:
+def _trace_table(told: "Trace", reply: Reply, console: Console) -> None:
     console.print()
     console.print(make_grid(*(("-", step) for step in told.steps)))
     facts = [("zone", told.zone or "-"), ("client subnet scope", f"/{told.scope}")]
@@ -232,7 +238,7 @@ def _trace_table(told: Trace, reply: Reply, console: Console) -> None:
         _share_table(told, reply, console)
 
 
-def _share_table(told: Trace, reply: Reply, console: Console) -> None:
+def _share_table(told: "Trace", reply: Reply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
     answered = {one.data for one in reply.answer if one.type in ("A", "AAAA")}
     if reply.answer and not answered:

@@ -4,7 +4,7 @@
 import datetime as dt
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 from urllib.parse import quote
 
 import msgspec
@@ -19,10 +19,10 @@ from gtm.drill.report import compare as report_compare
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import junit, markdown
 from gtm.drill.report.result import Report
-from gtm.drill.schedule import next_run
-from gtm.model.document import DrillPlan
-from gtm.model.document.drill_plan import SchedulePart
 from gtm.model.errors import ConfigError
+
+if TYPE_CHECKING:
+    from gtm.model.document.drill_plan import DrillPlan, SchedulePart
 
 DrillArgument = Annotated[str, typer.Argument(metavar="DRILL", help="A drill ID, or `latest`.")]
 WRITERS = {
@@ -95,6 +95,8 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
 
     Example: gtm drill schedule
     """
+    from gtm.model.document import DrillPlan
+
     async with access.connect() as client:
         drills = (await client.get("drills"))["drills"]
         plans = map(DrillPlan.model_validate, await client.get("documents", kind="DrillPlan"))
@@ -110,8 +112,10 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     show(rows, output, table)
 
 
-def _scheduled(plan: DrillPlan, schedule: SchedulePart, drills: Sequence[Row]) -> Row:
+def _scheduled(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[Row]) -> Row:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
+    from gtm.drill.schedule import next_run
+
     last = next((row for row in drills if row["plan"] == plan.metadata.name), None)
     tried = dt.datetime.fromtimestamp(last["wall_time_s"], dt.UTC).date() if last else None
     # A rejected drill is retried on the same day.

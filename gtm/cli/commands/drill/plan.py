@@ -4,10 +4,9 @@
 import datetime as dt
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
-import yaml
 from rich.console import Console
 from rich.text import Text
 
@@ -24,10 +23,11 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import faults_of, show_faults, show_impact, show_loads, show_shares
 from gtm.cli.watch import Row
-from gtm.drill.scenarios.chaos_toolkit import write_experiment
-from gtm.drill.scenarios.parser import ParsedScenario, check_dates, read_scenario
 from gtm.lab.context import Context, read_context
 from gtm.model.errors import ConfigError
+
+if TYPE_CHECKING:
+    from gtm.drill.scenarios.parser import ParsedScenario
 
 ScenarioArgument = Annotated[
     str,
@@ -36,8 +36,10 @@ ScenarioArgument = Annotated[
 FileArgument = Annotated[Path, typer.Argument(metavar="FILE", help="A scenario, or '-' for standard input.")]
 
 
-def read_file(path: Path) -> tuple[str, ParsedScenario]:
+def read_file(path: Path) -> tuple[str, "ParsedScenario"]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
+    from gtm.drill.scenarios.parser import check_dates, read_scenario
+
     try:
         text = sys.stdin.read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
@@ -134,6 +136,8 @@ def import_file(file: FileArgument) -> None:
 
     Example: gtm drill import experiment.json > scenario.yaml
     """
+    import yaml
+
     _, read = read_file(file)
     value = read.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     for each in read.left_out:
@@ -147,5 +151,7 @@ def export_file(file: FileArgument) -> None:
 
     Example: gtm drill export scenario.yaml > experiment.json && chaos run experiment.json
     """
+    from gtm.drill.scenarios.chaos_toolkit import write_experiment
+
     _, read = read_file(file)
     show(write_experiment(read.spec), Output.JSON, lambda _console: None)

@@ -40,9 +40,6 @@ from gtm.cli.watch import Row
 from gtm.drill.probes import Faults, NoLab, Traffic
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
-from gtm.lab.faults.drill_traffic import LabTraffic
-from gtm.lab.faults.injector import LabFaults
-from gtm.lab.setup.config_files import LabFolder
 from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import ConfigError, GuardRefused
 
@@ -151,6 +148,10 @@ async def _lab_faults_and_traffic(client: ApiClient, identity: Path | None) -> t
     context = lab_of(identity)
     if identity is None or context is None:
         return NoLab(), None
+    from gtm.lab.faults.drill_traffic import LabTraffic
+    from gtm.lab.faults.injector import LabFaults
+    from gtm.lab.setup.config_files import LabFolder
+
     root = identity.parent.parent
     plan = await client.get("plan")
     owners = {

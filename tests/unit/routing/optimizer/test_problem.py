@@ -10,14 +10,14 @@ from immutables import Map
 from gtm.model.document import CapacityPart, GlobalService, LimitPart, Routing
 from gtm.model.ledger import OutOfRotation
 from gtm.model.override import Action
-from gtm.model.report import LoadReport, ServiceLoad
+from gtm.model.report import MAX_REQUEST_RATE, LoadReport, ServiceLoad
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.forecast.cluster_load import LoadChange, plan_loads
 from gtm.routing.forecast.plan_diff import compare_worlds
 from gtm.routing.forecast.scenarios import without_cluster
-from gtm.routing.inputs.demand import MAX_REQUEST_RATE, changed_services, demand_of, offered_load
+from gtm.routing.inputs.demand import changed_services, demand_of, offered_load
 from tests.scenario.fleet import CLIENTS, WEB
 from tests.unit.routing.worlds import NOW, cluster_source, facts, override, reasons, shares, world
 

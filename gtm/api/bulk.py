@@ -1,0 +1,21 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The parts of the protocol for bulk changes that a client needs. `gtm.api.http.progress` is the server."""
+
+from collections.abc import Mapping
+
+from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
+
+MAX_BACKUP_BYTES = 256 << 20
+PERCENT = 100
+
+
+def raise_late_error(value: Mapping[str, object]) -> None:
+    """Raise the error that a response reports after its progress, if there is one."""
+    error = value.get("error")
+    if not isinstance(error, dict):
+        return
+    code, faults = error["code"], error["faults"]
+    if code in ("invalid", "too-large"):
+        raise ConfigError(faults)
+    kinds = {"refused": GuardRefused, "stale": StaleWrite, "unavailable": StoreUnavailable}
+    raise kinds.get(code, GtmError)("; ".join(faults))
