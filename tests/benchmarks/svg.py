@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from xml.sax.saxutils import escape
 
 WIDTH, HEIGHT = 720, 360
-LEFT, RIGHT, TOP, BOTTOM = 64, 16, 40, 84
+LEFT, RIGHT, TOP, BOTTOM = 64, 24, 40, 84
 COLOURS = ("#c0392b", "#1f6fb2", "#2e8b57", "#8e5ea2", "#b8860b", "#555555")
 TICKS = 6
 FONT = 'font-family="sans-serif" font-size="12"'
@@ -16,32 +16,38 @@ Points = Sequence[tuple[float, float]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chart:
-    """Named lines over one x axis. `percent`: y values are shares, shown in percent."""
+    """Named lines over one x axis. `percent`: y values are shares, shown in percent.
+
+    With `log`, both axes are logarithmic and all values must be positive.
+    """
 
     title: str
     x: str
     y: str
     lines: dict[str, Points]
     percent: bool = False
+    log: bool = False
 
 
 def render(chart: Chart) -> str:
-    """The chart as one SVG document; y begins at 0."""
-    points = [point for line in chart.lines.values() for point in line]
-    low, high = min(x for x, _ in points), max(x for x, _ in points)
-    top = _ceiling(max(y for _, y in points))
+    """The chart as one SVG document; a linear y axis begins at 0."""
+    xs, ys = _ticks(chart)
+
+    def fraction(value: float, ticks: Sequence[float]) -> float:
+        low, at, high = (math.log(each) if chart.log else each for each in (ticks[0], value, ticks[-1]))
+        return (at - low) / ((high - low) or 1)
 
     def across(x: float) -> float:
-        return LEFT + (x - low) / ((high - low) or 1) * (WIDTH - LEFT - RIGHT)
+        return LEFT + fraction(x, xs) * (WIDTH - LEFT - RIGHT)
 
     def up(y: float) -> float:
-        return HEIGHT - BOTTOM - y / top * (HEIGHT - TOP - BOTTOM)
+        return HEIGHT - BOTTOM - fraction(y, ys) * (HEIGHT - TOP - BOTTOM)
 
     body = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" {FONT}>',
         f'<rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>',
         f'<text x="{WIDTH // 2}" y="22" text-anchor="middle" font-size="14">{escape(chart.title)}</text>',
-        *_axes(chart, (low, high), top, across, up),
+        *_axes(chart, xs, ys, across, up),
     ]
     for index, (name, line) in enumerate(chart.lines.items()):
         colour = COLOURS[index % len(COLOURS)]
@@ -54,25 +60,36 @@ def render(chart: Chart) -> str:
     return "\n".join([*body, "</svg>", ""])
 
 
+def _ticks(chart: Chart) -> tuple[list[float], list[float]]:
+    """Return the labelled values of both axes. The first and last are the ends of the axis."""
+    points = [point for line in chart.lines.values() for point in line]
+    xs, ys = sorted({x for x, _ in points}), sorted(y for _, y in points)
+    if chart.log:
+        powers = range(math.floor(math.log10(ys[0])), math.ceil(math.log10(ys[-1])) + 1)
+        return xs, [10.0**power for power in powers]
+    steps, top = range(TICKS), _ceiling(ys[-1])
+    return [xs[0] + (xs[-1] - xs[0]) * at / (TICKS - 1) for at in steps], [
+        top * at / (TICKS - 1) for at in steps
+    ]
+
+
 def _axes(
     chart: Chart,
-    span: tuple[float, float],
-    top: float,
+    xs: Sequence[float],
+    ys: Sequence[float],
     across: Callable[[float], float],
     up: Callable[[float], float],
 ) -> list[str]:
-    low, high = span
     marks = []
-    for index in range(TICKS):
-        y = top * index / (TICKS - 1)
+    for y in ys:
         text = f"{y * 100:.3g} %" if chart.percent else f"{y:.4g}"
         marks.append(
             f'<line x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{up(y):.1f}" y2="{up(y):.1f}" stroke="#dddddd"/>'
         )
         marks.append(f'<text x="{LEFT - 6}" y="{up(y) + 4:.1f}" text-anchor="end">{text}</text>')
-        x = low + (high - low) * index / (TICKS - 1)
-        at = HEIGHT - BOTTOM + 16
-        marks.append(f'<text x="{across(x):.1f}" y="{at}" text-anchor="middle">{x:.3g}</text>')
+    for x in xs:
+        at, text = HEIGHT - BOTTOM + 16, f"{x:g}" if chart.log else f"{x:.3g}"
+        marks.append(f'<text x="{across(x):.1f}" y="{at}" text-anchor="middle">{text}</text>')
     middle = LEFT + (WIDTH - LEFT - RIGHT) // 2
     marks.append(
         f'<text x="{middle}" y="{HEIGHT - BOTTOM + 34}" text-anchor="middle">{escape(chart.x)}</text>'
