@@ -113,10 +113,14 @@ class World:
     def evolve(self, **changes: Any) -> "World":
         """Return a copy with some fields replaced."""
         other = replace(self, **changes)
+        self.share_caches(other)
+        return other
+
+    def share_caches(self, other: "World") -> None:
+        """Let `other` use this state's resource caches, if it has the same resources."""
         if other.documents is self.documents:
             object.__setattr__(other, "_by_kind", self._by_kind)
             object.__setattr__(other, "_apart", self._apart)
-        return other
 
     def documents_of(self, *kinds: type) -> dict[DocumentKey, Document]:
         """Return all resources of the given kinds, unordered."""

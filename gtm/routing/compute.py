@@ -7,9 +7,12 @@ one by one. `replan` skips those whose inputs are unchanged, and its result is i
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import filterfalse
+from operator import attrgetter
 
 from gtm.health.shift_steps import may_be_due
 from gtm.health.withdrawal import UnreachableReports, cluster_writes, unreachable_reports
+from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import LedgerWrite
@@ -27,6 +30,10 @@ from gtm.routing.ledger_updates import orphan_writes, service_write
 from gtm.routing.optimizer.shared_limits import solve_under_ceilings
 from gtm.routing.service_planner import build_service_problem, plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
+
+_PER_SERVICE = ("services", "service_ledgers", "rollouts", "target_votes", "signals")
+"""The fields of `World` that are keyed by service and affect its plan."""
+_cached_digest = attrgetter("_digest")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -62,10 +69,16 @@ class PlanMemory:
     plan: RoutingPlan
     coupled: bool = True
     """Whether shared ceilings have been applied."""
+    pending: Collection[ServiceKey] = ()
+    """The services that may need replanning although none of their records change, sorted."""
 
     def digest(self) -> str:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
-        return self.plan.digest({str(key): planned.digest() for key, planned in self.planned.items()})
+        for planned in filterfalse(_cached_digest, self.planned.values()):
+            planned.digest()
+        # `planned` and `plan.services` have the same order.
+        digests = map(_cached_digest, self.planned.values())
+        return self.plan.digest(dict(zip(self.plan.services, digests, strict=True)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,7 +114,8 @@ def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) ->
     scene = fleet_inputs_of(world, memory.scene if memory is not None else None)
     dirty = scene.services if memory is None else _services_to_replan(memory, scene)
     old = memory.planned if memory is not None else {}
-    planned = {key: old[key] for key in scene.services if key in old}
+    same_services = memory is not None and memory.scene.services is scene.services
+    planned = dict(old) if same_services else {key: old[key] for key in scene.services if key in old}
     before = memory.scene.services if memory is not None and at_once else {}
     same = {
         key: old[key]
@@ -110,24 +124,41 @@ def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) ->
         if key in old and before.get(key) is scene.services[key] and scene.services[key].spec.capacity
     }
     planned |= _plan(scene, dirty, same)
-    gone = frozenset(key for key in old if key not in scene.services)
+    gone = frozenset(() if same_services else old.keys() - scene.services.keys())
     stands = memory is not None and memory.coupled and memory.scene.ceilings == scene.ceilings
     again = () if at_once or (stands and not dirty and not gone) else _replan_under_ceilings(scene, planned)
-    if memory is None or planned.keys() != old.keys():
+    changed = frozenset(dirty) | frozenset(again) | gone
+    if memory is not None and same_services:
+        plans = memory.plan.services
+        plans = plans | {str(key): planned[key].plan for key in changed} if changed else plans
+    else:
         planned = {key: planned[key] for key in scene.services}
+        plans = {str(key): each.plan for key, each in planned.items()}
+    unchecked = changed.union(memory.pending if memory is not None else ()) - gone
+    pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
     accused = unreachable_reports(world, memory.accusations if memory is not None else None)
-    plan = _assemble(scene, planned)
+    plan = _assemble(scene, plans, [planned[key].plan for key in pending])
     return Replanned(
         plan=plan,
         writes=(
             *cluster_writes(world, scene.fleet, accused),
-            *(each.write for each in planned.values() if each.write is not None),
+            *(write for key in pending if (write := planned[key].write) is not None),
             *orphan_writes(world, scene.services),
         ),
-        memory=PlanMemory(scene=scene, planned=planned, accusations=accused, plan=plan, coupled=not at_once),
-        changed=frozenset(dirty) | frozenset(again) | gone,
+        memory=PlanMemory(
+            scene=scene, planned=planned, accusations=accused, plan=plan, coupled=not at_once, pending=pending
+        ),
+        changed=changed,
         owed=frozenset(key for key in dirty if not planned[key].whole),
     )
+
+
+def _is_pending(world: World, key: ServiceKey, planned: PlannedService) -> bool:
+    """Return whether a service has a partial plan, an unrecorded write or a timer."""
+    if not planned.whole or planned.write is not None or planned.plan.next_change_at is not None:
+        return True
+    ledger = world.service_ledgers.get(key)
+    return ledger is not None and bool(ledger.impaired)
 
 
 def _plan(
@@ -187,14 +218,16 @@ def _replan_under_ceilings(
     return again
 
 
-def _assemble(scene: FleetInputs, planned: Mapping[ServiceKey, PlannedService]) -> RoutingPlan:
-    times = [each.plan.next_change_at for each in planned.values() if each.plan.next_change_at is not None]
+def _assemble(
+    scene: FleetInputs, plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
+) -> RoutingPlan:
+    times = [each.next_change_at for each in pending if each.next_change_at is not None]
     landing = next_demand_expiry(scene.world, scene.demand)
     times += [landing] if landing is not None else []
     return RoutingPlan(
         position=scene.world.position,
         plan_time=scene.world.clock,
-        services={str(key): each.plan for key, each in planned.items()},
+        services=plans,
         clusters={name: view.verdict for name, view in scene.fleet.items()},
         next_change_at=min(times, default=None),
     )
@@ -214,9 +247,10 @@ def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[Se
     prices = _CostChanges(before.prices, scene.prices)
     overridden = changed_overrides(before, scene)
     new_votes, new_voters = world.target_votes is not old.target_votes, before.voters != scene.voters
+    is_fleet_wide = looks_new or overridden or before.prices is not scene.prices
     dirty = []
-    for key, document in scene.services.items():
-        planned = memory.planned.get(key)
+    for key in scene.services if is_fleet_wide else _services_to_check(memory, scene, asked):
+        document, planned = scene.services[key], memory.planned.get(key)
         if (
             planned is None
             or not planned.whole
@@ -235,6 +269,22 @@ def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[Se
         ):
             dirty.append(key)
     return with_group_members(dirty, before.services, scene.services)
+
+
+def _services_to_check(
+    memory: PlanMemory, scene: FleetInputs, new_demand: Iterable[str]
+) -> Iterable[ServiceKey]:
+    """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
+    before, world = memory.scene, scene.world
+    found = {*memory.pending, *changed_keys(scene.services, before.services)}
+    for part in _PER_SERVICE:
+        found |= changed_keys(getattr(world, part), getattr(before.world, part))
+    if before.voters != scene.voters:
+        found.update(world.target_votes)
+    for text in new_demand:
+        namespace, _, name = text.partition("/")  # a load report may hold any text
+        found.add(ServiceKey(namespace, name))
+    return found & scene.services.keys()
 
 
 def _has_gray_failure_step(

@@ -126,7 +126,6 @@ def service_write(
 
 def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerWrite, ...]:
     """Return writes that delete the ledgers of deleted GlobalServices."""
-    known = set(services)
     return tuple(
         LedgerWrite(
             key=keys.service_ledger(key),
@@ -134,8 +133,7 @@ def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerW
             compares=((keys.service_ledger(key), world.revisions.get(keys.service_ledger(key), 0)),),
             reason=f"{key} is no longer declared",
         )
-        for key in sorted(world.service_ledgers)
-        if key not in known
+        for key in sorted(set(world.service_ledgers).difference(services))
     )
 
 

@@ -6,10 +6,10 @@
 
 from collections import Counter
 from dataclasses import dataclass, field
-from itertools import islice
 
 from immutables import Map
 
+from gtm.model.changes import changed_keys
 from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite
 from gtm.model.locality import Locality
@@ -54,15 +54,18 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
     """
     again = previous.given is world
     implied = add_implicit_services(world, previous.implied)
-    whole = previous.world if again else _with_implied_services(world, implied)
+    whole = previous.world if again else _with_implied_services(world, implied, previous.world)
     result = replan(previous.memory, whole, at_once=not (previous.owed and again))
+    is_same = (
+        result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
+    )
     return Cycle(
         world=whole,
         given=world,
         implied=implied,
         plan=result.plan,
         writes=result.writes,
-        digest=result.memory.digest(),
+        digest=previous.digest if is_same else result.memory.digest(),
         memory=result.memory,
         owed=bool(result.owed),
     )
@@ -75,10 +78,11 @@ def affects_data_planes(before: Cycle, after: Cycle) -> bool:
     """
     if not _same_config(before, after):
         return True
-    plans, reports = before.plan.services, before.world.services
-    return any(
-        _lost_capacity(reports[key], found) for key, found in after.world.services.items() if key in reports
-    ) or any(_routing_changed(plans[key], plan) for key, plan in after.plan.services.items())
+    old, new = before.world.services, after.world.services
+    if any(_lost_capacity(old[key], new[key]) for key in changed_keys(new, old) if key in old and key in new):
+        return True
+    plans, now = before.plan.services, after.plan.services
+    return any(_routing_changed(plans[key], now[key]) for key in changed_keys(now, plans))
 
 
 def is_small_step(before: Cycle | None, after: Cycle) -> bool:
@@ -89,9 +93,7 @@ def is_small_step(before: Cycle | None, after: Cycle) -> bool:
     if client_map is not None and client_map.spec.maxmind is not None:
         return False  # the GeoIP file may have changed
     plans, now = before.plan.services, after.plan.services
-    differing = list(
-        islice((key for key, plan in now.items() if plan is not plans[key]), SMALL_CHANGE_LIMIT + 1)
-    )
+    differing = changed_keys(now, plans)
     return len(differing) <= SMALL_CHANGE_LIMIT and all(
         plans[key].clusters.keys() == now[key].clusters.keys() for key in differing
     )
@@ -112,8 +114,6 @@ def _same_config(before: Cycle, after: Cycle) -> bool:
 
 def _lost_capacity(before: Map[str, ServiceReport], after: Map[str, ServiceReport]) -> bool:
     """Return whether any cluster lost healthy endpoints or changed ports, even if it is still healthy."""
-    if before is after:
-        return False
     changed = [(report, after.get(name)) for name, report in before.items() if report is not after.get(name)]
     return any(now is None or now.ports != was.ports or _healthy(was) - _healthy(now) for was, now in changed)
 
@@ -123,7 +123,7 @@ def _healthy(report: ServiceReport) -> Counter[tuple[Locality, str]]:
 
 
 def _routing_changed(before: ServicePlan, after: ServicePlan) -> bool:
-    return before is not after and before != after and _routing_of(before) != _routing_of(after)
+    return before != after and _routing_of(before) != _routing_of(after)
 
 
 def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
@@ -143,7 +143,9 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
     return plan.hosts, plan.fallback_addresses, plan.fallback_cname, routes, gateways, plan.subset_split
 
 
-def _with_implied_services(world: World, implied: ImplicitServices) -> World:
+def _with_implied_services(world: World, implied: ImplicitServices, previous: World) -> World:
     if implied.documents is world.documents:
         return world
-    return world.evolve(documents=implied.documents, created=implied.created)
+    whole = world.evolve(documents=implied.documents, created=implied.created)
+    previous.share_caches(whole)
+    return whole

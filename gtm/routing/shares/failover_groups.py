@@ -38,10 +38,10 @@ def with_group_members(
 ) -> list[ServiceKey]:
     """Return these services and all others in their current or previous groups, in order."""
     wanted = set(dirty)
-    moved = wanted | (before.keys() - after.keys())
+    moved = wanted if before is after else wanted | (before.keys() - after.keys())
     groups = {group_of(key, documents.get(key)) for key in moved for documents in (before, after)} - {None}
     if not groups:
-        return [key for key in after if key in wanted]
+        return sorted(wanted & after.keys())
     return [key for key, document in after.items() if key in wanted or group_of(key, document) in groups]
 
 

@@ -32,7 +32,7 @@ from gtm.routing.shares.waterfall import plain_fallback
 
 Objects = npt.NDArray[Any]
 MAX_SHARED_TABLE = 500
-"""The table grows with the square of the number of clusters, and targets can name thousands."""
+"""The shared table has a column for each cluster, and targets can name thousands."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,17 +127,20 @@ def _objects(values: Sequence[object]) -> Objects:
 
 
 def fallbacks_of(names: Sequence[str], scene: FleetInputs) -> Objects:
-    """Return the fallback table of these clusters. In all but huge fleets, services share one table."""
+    """Return the fallback table of these clusters. In all but huge fleets, services share a few."""
     if len(scene.fleet) > MAX_SHARED_TABLE:
         return fallback_table(tuple(names))
-    return fallback_table(tuple(scene.fleet))[: len(names), [scene.prices.columns[name] for name in names]]
+    # Round up to a power of two, so that services of similar size share a table.
+    shared = fallback_table(tuple(scene.fleet), min(len(scene.fleet), 1 << len(names).bit_length()))
+    return shared[: len(names), [scene.prices.columns[name] for name in names]]
 
 
 @lru_cache(maxsize=1 << 6)
-def fallback_table(names: tuple[str, ...]) -> Objects:
-    """Return a table of fallbacks with a row per position and a column per cluster."""
-    found = np.empty((len(names), len(names)), dtype=object)
-    for place in range(len(names)):
+def fallback_table(names: tuple[str, ...], places: int | None = None) -> Objects:
+    """Return a table of fallbacks with a column per cluster and a row per position, up to `places`."""
+    places = len(names) if places is None else places
+    found = np.empty((places, len(names)), dtype=object)
+    for place in range(places):
         found[place] = [plain_fallback(name, place + 1) for name in names]
     return found
 

@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Counts the Python lines that a call runs: a measure of work that does not depend on the machine's load."""
+
+import sys
+from collections.abc import Callable
+
+
+def lines_run(work: Callable[[], object]) -> int:
+    count = 0
+
+    def trace(_frame, event, _argument):
+        nonlocal count
+        count += event == "line"
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return count

@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`changed_keys` finds exactly the entries that are not the same object in both mappings."""
+
+import pytest
+from immutables import Map
+
+from gtm.model.changes import changed_keys
+
+ONE, TWO = [1], [2]
+
+
+@pytest.mark.parametrize("mapping", [dict, Map])
+@pytest.mark.parametrize(
+    ("now", "expected"),
+    [
+        ({"a": ONE, "b": TWO}, set()),
+        ({"b": TWO, "a": ONE}, set()),
+        ({"b": ONE, "a": TWO}, {"a", "b"}),
+        ({"a": ONE, "b": [2]}, {"b"}),
+        ({"a": ONE}, {"b"}),
+        ({"a": ONE, "c": TWO}, {"b", "c"}),
+        ({"a": ONE, "b": TWO, "c": None}, {"c"}),
+    ],
+)
+def test_added_removed_and_rebound_keys_are_found(mapping, now, expected) -> None:
+    assert changed_keys(mapping(now), mapping({"a": ONE, "b": TWO})) == expected
