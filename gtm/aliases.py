@@ -351,7 +351,7 @@ ALIASES: dict[str, str] = {
     "gtm.dns.sources:Layout": "gtm.dns.answer_table.provenance:NameLayout",
     "gtm.dns.sources:Sources": "gtm.dns.answer_table.provenance:TableInputs",
     "gtm.dns.sources:Steered": "gtm.dns.answer_table.provenance:ServiceSteeredSets",
-    "gtm.dns.sources:exchanged": "gtm.dns.answer_table.provenance:changed_keys",
+    "gtm.dns.sources:exchanged": "gtm.model.changes:changed_keys",
     "gtm.dns.statefile": "gtm.dns.ipc.state_dir",
     "gtm.dns.statefile:noted_pid": "gtm.dns.ipc.state_dir:read_worker_pid",
     "gtm.dns.steered_sets": "gtm.dns.compiler.steered_sets",

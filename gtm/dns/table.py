@@ -12,7 +12,7 @@ from operator import is_not
 
 import msgspec
 
-from gtm.dns.answer_table.provenance import NameLayout, Outside, TableInputs, changed_keys
+from gtm.dns.answer_table.provenance import NameLayout, Outside, TableInputs
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.table import (
     AnswerTable,
@@ -35,6 +35,7 @@ from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import name_from_text, parent_of
 from gtm.dns.zone import Zone, ZoneError
 from gtm.dns.zones.transfer_acl import TransferRules
+from gtm.model.changes import changed_keys
 from gtm.model.document import ClientMapSpec
 from gtm.model.plan import RoutingPlan
 

@@ -8,6 +8,7 @@ import hashlib
 from bisect import bisect_left
 from collections.abc import Mapping
 from enum import StrEnum
+from itertools import takewhile
 from operator import attrgetter
 
 import msgspec
@@ -157,6 +158,10 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
         It leaves out `impaired`, which 0.1.0 planners do not know. A shift shows in the routes.
         """
         return _hash(msgspec.structs.replace(self, impaired=msgspec.UNSET) if self.impaired else self)
+
+    def client_routes(self) -> list[Route]:
+        """Return the routes of client localities, which sort before those of clusters."""
+        return list(takewhile(lambda route: route.source.kind == SourceKind.CLIENTS, self.routes))
 
     def route(self, source: Source) -> Route | None:
         """Return the route of one source, or None if the source is unknown."""

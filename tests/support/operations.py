@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Counts the Python lines that a call runs: a measure of work that does not depend on the machine's load."""
 
+import gc
 import sys
 from collections.abc import Callable
 
@@ -14,9 +15,11 @@ def lines_run(work: Callable[[], object]) -> int:
         return trace
 
     before = sys.gettrace()
+    gc.disable()  # a collection runs the finalizers of other tests
     sys.settrace(trace)
     try:
         work()
     finally:
         sys.settrace(before)
+        gc.enable()
     return count

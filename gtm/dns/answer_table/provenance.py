@@ -5,17 +5,13 @@ These values are not part of the table's content, digest or binary format.
 """
 
 from collections.abc import Mapping
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
-from itertools import compress
-from operator import is_not
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.zone import Zone
+from gtm.model.changes import changed_keys
 from gtm.model.plan import ServicePlan
-
-_Value = TypeVar("_Value")
 
 GatewayAddresses = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
 """The gateway addresses that clients may be sent to, by cluster, gateway and address family."""
@@ -84,9 +80,3 @@ class TableInputs:
             self.services.get(name, DEFAULT_SERVICE_DNS) == before.services.get(name, DEFAULT_SERVICE_DNS)
             for name in changed_keys(self.services, before.services)
         )
-
-
-def changed_keys(now: Mapping[str, _Value], before: Mapping[str, _Value]) -> AbstractSet[str]:
-    """Return the keys that were added, removed or bound to another object, even an equal one."""
-    moved = compress(now, map(is_not, now.values(), map(before.get, now)))
-    return before.keys() - now.keys() | set(moved)

@@ -10,12 +10,14 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from ipaddress import ip_address
+from itertools import compress
+from operator import attrgetter
 
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import MAX_NAME
-from gtm.model.plan import Liveness, RoutingPlan, ServicePlan, SourceKind
+from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 
 _SRV_HEAD = struct.Struct("!HHH")
@@ -24,11 +26,10 @@ _OUT = frozenset((Reason.FORCED_DOWN, Reason.DRAINED, Reason.LOST, Reason.NOT_AC
 
 def with_ready_endpoints(services: Mapping[str, ServiceDns], plan: RoutingPlan) -> dict[str, ServiceDns]:
     """Limit each headless service to the endpoints of clusters in rotation, and set its TTL from the plan."""
-    found = {}
-    for name, service in services.items():
+    found = dict(services)
+    for name, service in compress(services.items(), map(attrgetter("headless"), services.values())):
         decided = plan.services.get(name)
-        if not service.headless or decided is None:
-            found[name] = service
+        if decided is None:
             continue
         present = frozenset(
             c for c in {e.cluster for e in service.endpoints} if _is_in_rotation(c, plan, decided)
@@ -43,11 +44,10 @@ def _is_in_rotation(cluster: str, plan: RoutingPlan, decided: ServicePlan) -> bo
     verdict = plan.clusters.get(cluster)
     if verdict is None or not verdict.active or verdict.liveness is Liveness.LOST:
         return False
-    routes = [route for route in decided.routes if route.source.kind is SourceKind.CLIENTS]
     out = [
         any(entry.cluster == cluster and entry.because.reason in _OUT for entry in route.fallbacks)
         or any(entry.cluster == cluster and entry.because.reason in _OUT for entry in route.excluded)
-        for route in routes
+        for route in decided.client_routes()
     ]
     return not out or not all(out)
 

@@ -5,6 +5,7 @@ Sets whose inputs are unchanged are reused from the previous table. gtm.dns.tabl
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from ipaddress import ip_address
 from operator import attrgetter
 from typing import NamedTuple
@@ -16,7 +17,6 @@ from gtm.dns.answer_table.provenance import (
     Outside,
     ServiceSteeredSets,
     TableInputs,
-    changed_keys,
 )
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK, Shares, SteeredSet, reduce_weights
@@ -33,6 +33,7 @@ from gtm.dns.protocol.edns import Caveat
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.rdata.parser import MAX_TTL
+from gtm.model.changes import changed_keys
 from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.reason import Reason
 
@@ -122,7 +123,7 @@ def _changed(
 def _gateway_addresses(verdict: ClusterVerdict) -> dict[str, dict[int, tuple[bytes, ...]]]:
     """Return the addresses of the cluster's usable public gateways, by gateway and address family."""
     usable = set(verdict.public_gateways)
-    return {item.name: _packed(item.addresses) for item in verdict.gateways if item.name in usable}
+    return {item.name: _packed_gateway(item.addresses) for item in verdict.gateways if item.name in usable}
 
 
 def _compile_service(service: str, sources: TableInputs) -> ServiceSteeredSets:
@@ -298,9 +299,13 @@ def _packed(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
     return {rtype: tuple(packed) for rtype, packed in found.items()}
 
 
+_packed_gateway = lru_cache(maxsize=1 << 14)(_packed)
+"""Every compilation needs the addresses of all gateways, which rarely change."""
+
+
 def _client_routes(decided: ServicePlan, localities: Sequence[str]) -> list[Route | None]:
     """Return one route per locality. A locality that is not in the plan yet gets the first client route."""
-    routes = {route.source: route for route in decided.routes if route.source.kind == SourceKind.CLIENTS}
+    routes = {route.source: route for route in decided.client_routes()}
     first = routes[min(routes)] if routes else None
     return [routes.get(Source(SourceKind.CLIENTS, name), first) for name in localities]
 
