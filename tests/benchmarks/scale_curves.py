@@ -112,7 +112,7 @@ def main() -> None:
     for point in points:
         with ProcessPoolExecutor(1, get_context("fork")) as pool:
             found[point] = pool.submit(measure, *point, given.exporters).result()
-        print(f"{point[0]} x {point[1]}: {found[point]['cpu_s']:.1f} s of CPU", file=sys.stderr)
+        print(f"{point[0]} x {point[1]}: {json.dumps(found[point])}", file=sys.stderr)
     print(f"Columns are clusters x services. Each service runs in {given.exporters} clusters.")
     print(f"xDS figures are estimated from {SAMPLED_CLUSTERS} clusters' assignments.")
     for axis, sweep in sweeps.items():

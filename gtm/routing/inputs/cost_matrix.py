@@ -41,25 +41,41 @@ def build_cost_matrix(
     fleet: Mapping[str, ClusterView],
     regions: Regions = NO_REGIONS,
     previous: tuple[Sequence[TrafficSource], CostMatrix] | None = None,
+    moved: Collection[str] = (),
 ) -> CostMatrix:
-    """Build the matrix, reusing rows from `previous`, which must have the same fleet and regions."""
+    """Build the matrix, reusing entries from `previous`, which must have the same regions.
+
+    `moved` names the clusters whose location has changed since `previous`.
+    """
     columns = {name: index for index, name in enumerate(fleet)}
-    known = {origin.source: origin for origin in previous[0]} if previous is not None else {}
+    rows = {str(origin.source): index for index, origin in enumerate(origins)}
     matrix = np.empty((len(origins), len(columns)), dtype=np.int64)
     crosses = np.zeros(matrix.shape, dtype=np.int64)
+    kept_rows: dict[int, int] = {}
+    kept_columns: set[str] = set()
+    if previous is not None:
+        known, old = {origin.source: origin for origin in previous[0]}, previous[1]
+        kept_rows = {
+            index: old.rows[str(origin.source)]
+            for index, origin in enumerate(origins)
+            if known.get(origin.source) is origin
+        }
+        kept_columns = (columns.keys() & old.columns.keys()).difference(moved)
+        here = np.ix_(list(kept_rows), [columns[name] for name in kept_columns])
+        there = np.ix_(list(kept_rows.values()), [old.columns[name] for name in kept_columns])
+        # Drop the tie-break by name, which depends on the column's position.
+        matrix[here], crosses[here] = old.matrix[there] // NAMES * NAMES, old.crosses[there]
+    new_columns = columns.keys() - kept_columns
     for index, origin in enumerate(origins):
-        if previous is not None and known.get(origin.source) is origin:
-            row = previous[1].rows[str(origin.source)]
-            matrix[index], crosses[index] = previous[1].matrix[row], previous[1].crosses[row]
-        else:
-            for column, view in enumerate(fleet.values()):
-                price, tie = price_ms(origin, view, regions)
-                distance = min(DISTANCES - 1, int(tie * DISTANCES))
-                matrix[index, column] = price * RING + distance * NAMES + min(column, NAMES - 1)
-                crosses[index, column] = _crosses(origin, view)
-    rows = {str(origin.source): index for index, origin in enumerate(origins)}
-    if previous is not None and rows == previous[1].rows and np.array_equal(matrix, previous[1].matrix):
-        return previous[1]
+        for name in new_columns if index in kept_rows else columns:
+            price, tie = price_ms(origin, fleet[name], regions)
+            matrix[index, columns[name]] = price * RING + min(DISTANCES - 1, int(tie * DISTANCES)) * NAMES
+            crosses[index, columns[name]] = _crosses(origin, fleet[name])
+    matrix += np.minimum(np.arange(len(columns)), NAMES - 1)
+    if previous is not None and not new_columns:
+        old = previous[1]
+        if rows == old.rows and np.array_equal(matrix, old.matrix):
+            return old
     clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
     return CostMatrix(rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses=crosses)
 

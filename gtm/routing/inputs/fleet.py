@@ -127,12 +127,12 @@ def _origins(
     return previous.origins if found == previous.origins else found
 
 
-def _places(fleet: Mapping[str, ClusterView]) -> list[object]:
+def _places(fleet: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
     """Return the cluster fields that costs and sources depend on."""
-    return [
-        (view.name, view.active, view.is_agentless, view.locality, view.coordinates)
+    return {
+        (view.name, (view.active, view.is_agentless, view.locality, view.coordinates))
         for view in fleet.values()
-    ]
+    }
 
 
 def _prices(
@@ -142,13 +142,15 @@ def _prices(
     previous: FleetInputs | None,
 ) -> CostMatrix:
     table = world.region_table()
-    if previous is None or _places(fleet) != _places(previous.fleet):
+    if previous is None:
         return build_cost_matrix(sources, fleet, Regions(table))
     if world.documents is not previous.world.documents and table != previous.world.region_table():
         return build_cost_matrix(sources, fleet, Regions(table))
-    if sources is previous.origins:
+    changed = set() if fleet is previous.fleet else _places(fleet) ^ _places(previous.fleet)
+    if sources is previous.origins and not changed:
         return previous.prices
-    return build_cost_matrix(sources, fleet, Regions(table), (previous.origins, previous.prices))
+    moved = {name for name, _ in changed}
+    return build_cost_matrix(sources, fleet, Regions(table), (previous.origins, previous.prices), moved)
 
 
 def _failed_links(fleet: Mapping[str, ClusterView]) -> dict[str, tuple[str, ...]]:

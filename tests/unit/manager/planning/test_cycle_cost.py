@@ -2,6 +2,7 @@
 """The work of a planning cycle depends on the change, and not on the number of unchanged services."""
 
 from functools import partial
+from itertools import permutations
 
 import pytest
 from immutables import Map
@@ -105,6 +106,33 @@ def test_comparing_two_cycles_costs_the_same_with_any_number_of_services() -> No
 def test_an_unchanged_plan_is_not_hashed_again() -> None:
     first = next_cycle(Cycle(), _fleet(FEW))
     assert next_cycle(first, _tick(first.world)).digest is first.digest
+
+
+def _without_cluster(world: World, name: str) -> World:
+    return world.evolve(documents=world.documents.delete(DocumentKey("Cluster", "", name)))
+
+
+def test_a_joining_cluster_costs_its_own_row_and_column_of_the_cost_matrix() -> None:
+    def lines(clusters: int) -> int:
+        world = large_world(Size(services=0, clusters=clusters)).evolve(vantages=Map())
+        return lines_run(partial(fleet_inputs_of, world, fleet_inputs_of(_without_cluster(world, "c003"))))
+
+    assert lines(40) < 5 * lines(10)
+
+
+def test_a_reused_cost_matrix_equals_a_new_one() -> None:
+    world = large_world(Size(services=0, clusters=12))
+    cluster = world.clusters()["c005"]
+    elsewhere = cluster.model_copy(update={"spec": world.clusters()["c001"].spec})
+    moved = world.evolve(documents=world.documents.set(cluster.key, elsewhere))
+    worlds = [world, moved, _without_cluster(world, "c003"), _without_cluster(world, "c011"), World()]
+    for before, after in permutations(worlds, 2):
+        reused, new = fleet_inputs_of(after, fleet_inputs_of(before)).prices, fleet_inputs_of(after).prices
+        assert (reused.rows, reused.columns) == (new.rows, new.columns)
+        assert (reused.matrix.tolist(), reused.crosses.tolist()) == (
+            new.matrix.tolist(),
+            new.crosses.tolist(),
+        )
 
 
 def test_the_fallback_table_grows_with_the_clusters_and_not_with_their_square() -> None:
