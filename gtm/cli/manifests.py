@@ -14,6 +14,7 @@ from gtm.cli.output import remark
 from gtm.model.errors import ConfigError
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, read_text
 
+SEPARATOR = "\n---\n"
 _SUFFIXES = (".yaml", ".yml", ".json")
 _NO_CONTENT = re.compile(r"\s*(---\s*)?(#.*)?")
 _UNPRINTABLE_IN_YAML = re.compile(r"[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")

@@ -11,7 +11,7 @@ from enum import StrEnum
 from functools import partial, wraps
 from inspect import signature
 from pathlib import Path
-from typing import Annotated, Any, Concatenate, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Concatenate, NoReturn, ParamSpec, TypeVar
 
 import msgspec
 import typer
@@ -20,12 +20,14 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.lab.context import default_folder, read_context
-from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
-from gtm.model.syntax.units import parse_duration
+from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
+from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import Instance, instance_at, nearby, only, running_instances
+
+if TYPE_CHECKING:
+    from gtm.api.client import ApiClient
 
 EXIT_FAILED, EXIT_USAGE, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 6, 130
 P = ParamSpec("P")
@@ -98,11 +100,13 @@ def api_client(
     token_file: Path | None = None,
     *,
     break_glass: bool = False,
-) -> ApiClient:
+) -> "ApiClient":
     """Return an API client configured from flags, the environment, or the running `gtm up` or lab.
 
     Raises ConfigError. With `break_glass`, the API runs in this process against the etcd that GTM_ETCD names.
     """
+    from gtm.api.client import ApiClient  # lazy: offline commands need no HTTP client
+
     if break_glass:
         return _glass_client(identity)
     named = [part.strip() for text in api or () for part in text.split(",") if part.strip()]
@@ -151,7 +155,7 @@ def local_dns_servers() -> tuple[str, ...]:
     return found.dns if found else ()
 
 
-def _glass_client(identity: Path | None) -> ApiClient:
+def _glass_client(identity: Path | None) -> "ApiClient":
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
     text, folder = os.environ.get("GTM_ETCD", ""), identity_folder(identity)
@@ -305,6 +309,10 @@ def remark(line: str) -> None:
 
 
 def exit_code(error: BaseException) -> int | None:
+    if not isinstance(error, GtmError):
+        return None
+    from gtm.api.client import ApiUnreachable
+
     match error:
         case ConfigError():
             return EXIT_USAGE
@@ -312,10 +320,8 @@ def exit_code(error: BaseException) -> int | None:
             return EXIT_REFUSED
         case ApiUnreachable() | StoreUnavailable():
             return EXIT_UNREACHABLE
-        case StaleWrite() | GtmError():
-            return EXIT_FAILED
         case _:
-            return None
+            return EXIT_FAILED
 
 
 def command(function: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, R]:
@@ -337,7 +343,7 @@ class ApiAccess:
     token_file: TokenOption = None
     break_glass: BreakGlassOption = False
 
-    def connect(self) -> ApiClient:
+    def connect(self) -> "ApiClient":
         return api_client(self.api, self.identity, self.token_file, break_glass=self.break_glass)
 
 

@@ -3,11 +3,10 @@
 
 import ipaddress
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
-if TYPE_CHECKING:
-    from pydantic import GetCoreSchemaHandler
-    from pydantic_core import CoreSchema
+from pydantic import GetCoreSchemaHandler
+from pydantic_core import CoreSchema, core_schema
 
 MAX_PORT = 65535
 
@@ -56,11 +55,7 @@ class _Address(str):
             raise ValueError(f"{host!r} is neither an address nor a host name")
 
     @classmethod
-    def __get_pydantic_core_schema__(
-        cls, source: type[object], handler: "GetCoreSchemaHandler"
-    ) -> "CoreSchema":
-        from pydantic_core import core_schema
-
+    def __get_pydantic_core_schema__(cls, source: type[object], handler: GetCoreSchemaHandler) -> CoreSchema:
         return core_schema.no_info_after_validator_function(cls.check, core_schema.str_schema())
 
 

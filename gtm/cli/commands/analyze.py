@@ -11,8 +11,7 @@ import typer
 from rich.console import Console
 
 from gtm import __version__
-from gtm.cli.commands.documents import SEPARATOR
-from gtm.cli.manifests import FILE_OPTION, DefaultNamespaceOption, read_manifests
+from gtm.cli.manifests import FILE_OPTION, SEPARATOR, DefaultNamespaceOption, read_manifests
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, api_command, make_grid, show
 from gtm.cli.render.sarif import LocatedFinding, render_sarif
 from gtm.model.errors import ConfigError

@@ -13,7 +13,7 @@ from gtm.api.roles import Role
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, emit, make_table, show, sync_command
 from gtm.federation.key_files import replace_file
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.units import parse_duration
+from gtm.model.syntax.quantity import parse_duration
 
 app = typer.Typer(no_args_is_help=True)
 

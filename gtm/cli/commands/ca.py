@@ -29,7 +29,7 @@ from gtm.federation.ca.operations import (
 from gtm.federation.identity.renewal import renew_identities
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.units import parse_duration
+from gtm.model.syntax.quantity import parse_duration
 from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)

@@ -16,6 +16,7 @@ from gtm.api.bulk import PERCENT, raise_late_error
 from gtm.api.client import TOTAL_S, ApiClient, ApiUnreachable, ResponseLost
 from gtm.cli.manifests import (
     FILE_OPTION,
+    SEPARATOR,
     DefaultNamespaceOption,
     is_namespaced,
     read_file,  # noqa: F401  # released under this module
@@ -40,7 +41,6 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
 
-SEPARATOR = "\n---\n"
 LONGEST_APPLY_S = 900.0
 """How long the CLI waits for a large change."""
 _NO_CHANGE = "apiVersion: v1\nkind: Namespace\nmetadata: {name: default}\n"

@@ -11,7 +11,7 @@ from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_table, show
 from gtm.forecast.results import DemandForecast, ForecastPoint
 from gtm.forecast.steps import DAY, HOUR, STEP_S, utc
-from gtm.model.syntax.units import parse_duration
+from gtm.model.syntax.quantity import parse_duration
 
 ServiceArgument = Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The service.")]
 _SHOWN = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *range(DAY, 7 * DAY, DAY))

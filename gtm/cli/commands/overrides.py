@@ -28,7 +28,7 @@ from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.ids import Side
 from gtm.model.override import Action
-from gtm.model.syntax.units import parse_fraction
+from gtm.model.syntax.quantity import parse_fraction
 
 app = typer.Typer(no_args_is_help=True)
 ReasonOption = Annotated[

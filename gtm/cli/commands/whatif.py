@@ -29,7 +29,7 @@ from gtm.cli.output import (
 from gtm.cli.render.forecasts import faults_of, show_changes, show_faults
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.units import parse_duration
+from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.yaml_parser import read_text
 
 SLACK_S = 120.0

@@ -22,7 +22,7 @@ from gtm.cli.output import (
 )
 from gtm.model.errors import ConfigError
 from gtm.model.log_levels import ALL_LOGGERS, DEFAULT_DURATION_S, MAX_DURATION_S, LogLevel
-from gtm.model.syntax.units import parse_duration
+from gtm.model.syntax.quantity import parse_duration
 
 _LEVELS = get_args(LogLevel)
 

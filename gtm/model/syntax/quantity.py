@@ -1,35 +1,77 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Field types for durations and fractions. `units` has their syntax, and loads without pydantic."""
+"""Parses and formats durations (20s) and fractions (10%). Durations always need a unit."""
 
-from typing import Annotated
+import math
+import re
+from typing import Annotated, Any
 
 from pydantic import BeforeValidator, PlainSerializer
 
-from gtm.model.syntax.units import (
-    DURATION_PATTERN,
-    format_decimal,
-    humanize_duration,
-    parse_duration,
-    parse_fraction,
-    render_duration,
-    round_tiny_duration,
-)
+_PART = r"(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d)"
+DURATION_PATTERN = rf"^\s*(0|(?:{_PART})+)\s*$"
+"""Go's duration syntax, which Istio and Gateway API use, with `d` for days."""
+_MILLISECONDS = {
+    "ns": 1e-6,
+    "us": 1e-3,
+    "µs": 1e-3,
+    "ms": 1,
+    "s": 1000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+}
 
-__all__ = [
-    "DURATION_PATTERN",
-    "Duration",
-    "Fraction",
-    "humanize_duration",
-    "parse_duration",
-    "parse_fraction",
-    "render_duration",
-    "round_tiny_duration",
-]
+
+def round_tiny_duration(seconds: float) -> float:
+    """Round to 0 a duration that would be stored as 0 at nanosecond precision."""
+    return seconds if seconds > 0.6e-9 else 0.0
+
+
+def parse_duration(value: Any) -> Any:
+    """Parse `250ms`, `20s`, `2m30s`, `24h` or `7d` into seconds. A number without a unit is rejected."""
+    if isinstance(value, str) and re.fullmatch(DURATION_PATTERN, value):
+        seconds = sum(float(number) * _MILLISECONDS[unit] for number, unit in re.findall(_PART, value)) / 1000
+        if math.isfinite(seconds):
+            return round_tiny_duration(seconds)
+    raise ValueError(f"{value!r} is not a duration such as 250ms, 20s, 10m or 24h")
+
+
+def render_duration(seconds: float) -> str:
+    """Return the shortest exact form that `parse_duration` accepts."""
+    milliseconds = seconds * 1000
+    for unit in ("d", "h", "m", "s"):
+        count = milliseconds / _MILLISECONDS[unit]
+        if count >= 1 and count == int(count):
+            return f"{int(count)}{unit}"
+    return f"{_decimal(milliseconds)}ms"
+
+
+def humanize_duration(seconds: float) -> str:
+    """Format a duration for messages, in seconds or minutes. Negative values become 0."""
+    return f"{max(0.0, seconds):.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+
+
+def _decimal(number: float) -> str:
+    """Format with at most six decimals and no exponent, which hides floating-point noise."""
+    return f"{number:.6f}".rstrip("0").rstrip(".")
+
+
+def parse_fraction(value: Any) -> Any:
+    """Parse `10%` or 0.1 into a fraction. Each field checks its own range."""
+    if isinstance(value, str) and value.strip().endswith("%"):
+        try:
+            return float(value.strip()[:-1]) / 100
+        except ValueError:
+            pass
+    elif isinstance(value, int | float) and not isinstance(value, bool):
+        return float(value)
+    raise ValueError(f"{value!r} is not a share such as 10% or 0.1")
+
 
 Duration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(render_duration)]
 """Seconds, written with a unit."""
 
 Fraction = Annotated[
-    float, BeforeValidator(parse_fraction), PlainSerializer(lambda share: f"{format_decimal(share * 100)}%")
+    float, BeforeValidator(parse_fraction), PlainSerializer(lambda share: f"{_decimal(share * 100)}%")
 ]
 """A fraction, written as a percentage or a decimal."""

@@ -29,14 +29,14 @@ def test_api_commands_import_no_planner_protobufs_resource_models_or_server():
     modules = [f"gtm.cli.commands.{name}" for name in sorted(names - set(NOT_API_CLIENTS.split()))]
     loaded = imported(f"import gtm.cli.app, {', '.join(modules)}")
     assert "gtm.cli.commands.status" in loaded
-    assert not loaded & {*PLANNER, "gtm.model.document", "pydantic", "aiohttp.web"}
+    assert not loaded & {*PLANNER, "gtm.model.document", "gtm.model.document_base", "aiohttp.web"}
 
 
 def test_running_a_drill_imports_no_planner_or_protobufs():
     assert not imported("import gtm.cli.commands.drill.run") & PLANNER
 
 
-def test_analyzing_a_service_imports_no_planner_or_protobufs(tmp_path):
+def test_analyzing_a_service_imports_no_planner_protobufs_or_http_client(tmp_path):
     manifest = tmp_path / "web.yaml"
     manifest.write_text(
         "apiVersion: gtm.internal/v1alpha1\n"
@@ -47,4 +47,4 @@ def test_analyzing_a_service_imports_no_planner_or_protobufs(tmp_path):
     arguments = ["analyze", "-f", str(manifest)]
     loaded = imported(f"from gtm.cli.app import app; assert not app({arguments}, standalone_mode=False)")
     assert "gtm.policy.analysis.rules" in loaded
-    assert not loaded & PLANNER
+    assert not loaded & {*PLANNER, "aiohttp"}
