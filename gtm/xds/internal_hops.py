@@ -30,6 +30,7 @@ from gtm.xds.resources.listener import internal
 from gtm.xds.resources.proto import as_field
 
 Named = Mapping[str, Resource]
+_HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +39,7 @@ class _Hops:
 
     connect_timeout_s: float
     limiter: str
+    hashed: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,8 @@ def _rewrite_cluster(resource: Resource, *, limited: bool) -> _Rewritten:
             needs += pool_resources(PeerPool(peer, timeout_s))
             del matches[index]
     internal.allow_redirected(cluster)
-    hops = _Hops(timeout_s, names.limiter_listener(cluster.name) if limited else "")
+    limiter = names.limiter_listener(cluster.name) if limited else ""
+    hops = _Hops(timeout_s, limiter, hashed=cluster.lb_policy in _HASHING)
     return _Rewritten(resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(needs))
 
 
@@ -138,7 +141,7 @@ def _rewrite_group(body: bytes, hops: _Hops) -> bytes:
     for endpoint in group.lb_endpoints:
         owner = internal.owner_of(endpoint)
         if owner != names.LOCAL_ZONE:
-            internal.redirect(endpoint, PeerPool(owner, hops.connect_timeout_s).name)
+            internal.redirect(endpoint, PeerPool(owner, hops.connect_timeout_s).name, hashed=hops.hashed)
         elif hops.limiter:
-            internal.redirect(endpoint, hops.limiter)
+            internal.redirect(endpoint, hops.limiter, hashed=hops.hashed)
     return as_field(endpoint_pb2.ClusterLoadAssignment.ENDPOINTS_FIELD_NUMBER, group)

@@ -66,8 +66,9 @@ PORT_METADATA = "gtm.port"
 CONCURRENCY_METADATA = "gtm.adaptive_concurrency"
 """Envoy cluster metadata that holds the service's adaptive concurrency settings."""
 
-ADDRESS_METADATA = "gtm.address"
-"""Metadata that holds the real address of an endpoint behind an internal listener."""
+ADDRESS_METADATA = "envoy.transport_socket_match"
+"""Metadata whose `address` is the real address of an endpoint behind an internal listener. It shares the
+namespace of the socket labels, because each namespace costs Envoy memory for every service and gateway."""
 
 WASM_FILTERS = "gtm.wasm"
 """The name prefix of the HTTP filters of WasmPlugins."""

@@ -109,8 +109,12 @@ def owner_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
     return str(endpoint.metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value)
 
 
-def redirect(endpoint: endpoint_components_pb2.LbEndpoint, name: str) -> None:
-    """Send an endpoint's requests through the internal listener `name`."""
+def redirect(endpoint: endpoint_components_pb2.LbEndpoint, name: str, *, hashed: bool = True) -> None:
+    """Send an endpoint's requests through the internal listener `name`.
+
+    `hashed` says whether the cluster uses consistent hashing. Metadata is most of an endpoint's memory in
+    Envoy, so other clusters get no hash key.
+    """
     socket = endpoint.endpoint.address.socket_address
     host = f"[{socket.address}]" if ":" in socket.address else socket.address
     address, metadata = f"{host}:{socket.port_value}", endpoint.metadata.filter_metadata
@@ -118,5 +122,6 @@ def redirect(endpoint: endpoint_components_pb2.LbEndpoint, name: str) -> None:
     internal.server_listener_name, internal.endpoint_id = name, address
     metadata[ADDRESS_METADATA].fields["address"].string_value = address
     metadata[SOCKET_MATCH].fields[_VIA].string_value = _INTERNAL
-    # Gateways with and without internal listeners must build the same hash ring.
-    metadata["envoy.lb"].fields["hash_key"].string_value = address
+    if hashed:
+        # Gateways with and without internal listeners must build the same hash ring.
+        metadata["envoy.lb"].fields["hash_key"].string_value = address

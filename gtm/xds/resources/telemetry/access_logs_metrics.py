@@ -61,8 +61,9 @@ LISTENER_DIRECTIONS = {
 _PEER = "xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']"
 _CHOSEN = f"%CEL({_PEER} == '@local' ? xds.node.cluster : {_PEER})%"
 _METADATA = "xds.upstream_host_metadata.filter_metadata"
+_LABELS = f"{_METADATA}['{ADDRESS_METADATA}']"
 _ADDRESS = (
-    f"%CEL('{ADDRESS_METADATA}' in {_METADATA} ? {_METADATA}['{ADDRESS_METADATA}']['address']"
+    f"%CEL('{ADDRESS_METADATA}' in {_METADATA} && 'address' in {_LABELS} ? {_LABELS}['address']"
     " : upstream.address)%"
 )
 _OWN = "%CEL(xds.node.cluster)%"

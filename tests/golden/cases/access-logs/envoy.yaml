@@ -57,7 +57,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
   ingress:
@@ -118,7 +120,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
   public:
@@ -180,7 +184,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
               http_filters:

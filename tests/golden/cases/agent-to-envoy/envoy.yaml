@@ -206,7 +206,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
               xff_num_trusted_hops: 1000000
@@ -264,7 +266,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
               original_ip_detection_extensions:
@@ -331,7 +335,9 @@ Listener:
                       start_time: '%START_TIME%'
                       status: '%RESPONSE_CODE%'
                       trace_id: '%TRACE_ID%'
-                      upstream_host: '%CEL(''gtm.address'' in xds.upstream_host_metadata.filter_metadata ? xds.upstream_host_metadata.filter_metadata[''gtm.address''][''address'']
+                      upstream_host: '%CEL(''envoy.transport_socket_match'' in xds.upstream_host_metadata.filter_metadata
+                        && ''address'' in xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match'']
+                        ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                         : upstream.address)%'
                       zone: '%CEL(upstream.locality.zone)%'
               http_filters:
