@@ -39,7 +39,7 @@ def _address(port: int) -> Json:
     return {"socket_address": {"address": "127.0.0.1", "port_value": port}}
 
 
-def _tls(side: str, folder: Path) -> Json:
+def tls_socket(side: str, folder: Path) -> Json:
     """As gateways speak: 1.3 alone, SPIFFE validator, no resumption."""
     kind = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3"
     anchors = {"name": DOMAIN, "trust_bundle": {"filename": str(folder / "bundle.pem")}}
@@ -62,7 +62,7 @@ def _tls(side: str, folder: Path) -> Json:
     return {"name": "envoy.transport_sockets.tls", "typed_config": config}
 
 
-def _listener(name: str, port: int, cluster: str, socket: Json | None) -> Json:
+def static_listener(name: str, port: int, cluster: str, socket: Json | None) -> Json:
     manager = {
         "@type": "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3"
         ".HttpConnectionManager",
@@ -95,7 +95,7 @@ def _listener(name: str, port: int, cluster: str, socket: Json | None) -> Json:
     }
 
 
-def _cluster(name: str, port: int, socket: Json | None) -> Json:
+def static_cluster(name: str, port: int, socket: Json | None) -> Json:
     endpoint = {"endpoint": {"address": _address(port)}}
     made: Json = {
         "name": name,
@@ -105,7 +105,7 @@ def _cluster(name: str, port: int, socket: Json | None) -> Json:
     return made | ({"transport_socket": socket} if socket else {})
 
 
-def _bootstrap(admin: int, listeners: Sequence[Json], clusters: Sequence[Json]) -> str:
+def static_bootstrap(admin: int, listeners: Sequence[Json], clusters: Sequence[Json]) -> str:
     resources = {"listeners": listeners, "clusters": clusters}
     return json.dumps({"admin": {"address": _address(admin)}, "static_resources": resources})
 
@@ -149,22 +149,22 @@ async def compare_gateways(folder: Path, requests: int) -> None:
     backend = await Backend("b").start()
     ports = {name: free_port() for name in ("in-tls", "in-plain", "out-tls", "out-plain")}
     server, client = free_port(), free_port()
-    down, up = _tls("Downstream", identity_folder), _tls("Upstream", identity_folder)
-    ingress = _bootstrap(
+    down, up = tls_socket("Downstream", identity_folder), tls_socket("Upstream", identity_folder)
+    ingress = static_bootstrap(
         server,
         [
-            _listener("in-tls", ports["in-tls"], "b", down),
-            _listener("in-plain", ports["in-plain"], "b", None),
+            static_listener("in-tls", ports["in-tls"], "b", down),
+            static_listener("in-plain", ports["in-plain"], "b", None),
         ],
-        [_cluster("b", backend.port, None)],
+        [static_cluster("b", backend.port, None)],
     )
-    egress = _bootstrap(
+    egress = static_bootstrap(
         client,
         [
-            _listener("out-tls", ports["out-tls"], "tls", None),
-            _listener("out-plain", ports["out-plain"], "plain", None),
+            static_listener("out-tls", ports["out-tls"], "tls", None),
+            static_listener("out-plain", ports["out-plain"], "plain", None),
         ],
-        [_cluster("tls", ports["in-tls"], up), _cluster("plain", ports["in-plain"], None)],
+        [static_cluster("tls", ports["in-tls"], up), static_cluster("plain", ports["in-plain"], None)],
     )
     envoys = [
         await Envoy.start(folder / "in", ingress, f"127.0.0.1:{server}"),

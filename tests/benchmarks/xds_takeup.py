@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The CPU time and memory that a real Envoy needs to load a large fleet, with and without peer pools.
+"""The CPU time and memory that a real Envoy needs to load a large fleet, against a tenth of the clusters.
 
-    python -m tests.benchmarks.xds_takeup [--services 1000] [--clusters 100]
+    python -m tests.benchmarks.xds_takeup [--services 1000] [--clusters 100] [--direct]
 
 Each service is in 30 % of the clusters. One cluster's assignment, with its endpoints and keys, is rolled out
-to one Envoy with one worker. The measurement ends when the Envoy has acknowledged everything.
+to one Envoy with one worker. The measurement ends when the Envoy has acknowledged everything. Memory is
+the peak resident size. `--direct` omits the peer pools, as for an Envoy without internal listeners.
 """
 
 import argparse
@@ -48,8 +49,8 @@ def large_target(size: Size, folder: Path) -> XdsSnapshot:
     )
 
 
-async def measure(size: Size, *, pools: bool = True) -> None:
-    """Print one line."""
+async def measure(size: Size, *, pools: bool = True) -> tuple[float, float]:
+    """Print and return the CPU time in seconds and the memory in MiB."""
     with tempfile.TemporaryDirectory() as folder:
         target = large_target(size, Path(folder))
         target = InternalHops().apply(target) if pools else target
@@ -69,6 +70,20 @@ async def measure(size: Size, *, pools: bool = True) -> None:
         f"processor {after_s - before_s:.1f} s, memory {memory_mib:.0f} MiB, "
         f"all acknowledged after {took_s:.1f} s"
     )
+    return after_s - before_s, memory_mib
+
+
+def compare(services: int, clusters: int, *, pools: bool = True) -> dict[str, float]:
+    """Return the cost of the fleet divided by the cost of the same services in a tenth of the clusters."""
+    (few_s, few_mib), (many_s, many_mib) = (
+        asyncio.run(measure(Size(services=services, clusters=count), pools=pools))
+        for count in (max(1, clusters // 10), clusters)
+    )
+    return {"envoy_memory": many_mib / few_mib, "envoy_load_cpu": many_s / few_s}
+
+
+def ratios() -> dict[str, float]:
+    return compare(1000, 100)
 
 
 def main() -> None:
@@ -76,9 +91,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--services", type=int, default=1000)
     parser.add_argument("--clusters", type=int, default=100)
+    parser.add_argument("--direct", action="store_true")
     given = parser.parse_args()
-    for pools in (True, False):
-        asyncio.run(measure(Size(services=given.services, clusters=given.clusters), pools=pools))
+    for name, ratio in compare(given.services, given.clusters, pools=not given.direct).items():
+        print(f"{name}: {ratio:.2f}x")
 
 
 if __name__ == "__main__":
