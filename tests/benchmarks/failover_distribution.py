@@ -3,7 +3,7 @@
 
     python -m tests.benchmarks.failover_distribution [--trials N] [--faults backends,link] [--json FILE]
 
-The whole lab runs, with ten more services in eu and us. For each service, ap sends 20 requests/s through its
+The whole lab runs, with five more services in eu and us. For each service, ap sends 20 requests/s through its
 gateway and 20 queries/s to its DNS node, in an open loop. Half of the requests are GETs and half are POSTs.
 The caller never retries. eu serves everything until a fault hits it, at a random phase of the timers.
 
@@ -309,7 +309,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--trials", type=int, help=f"trials for each fault (default: {defaults})")
     parser.add_argument("--faults", default=",".join(FAULTS), help="default: %(default)s")
-    parser.add_argument("--services", type=int, default=10, help="default: %(default)s")
+    parser.add_argument("--services", type=int, default=5, help="default: %(default)s")
     parser.add_argument("--json", type=Path, help="write every trial's samples to this file")
     given = parser.parse_args()
     given.faults = list(dict.fromkeys(given.faults.split(",")))

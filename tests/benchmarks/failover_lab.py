@@ -136,9 +136,9 @@ class Fault(NamedTuple):
 
 
 FAULTS = {
-    "backends": Fault("All backends of a service killed", _kill_backends, 10, 1.0, per_service=True),
-    "gateway": Fault("One of two gateways killed", _kill_gateway, 6, 1.0, one_gateway=True),
-    "frozen": Fault("One of two gateways frozen", _freeze_gateway, 6, 1.0, one_gateway=True),
+    "backends": Fault("All backends of a service killed", _kill_backends, 20, 1.0, per_service=True),
+    "gateway": Fault("One of two gateways killed", _kill_gateway, 5, 1.0, one_gateway=True),
+    "frozen": Fault("One of two gateways frozen", _freeze_gateway, 5, 1.0, one_gateway=True),
     "link": Fault("Link between two clusters cut", _cut_link, 4, 2.0, changes_dns=False),
     "cluster": Fault("Whole cluster killed", _kill_cluster, 4, 10.0),
 }
