@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Requests per CPU second through two gateways, against a minimal hand-written Envoy pair with mutual TLS.
 
-    python -m tests.benchmarks.gateway_throughput [--rounds 7] [--requests 4000] [--connections 16]
+    python -m tests.benchmarks.gateway_throughput [--rounds 7] [--requests 2400] [--connections 16]
 
 gtm's pair runs the generated bootstrap and default configuration, from the egress listener to the ingress.
 The control has one route and only the router filter, with HTTP/1.1 or HTTP/2 between its Envoys. All pairs
@@ -26,12 +26,12 @@ from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
 from tests.benchmarks import mtls
 from tests.benchmarks.signal_overhead import cpu_s
 from tests.integration.gateways.mesh import Mesh, running_mesh
-from tests.support.envoy import Envoy
+from tests.support.envoy import DEADLINE_S, Envoy
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
 
-ROUNDS, REQUESTS, CONNECTIONS = 7, 4000, 16
+ROUNDS, REQUESTS, CONNECTIONS = 7, 2400, 16
 GTM, CONTROLS = "gtm", {"minimal pair, HTTP/1.1": False, "minimal pair, HTTP/2": True}
 _SERVICE = "shop/web"
 _BODY = b"x" * 100
@@ -76,7 +76,8 @@ async def cpu_per_request_us(pair: Pair, requests: int, connections: int) -> flo
         writer.close()
 
     before = sum(map(cpu_s, pair.pids))
-    await asyncio.gather(*(call() for _ in range(connections)))
+    async with asyncio.timeout(DEADLINE_S):
+        await asyncio.gather(*(call() for _ in range(connections)))
     return 1e6 * (sum(map(cpu_s, pair.pids)) - before) / (each * connections)
 
 
