@@ -5,6 +5,7 @@ All planners propose the same writes, so without turns all but one transaction w
 an optimization: compare-and-swap keeps the result correct whoever writes first.
 """
 
+from collections.abc import Iterable
 from hashlib import blake2b
 
 from gtm.model.world import World
@@ -17,7 +18,12 @@ def live_planners(world: World) -> frozenset[str]:
 
 def is_first_writer(name: str, key: str, there: frozenset[str]) -> bool:
     """Return whether it is this planner's turn to write a key. It always is if no planner is known."""
-    return not there or name == min(there, key=lambda each: (_affinity(each, key), each))
+    return not there or name == rank_by_affinity(there, key)[0]
+
+
+def rank_by_affinity(names: Iterable[str], key: str) -> tuple[str, ...]:
+    """Order the names for a key. Adding or removing one name leaves the order of the others unchanged."""
+    return tuple(sorted(names, key=lambda each: (_affinity(each, key), each)))
 
 
 def _affinity(name: str, key: str) -> bytes:

@@ -27,8 +27,10 @@ from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
 from gtm.manager.node import PlanningNode, serve_http
+from gtm.manager.outputs.sharding import Shard, live_managers, withheld_elsewhere
 from gtm.manager.outputs.xds import AssignmentOutput, assignment_view
 from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
+from gtm.manager.outputs.xds_placement import PlacementService
 from gtm.manager.planning.world_cache import WorldFile, WorldSaver
 from gtm.manager.settings import BundleEndpointSettings, ManagerSettings, XdsSettings
 from gtm.manager.tasks.bundle_publish import publish_own_bundle
@@ -87,9 +89,12 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._saved = self._world_file.load()
         self._board = SnapshotCache()
         geography_file = GeographyFile()  # shared, because a large file is slow to read
-        self._assignments = (
-            AssignmentOutput(self._board, registry, geography_file=geography_file) if settings.xds else None
-        )
+        self._assignments = None
+        if settings.xds:
+            shard = Shard(manager=settings.name, standby=settings.xds.standby_assignments)
+            self._assignments = AssignmentOutput(
+                self._board, registry, geography_file=geography_file, shard=shard
+            )
         super().__init__(
             settings,
             etcd,
@@ -104,6 +109,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._xds = self._make_xds(settings.xds) if settings.xds else None
         self._identity_metrics = IdentityMetrics(registry)
         self._federation = self._make_federation() if settings.xds else None
+        self._witness.tenure.withheld_assignments = self._withheld_assignments
         registry.register(FleetMetrics(self))
 
     def database(self) -> Database | None:
@@ -116,6 +122,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             found.append(f"cannot save the state; a restart would load older state: {self._saver.fault}")
         if self._assignments:
             found += [fault for _, faults in sorted(self._assignments.faults.items()) for fault in faults]
+            found += withheld_elsewhere(self.world, self._assignments.faults)
         if self._grants and self._grants.fault:
             found.append(self._grants.fault)
         found += self._federation.faults if self._federation else ()
@@ -181,6 +188,13 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             await self._xds.start(str(self._settings.xds.listen), grpc_server_credentials(self._identity))
 
     def _make_xds(self, settings: XdsSettings) -> XdsServer:
+        placement = PlacementService(
+            self.name,
+            self._board,
+            cluster_of=self._cluster_of,
+            managers=lambda: live_managers(self.world),
+            can_serve=self._can_take_over,
+        )
         return XdsServer(
             self._board,
             identify=self._identify_agent,
@@ -191,17 +205,36 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             admission=AdmissionRate(
                 per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
             ),
+            beside=[placement.register],
+            push_assignments=True,
         )
 
     def _identify_agent(self, peer: PeerIdentity, node: NodeInfo) -> str:
         """Return the assignment view of an agent. Only its certificate decides, never its node metadata."""
-        for text in peer.spiffe_ids:
+        try:
+            return assignment_view(self._cluster_of(peer.spiffe_ids))
+        except PermissionError as error:
+            raise PermissionError(f"{node.id}: {error}") from error
+
+    def _cluster_of(self, spiffe_ids: tuple[str, ...]) -> str:
+        for text in spiffe_ids:
             spiffe_id = SpiffeId.parse(text)
             role = spiffe_id.role()
             if spiffe_id.trust_domain == self._trust_domain and role and role[0] == AGENT:
-                return assignment_view(role[1])
-        raise PermissionError(
-            f"{node.id}: not an agent of {self._trust_domain} (presented: {peer.spiffe_ids})"
+                return role[1]
+        raise PermissionError(f"not an agent of {self._trust_domain} (presented: {spiffe_ids})")
+
+    def _can_take_over(self, cluster: str, held: Position | None) -> bool:
+        """Return whether an agent that another manager serves would lose nothing by moving here."""
+        if not self.connected or self._planner.fault or cluster in self._withheld_assignments():
+            return False
+        return self._serving_position(assignment_view(cluster), held) is not None
+
+    def _withheld_assignments(self) -> list[str]:
+        return (
+            sorted(name for name, faults in self._assignments.faults.items() if faults)
+            if self._assignments
+            else []
         )
 
     def _serving_position(self, view: str, held: Position | None) -> Position | None:

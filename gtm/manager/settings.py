@@ -223,12 +223,16 @@ class XdsSettings(ListenSettings):
     """The xDS listener that agents connect to."""
 
     max_connection_age: Duration = Field(default=1800.0, ge=10, le=7 * 86400)
-    """Age at which an agent's connection is closed, to rebalance agents across managers. Each connection gets
-    up to 10% of jitter either way.
+    """Age at which an agent's connection is closed, so that the agent reconnects and authenticates again.
+    Each connection gets up to 10% of jitter either way.
     """
     streams_per_s: float = Field(default=200.0, ge=1, le=100_000)
     """New streams accepted per second, after a burst of half that number. Excess streams wait up to five
     seconds and are then rejected.
+    """
+    standby_assignments: int = Field(default=32, ge=0, le=100_000)
+    """Clusters of other managers whose assignments this manager keeps built, to take them over sooner. It
+    builds any other cluster's assignment when that agent connects.
     """
 
 

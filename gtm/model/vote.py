@@ -25,7 +25,8 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
     changed identity files are unusable; the previous ones stay in use. `unserved_since_s` is the Unix time
     since which no manager has served the agent. `local_answers` holds the first 50 of a DNS node's
     `local_answer_count` deviations from the plan. `check_error` says why the witness cannot run some
-    health checks of targets.
+    health checks of targets. `withheld_assignments` names up to 50 clusters whose assignments a manager
+    cannot build.
     """
 
     instance: str
@@ -42,6 +43,7 @@ class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
     local_answers: tuple[LocalAnswer, ...] | msgspec.UnsetType = msgspec.UNSET
     local_answer_count: int | msgspec.UnsetType = msgspec.UNSET
     check_error: str | msgspec.UnsetType = msgspec.UNSET
+    withheld_assignments: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

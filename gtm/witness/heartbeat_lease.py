@@ -24,7 +24,7 @@ from gtm.store.protocol import Committed, Compare, Operation, Put, Store
 _log = structlog.get_logger()
 
 _MAX_ATTEMPTS = 5
-_MAX_LOCAL_ANSWERS = 50
+_MAX_LISTED = 50
 
 
 class TakenOver(GtmError):
@@ -50,6 +50,8 @@ class HeartbeatLease:
         """Why the latest SVID files were rejected."""
         self.unserved_since_s: Callable[[], float | None] = lambda: None
         """Returns the Unix time since which no manager has served this process, or None if not applicable."""
+        self.withheld_assignments: Callable[[], Sequence[str]] = tuple
+        """Returns the clusters whose assignments this manager cannot build."""
         self.check_error = ""
         """Why some health checks of targets cannot run."""
         self.local_answers: tuple[LocalAnswer, ...] = ()
@@ -155,9 +157,10 @@ class HeartbeatLease:
             identity_until_s=until_s,
             identity_fault=self.identity_fault or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
-            local_answers=self.local_answers[:_MAX_LOCAL_ANSWERS] or UNSET,
+            local_answers=self.local_answers[:_MAX_LISTED] or UNSET,
             local_answer_count=len(self.local_answers) or UNSET,
             check_error=self.check_error or UNSET,
+            withheld_assignments=tuple(self.withheld_assignments()[:_MAX_LISTED]) or UNSET,
         )
         return Put(self._key, encode(heartbeat), self._lease)
 

@@ -155,9 +155,30 @@ def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnaps
     return XdsSnapshot(position=position, resources=by_type)
 
 
+class UpdatedResources(dict[str, Resource]):
+    """Resources by name that remember how they differ from their predecessor. Never modify one.
+
+    Comparing the two then costs as much as the change. The predecessor is not kept alive.
+    """
+
+    __slots__ = ("_origin", "changed", "token")
+
+    def __init__(self, before: Mapping[str, Resource], changed: dict[str, Resource]) -> None:
+        super().__init__(before)
+        self.update(changed)
+        self.changed = changed
+        self.token = object()
+        self._origin: object = before.token if isinstance(before, UpdatedResources) else None
+
+    def follows(self, before: Mapping[str, Resource]) -> bool:
+        return type(before) is UpdatedResources and self._origin is before.token
+
+
 def changed_resources(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> dict[str, Resource]:
     if now is before:
         return {}
+    if type(now) is UpdatedResources and now.follows(before):
+        return now.changed
     return {
         name: one
         for name, one in now.items()
@@ -166,10 +187,23 @@ def changed_resources(before: Mapping[str, Resource], now: Mapping[str, Resource
 
 
 def removed_names(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> set[str]:
-    return set() if now is before else set(filterfalse(now.__contains__, before))
+    if now is before or (type(now) is UpdatedResources and now.follows(before)):
+        return set()
+    return set(filterfalse(now.__contains__, before))
 
 
 def digest_of(resources: Iterable[Resource]) -> str:
     """Hash types, names and versions. The hash is a sum, so it is cheap and independent of order."""
-    total = sum(map(attrgetter("fingerprint"), resources))
+    return _digest_text(sum(map(attrgetter("fingerprint"), resources)))
+
+
+def updated_digest(digest: str, before: Mapping[str, Resource], changed: Mapping[str, Resource]) -> str:
+    """Return the `digest_of` a set of resources after `changed` replaced their namesakes in `before`."""
+    total = int(digest, 16)
+    for name, resource in changed.items():
+        total += resource.fingerprint - (before[name].fingerprint if name in before else 0)
+    return _digest_text(total)
+
+
+def _digest_text(total: int) -> str:
     return f"{total % _DIGEST_RANGE:0{_DIGEST_BYTES * 2}x}"

@@ -7,16 +7,14 @@ reports and the documents, never from the plan. An assignment contains no privat
 bind address. An invalid document affects only its own service.
 """
 
-import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from google.protobuf import wrappers_pb2
-
 from gtm.model.ids import ClusterName, Position, ServiceKey
-from gtm.model.plan import Liveness, RoutingPlan, Source, SourceKind
+from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
+from gtm.xds.assignment.receiver import Marker, marker_of, write_marker
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -27,33 +25,27 @@ from gtm.xds.resource import (
     SECRET,
     SIDECAR,
     Resource,
+    UpdatedResources,
     XdsSnapshot,
-    digest_of,
+    updated_digest,
 )
-from gtm.xds.resources import federation, names, session_persistence, wildcard_hosts
-from gtm.xds.resources.cluster import endpoints
+from gtm.xds.resources import federation, names, wildcard_hosts
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import listeners, tcp_proxy, workload_identity
 from gtm.xds.resources.listener.drain import drained_listener
 from gtm.xds.resources.route import virtual_hosts
-from gtm.xds.resources.route.client_locality import ClientAddressRanges
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
 from gtm.xds.service_policies import read_policies
-from gtm.xds.translator.drained_clusters import fully_drained_clusters
-from gtm.xds.translator.priorities import (
-    GatewaysByCluster,
-    ServicePeers,
-    gateway_addresses_by_cluster,
-    make_peer_lookup,
-    resolve_service_peers,
-    serialised_localities,
+from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
+from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
+from gtm.xds.translator.shared_resources import Catalog
+from gtm.xds.translator.translation_input import (
+    TranslationInput,
+    clusters_that_lost_a_target,
+    prepare_translation,
 )
-from gtm.xds.translator.scoping import ScopedCatalog, Scopes, scope_catalog
-from gtm.xds.translator.service_imports import Imports, next_imports
-from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
-from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
 from gtm.xds.validation import check_snapshot
 
 __all__ = [
@@ -71,25 +63,6 @@ __all__ = [
 Named = Mapping[str, Resource]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class TranslationInput:
-    """The input for building assignments: one plan and the configuration that all clusters share.
-
-    A service's `ways` stays the same object while its shares are unchanged for all callers. `drained` lists
-    the clusters that an operator has fully drained.
-    """
-
-    catalog: Catalog
-    reports: Reports
-    plan: RoutingPlan
-    doors: GatewaysByCluster
-    ways: Mapping[ServiceKey, ServicePeers]
-    drained: frozenset[ClusterName]
-    imports: Imports
-    splits: SubsetSplits | None = None
-    scopes: Scopes | None = None
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssembledAssignment:
     """An assignment, its inputs, and messages about anything that had to be omitted from it."""
@@ -99,6 +72,9 @@ class AssembledAssignment:
     edition: TranslationInput
     memo: Memo
     scoped: ScopedCatalog | None = None
+    unscoped: TranslationInput | None = None
+    """The input before it was narrowed to the cluster's scope."""
+    marker: Marker | None = None
 
 
 def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> XdsSnapshot:
@@ -106,89 +82,13 @@ def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> Xds
     return assemble_assignment(prepare_translation(world, plan), cluster).snapshot
 
 
-def prepare_translation(
-    world: World,
-    plan: RoutingPlan,
-    before: TranslationInput | None = None,
-    territory: ClientAddressRanges | None = None,
-) -> TranslationInput:
-    """Prepare the translation input for a plan. Parts that are unchanged from `before` keep their identity.
-
-    `territory` is the result of a file-based client map.
-    """
-    doors = (
-        before.doors
-        if before and before.plan.clusters == plan.clusters
-        else gateway_addresses_by_cluster(plan)
-    )
-    catalog = read_catalog(
-        world, before.catalog if before else None, before.reports if before else {}, territory
-    )
-    doors = before.doors if before and before.doors == doors else doors
-    return TranslationInput(
-        catalog=catalog,
-        reports=world.services,
-        plan=plan,
-        doors=doors,
-        ways=_resolve_peers(catalog, plan, doors, before),
-        drained=fully_drained_clusters(world, plan.plan_time),
-        splits=read_subset_splits(catalog, plan, before.splits if before else None),
-        scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
-        imports=next_imports(
-            world,
-            {key: parts.policy for key, parts in catalog.services.items()},
-            frozenset(catalog.places),
-            frozenset(name for name, one in plan.clusters.items() if one.liveness is Liveness.LOST),
-            before.imports if before else Imports(),
-        ),
-    )
-
-
-def _resolve_peers(
-    catalog: Catalog, plan: RoutingPlan, doors: GatewaysByCluster, before: TranslationInput | None
-) -> dict[ServiceKey, ServicePeers]:
-    """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
-    same = before if before is not None and before.catalog.places == catalog.places else None
-    old, known = (same.ways, same.catalog.services) if same is not None else ({}, {})
-    moved: set[ClusterName] = set()
-    if same is not None and same.doors is not doors:
-        moved = {name for name in {*same.doors, *doors} if same.doors.get(name) != doors.get(name)}
-    found, behind = {}, make_peer_lookup(catalog.places, doors)
-    for key, parts in catalog.services.items():
-        if parts.policy.outside is not None:
-            continue
-        planned, was = plan.services.get(parts.name), old.get(key)
-        if (
-            was is None
-            or was.planned is not planned
-            or known.get(key) is not parts
-            or (moved and not moved.isdisjoint(parts.peers))
-        ):
-            was = None
-        found[key] = was or resolve_service_peers(planned, parts.peers, behind)
-    return found
-
-
-def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInput) -> frozenset[ClusterName]:
-    """Return the clusters whose routes lost a target. They get their new assignments first."""
-    found = set()
-    for key, ways in after.ways.items():
-        old = before.ways.get(key)
-        if old is None or old is ways or old.planned is None or ways.planned is None:
-            continue
-        for was, now in zip(old.planned.routes, ways.planned.routes, strict=False):
-            if was.targets is now.targets or was.source != now.source:
-                continue
-            if {each.cluster for each in was.targets} - {each.cluster for each in now.targets}:
-                found.add(now.source)
-    return frozenset(source.name for source in found if source.kind is SourceKind.CLUSTER)
-
-
 def assemble_assignment(
     edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment | None = None
 ) -> AssembledAssignment:
     """Build one cluster's assignment and findings, reusing the unchanged parts of `before`."""
-    edition, scoped = _narrow(edition, cluster, before)
+    if before is not None and (updated := _with_new_shares(edition, cluster, before)):
+        return updated
+    unscoped, (edition, scoped) = edition, _narrow(edition, cluster, before)
     catalog, is_drained = edition.catalog, cluster in edition.drained
     stands = before is not None and is_drained is (cluster in before.edition.drained)
     split = _split_hosts(edition, cluster)
@@ -204,17 +104,56 @@ def assemble_assignment(
                 **parts,
                 LISTENER: {name: drained_listener(one) for name, one in parts[LISTENER].items()},
             }
+    old = before.snapshot.of(ENDPOINT) if before else {}
     resources = {
         **parts,
-        ENDPOINT: _load_assignments(edition, cluster, before),
+        ENDPOINT: load_assignments(edition, cluster, before.edition if before else None, old),
         IMPORT: edition.imports.resources,
     }
+    snapshot, marker = _close(edition.plan.position, resources, before)
     return AssembledAssignment(
-        snapshot=_close(edition, resources, before),
+        snapshot=snapshot,
         findings=findings,
         edition=edition,
         memo=memo,
         scoped=scoped,
+        unscoped=unscoped,
+        marker=marker,
+    )
+
+
+def _with_new_shares(
+    edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment
+) -> AssembledAssignment | None:
+    """Update only the load assignments of the replanned services. Return None if more than shares changed.
+
+    This is the path of a failover. It does not visit the other services.
+    """
+    replanned = edition.replanned_since(before.unscoped) if before.unscoped else None
+    if replanned is None or before.marker is None:
+        return None
+    narrowed = edition
+    if before.scoped is not None:
+        replanned = [key for key in replanned if key in before.edition.ways]
+        ways = before.edition.ways
+        ways = {**ways, **{key: edition.ways[key] for key in replanned}} if replanned else ways
+        narrowed = replace(before.edition, plan=edition.plan, reports=edition.reports, ways=ways)
+    position, resources, marker = edition.plan.position, before.snapshot.resources, before.marker
+    old = resources[ENDPOINT]
+    if changed := changed_load_assignments(narrowed, cluster, replanned, old):
+        digest = updated_digest(marker.digest, old, changed)
+        marker = Marker(position=position, digest=digest, imports=marker.imports, sidecars=marker.sidecars)
+        snapshot = _with_marker(marker, {**resources, ENDPOINT: UpdatedResources(old, changed)})
+    else:
+        snapshot = XdsSnapshot(position=position, resources=resources)
+    return AssembledAssignment(
+        snapshot=snapshot,
+        findings=before.findings,
+        edition=narrowed,
+        memo=before.memo,
+        scoped=before.scoped,
+        unscoped=edition,
+        marker=marker,
     )
 
 
@@ -232,35 +171,27 @@ def _narrow(
 
 
 def add_marker(position: Position, resources: Mapping[str, Named]) -> XdsSnapshot:
-    """Return a snapshot with its marker, which an agent waits for before it applies the assignment.
+    """Return a snapshot with its marker, which an agent waits for before it applies the assignment."""
+    return _with_marker(marker_of(XdsSnapshot(position=position, resources=resources)), resources)
 
-    The marker's version depends only on content, so an unchanged assignment is not sent again.
-    """
-    bare = XdsSnapshot(position=position, resources={**resources, ASSIGNMENT: {}})
-    digest, imports = bare.digest(), digest_of(bare.of(IMPORT).values())
-    told = {"position": str(position), "digest": digest, "imports": imports}
-    version = f"{digest}-{imports}" if bare.of(IMPORT) else digest
-    if bare.of(SIDECAR):
-        told["sidecars"] = digest_of(bare.of(SIDECAR).values())
-        version += f"+{told['sidecars']}"
-    text = json.dumps(told, separators=(",", ":"))
-    body = wrappers_pb2.StringValue(value=text).SerializeToString(deterministic=True)
-    marker = Resource(ASSIGNMENT, names.MARKER, version, body)
-    return XdsSnapshot(position=position, resources={**resources, ASSIGNMENT: {names.MARKER: marker}})
+
+def _with_marker(marker: Marker, resources: Mapping[str, Named]) -> XdsSnapshot:
+    closed = {**resources, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
+    return XdsSnapshot(position=marker.position, resources=closed)
 
 
 def _close(
-    edition: TranslationInput, resources: Mapping[str, Named], before: AssembledAssignment | None
-) -> XdsSnapshot:
-    position = edition.plan.position
+    position: Position, resources: Mapping[str, Named], before: AssembledAssignment | None
+) -> tuple[XdsSnapshot, Marker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
         before is not None
         and before.snapshot.resources.keys() <= {*resources, ASSIGNMENT}
         and all(named is before.snapshot.of(type_url) for type_url, named in resources.items())
     ):
-        return XdsSnapshot(position=position, resources=before.snapshot.resources)
-    return add_marker(position, resources)
+        return XdsSnapshot(position=position, resources=before.snapshot.resources), before.marker
+    marker = marker_of(XdsSnapshot(position=position, resources=resources))
+    return _with_marker(marker, resources), marker
 
 
 def _split_hosts(edition: TranslationInput, cluster: ClusterName) -> Mapping[ServiceKey, VirtualHosts]:
@@ -353,63 +284,3 @@ def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
     if catalog.anchors.pem or cluster in catalog.sources.dns_only:
         return found
     return (*found, f"{cluster}: no ingress listener, because no trust bundle is available")
-
-
-def _load_assignments(
-    edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment | None
-) -> Named:
-    """Return the load assignments by Envoy cluster. If none changed, return the mapping from `before`."""
-    old = before.snapshot.of(ENDPOINT) if before else {}
-    ways = before.edition.ways if before else {}
-    dirty = [key for key, found in edition.ways.items() if ways.get(key) is not found]
-    made = (found for key in dirty for found in _service_assignments(edition, cluster, key))
-    changed = {resource.name: resource for resource in made if old.get(resource.name) != resource}
-    left: set[str] = set()
-    if before is not None and before.edition.catalog is not edition.catalog:
-        keys = [*dirty, *(ways.keys() - edition.ways.keys())]
-        left = _assigned(before.edition, keys) - _assigned(edition, keys)
-    if not changed and not left:
-        return old
-    return {name: resource for name, resource in {**old, **changed}.items() if name not in left}
-
-
-def _assigned(edition: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
-    """Return the names of these services' Envoy clusters that have load assignments."""
-    services = [edition.catalog.services[key] for key in keys if key in edition.ways]
-    return {
-        each.name
-        for parts in services
-        for each in (parts.egress, *parts.pinned, *(one.egress for one in parts.narrower))
-    }
-
-
-def _service_assignments(
-    edition: TranslationInput, cluster: ClusterName, key: ServiceKey
-) -> Iterable[Resource]:
-    """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    found, policy = _planned_assignments(edition, cluster, key), edition.catalog.services[key].policy
-    if not policy.sessions:
-        return found
-    planned = edition.ways[key].planned
-    route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
-    keeping = session_persistence.clusters_keeping_sessions(route)
-    return (
-        copy
-        for each in found
-        for copy in session_persistence.session_assignments(each, policy, cluster, keeping)
-    )
-
-
-def _planned_assignments(
-    edition: TranslationInput, cluster: ClusterName, key: ServiceKey
-) -> Iterator[Resource]:
-    """Yield the load assignments of a service, its subsets and its additional ports.
-
-    A cluster that lacks a subset or port gets no share in that load assignment.
-    """
-    places, ways = edition.catalog.places, edition.ways[key]
-    whole = serialised_localities(ways, cluster, places)
-    yield endpoints.load_assignment(names.egress_cluster(key), whole)
-    for one in edition.catalog.services[key].narrower:
-        fit = serialised_localities(ways, cluster, places, one.unfit) if one.unfit else whole
-        yield endpoints.load_assignment(one.egress.name, fit)

@@ -51,6 +51,8 @@ def check_snapshot(snapshot: XdsSnapshot, sound: XdsSnapshot | None = None) -> l
     endpoints. `sound` is an earlier valid snapshot of the same kind. Resources that are unchanged from it,
     and whose dependencies are unchanged, are not checked again.
     """
+    if sound is not None and (updated := _updated_endpoints(snapshot, sound)) is not None:
+        return list(_assignments(snapshot, updated))
     doubtful = _resources_to_check(snapshot, sound or XdsSnapshot())
     return [
         *_clusters(snapshot, doubtful[CLUSTER]),
@@ -63,6 +65,18 @@ def check_snapshot(snapshot: XdsSnapshot, sound: XdsSnapshot | None = None) -> l
 
 Named = Mapping[str, Resource]
 Groups = Sequence["_Group"]
+
+
+def _updated_endpoints(snapshot: XdsSnapshot, sound: XdsSnapshot) -> Named | None:
+    """Return the changed load assignments, or None if any other resource may have changed."""
+    now, before = snapshot.resources, sound.resources
+    if now.keys() != before.keys():
+        return None
+    for kind, named in now.items():
+        if named is not before[kind] and kind not in (ENDPOINT, ASSIGNMENT):
+            return None
+    old, new = sound.of(ENDPOINT), snapshot.of(ENDPOINT)
+    return None if removed_names(old, new) else changed_resources(old, new)
 
 
 def _is_complete(snapshot: XdsSnapshot) -> bool:
@@ -115,19 +129,28 @@ def _clusters(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
 def _assignments(snapshot: XdsSnapshot, doubtful: Named) -> Iterator[str]:
     clusters = snapshot.of(CLUSTER)
     for name, resource in doubtful.items():
-        called, parts, faults = zip(*_pieces(resource), strict=True)
-        groups = tuple(chain.from_iterable(parts))
-        cluster = clusters.get(name)
-        if cluster is None:
-            yield f"load assignment {name}: belongs to no EnvoyCluster"
-        else:
-            yield from _check_against_cluster(name, groups, _read_traits(cluster))
-        # When protobuf merges parts, the last value of a singular field wins.
-        if (last := "".join([each for each in called if each][-1:])) != name:
-            yield f"load assignment {name}: has the mismatched cluster_name {last}"
-        if any(faults) or not _passes_quick_check(groups):
-            for fault in (*_levels(groups), *_addresses(groups), *chain.from_iterable(faults)):
-                yield f"load assignment {name}: {fault}"
+        # The manager builds load assignments in parts and shares them. An agent's are large and its own.
+        check = _check_shared_assignment if len(resource.parts) > 1 else _check_assignment
+        yield from check(name, resource, clusters.get(name))
+
+
+def _check_assignment(name: str, resource: Resource, cluster: Resource | None) -> list[str]:
+    called, parts, faults = zip(*_pieces(resource), strict=True)
+    groups = tuple(chain.from_iterable(parts))
+    if cluster is None:
+        found = [f"load assignment {name}: belongs to no EnvoyCluster"]
+    else:
+        found = list(_check_against_cluster(name, groups, _read_traits(cluster)))
+    # When protobuf merges parts, the last value of a singular field wins.
+    if (last := "".join([each for each in called if each][-1:])) != name:
+        found.append(f"load assignment {name}: has the mismatched cluster_name {last}")
+    if any(faults) or not _passes_quick_check(groups):
+        errors = (*_levels(groups), *_addresses(groups), *chain.from_iterable(faults))
+        found += [f"load assignment {name}: {fault}" for fault in errors]
+    return found
+
+
+_check_shared_assignment = lru_cache(maxsize=1 << 12)(_check_assignment)
 
 
 class _Piece(NamedTuple):

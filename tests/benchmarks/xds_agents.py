@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""500 agents on one manager: from a report's commit in etcd until each has its whole new assignment.
+"""Measures managers with 500 agents: CPU per change, and the time until each agent has its new assignment.
 
-    python -m tests.benchmarks.xds_agents [--agents 500] [--services 40] [--changes 40]
+    python -m tests.benchmarks.xds_agents [--agents 500] [--services 40] [--changes 30] [--managers 1]
+    python -m tests.benchmarks.xds_agents --compare
 
-`gtm serve` and etcd as they are installed. Each agent is the line that a real one has to managers, with the
-identity of a cluster of its own, over mutual TLS; all are in this process. Each service runs in ten clusters.
-A change takes all of one service's endpoints away in one of them, which changes every cluster's assignment;
-the next comes once all have it. At last the manager is killed, something changes, and it is started again.
+etcd and `gtm serve` are real. Each agent is a real assignment client with its own cluster's identity; all run
+in this process. Each service runs in ten clusters. A change removes one service's endpoints in one cluster,
+which changes every assignment, and the next change follows once all agents have it. Finally the first manager
+is killed and a service changes. With one manager it is started again, and otherwise the others take over.
+
+`--compare` runs release 0.1.0, one manager and two managers in turn.
 """
 
 import argparse
@@ -17,7 +20,7 @@ import resource
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -27,6 +30,8 @@ import uvloop
 from prometheus_client import CollectorRegistry, ProcessCollector
 
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.health.write_order import rank_by_affinity
+from gtm.manager.outputs.xds import KEEP_AFTER_DISCONNECT_S
 from gtm.model.document import Witness
 from gtm.model.ids import Position, ServiceKey
 from gtm.store import keys
@@ -41,19 +46,19 @@ from gtm_agent.gateways.config_merger import MANAGER_NAME
 from tests.benchmarks.crowd import Crowd
 from tests.benchmarks.latency import quantile
 from tests.benchmarks.routing_worlds import Size
-from tests.benchmarks.xds_fanout import BUDGET_P99_S
 from tests.integration.manager.stage import Node, Stage, open_stage, started
+from tests.support.waiting import until
+from tests.upgrade.release import CURRENT, Release, old_release
 
 EXPORTERS = 10
 PATIENCE_S = 150.0
-WITNESS = Witness.model_validate({"metadata": {"name": "m1"}, "spec": {"site": "m1", "region": "r0"}})
-"""In a region with clusters, whose agents share the probing."""
 
 
 class Agents:
-    """The lines of all agents to one manager, and the assignment that each holds."""
+    """The assignment clients of all agents, and the assignment that each holds."""
 
-    def __init__(self, stage: Stage, manager: Node, clusters: list[str]) -> None:
+    def __init__(self, stage: Stage, managers: list[Node], clusters: list[str]) -> None:
+        self._addresses = {each.name: each.xds for each in managers}
         self.held: dict[str, XdsSnapshot] = {}
         self._taken_at_s: dict[str, float] = {}
         self._news: asyncio.Queue[str] = asyncio.Queue()
@@ -62,7 +67,7 @@ class Agents:
             stage.pki.add_cluster(name)
             credentials = grpc_channel_credentials(stage.pki.agent(name))
             self._clients[name] = AssignmentClient(
-                [manager.xds], credentials, MANAGER_NAME, name, CollectorRegistry()
+                [each.xds for each in managers], credentials, MANAGER_NAME, name, CollectorRegistry()
             )
 
     async def follow(self) -> None:
@@ -70,6 +75,13 @@ class Agents:
         async with asyncio.TaskGroup() as group:
             for name, client in self._clients.items():
                 group.create_task(client.run(partial(self._take, name), partial(self._position, name)))
+
+    def are_balanced(self) -> bool:
+        """Whether each agent is connected to its first-ranked manager."""
+        return all(
+            client.status.target == self._addresses[rank_by_affinity(self._addresses, name)[0]]
+            for name, client in self._clients.items()
+        )
 
     def _take(self, name: str, assignment: XdsSnapshot) -> None:
         self.held[name], self._taken_at_s[name] = assignment, time.monotonic()
@@ -91,10 +103,10 @@ class Agents:
 
 @dataclass(frozen=True, slots=True)
 class Fleet:
-    """A crowd in etcd, its agents, and the manager that they ask, which isn't started yet."""
+    """A crowd in etcd, its agents, and their managers, which are not started yet."""
 
     stage: Stage
-    manager: Node
+    managers: list[Node]
     crowd: Crowd
     agents: Agents
 
@@ -119,27 +131,31 @@ class Fleet:
 
         return has_heard
 
-    async def astray(self) -> list[str]:
-        """Agents that hold something else than the manager has for their cluster."""
-        (status,) = await self.stage.settled(self.manager)
-        meant = status["digests"]["assignments"]
+    async def astray(self, managers: list[Node]) -> list[str]:
+        """Return the agents whose assignments differ from the managers'."""
+        statuses = await self.stage.settled(*managers)
+        meant = {name: one for each in statuses for name, one in each["digests"]["assignments"].items()}
         held = self.agents.held.items()
         return [name for name, one in held if one.of(ASSIGNMENT)[MARKER].version != meant[name]]
 
 
 @asynccontextmanager
-async def open_fleet(folder: Path, agents: int, services: int) -> AsyncIterator[Fleet]:
+async def open_fleet(folder: Path, agents: int, services: int, count: int) -> AsyncIterator[Fleet]:
     """So many clusters with beating hearts, whose agents ask for their manager already."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     crowd = Crowd(Size(services=services, clusters=agents, presence=EXPORTERS / agents))
     async with crowd.gateways(folder / "crowd"), open_stage(folder) as stage, asyncio.TaskGroup() as group:
-        manager = stage.node("m1", dns=None, etcd={"endpoints": list(stage.etcd.endpoints)})
-        lines = Agents(stage, manager, sorted(crowd.world.profiles))
-        await stage.store.commit((), [Put(keys.document(WITNESS.key), encode(WITNESS))])
+        managers = [stage.node(f"m{number + 1}", dns=None) for number in range(count)]
+        lines = Agents(stage, managers, sorted(crowd.world.profiles))
+        for each in managers:
+            # In a region with clusters, whose agents share the probing.
+            spec = {"site": each.name, "region": "r0"}
+            witness = Witness.model_validate({"metadata": {"name": each.name}, "spec": spec})
+            await stage.store.commit((), [Put(keys.document(witness.key), encode(witness))])
         await crowd.settle(stage.store)
         living = [group.create_task(crowd.beat(stage.store)), group.create_task(lines.follow())]
-        yield Fleet(stage, manager, crowd, lines)
+        yield Fleet(stage, managers, crowd, lines)
         for task in living:
             task.cancel()
 
@@ -150,67 +166,89 @@ def _used(pid: int) -> dict[str, float]:
     return {metric.name: metric.samples[0].value for metric in metrics}
 
 
-async def measure(fleet: Fleet, changes: int) -> dict[str, float]:
-    """The figures by name; raises TimeoutError where an agent is left behind."""
-    exports, took_s = fleet.exports(), []
-    async with started(fleet.manager) as process:
+async def measure(fleet: Fleet, changes: int, release: Release, *, kill: bool) -> dict[str, float]:
+    """Return the figures by name. CPU and memory are the busiest manager's."""
+    exports, took_s, figures = fleet.exports(), [], {}
+    async with AsyncExitStack() as stack:
+        start = partial(started, env=release.environment)
+        processes = [await stack.enter_async_context(start(each)) for each in fleet.managers]
         began_s = time.monotonic()
-        first_s = max(await fleet.agents.arrivals(lambda _agent, _held: True)) - began_s
-        astray = await fleet.astray()
-        before, own_s = _used(process.pid), time.process_time()
+        figures["all_served_after_a_first_start_s"] = (
+            max(await fleet.agents.arrivals(lambda _agent, _held: True)) - began_s
+        )
+        await until(fleet.agents.are_balanced, PATIENCE_S)
+        if len(processes) > 1:
+            figures["balanced_after_s"] = time.monotonic() - began_s
+            await asyncio.sleep(KEEP_AFTER_DISCONNECT_S)
+        astray = await fleet.astray(fleet.managers)
+        before, own_s = [_used(each.pid) for each in processes], time.process_time()
         for _ in range(changes):
             has_heard = await fleet.fail(*next(exports))
             began_s = time.monotonic()
             took_s += [at_s - began_s for at_s in await fleet.agents.arrivals(has_heard)]
-        after, own_s = _used(process.pid), time.process_time() - own_s
-        process.kill()
-        await process.wait()
-    has_heard = await fleet.fail(*next(exports))
-    async with started(fleet.manager):
-        began_s = time.monotonic()
-        again_s = max(await fleet.agents.arrivals(has_heard)) - began_s
-        astray += await fleet.astray()
-    return {
+        after, own_s = [_used(each.pid) for each in processes], time.process_time() - own_s
+        astray += await fleet.astray(fleet.managers)
+        if kill:
+            processes[0].kill()
+            await processes[0].wait()
+            has_heard = await fleet.fail(*next(exports))
+            if len(processes) == 1:
+                await stack.enter_async_context(start(fleet.managers[0]))
+            began_s = time.monotonic()
+            figures["all_served_after_a_kill_s"] = max(await fleet.agents.arrivals(has_heard)) - began_s
+            astray += await fleet.astray(fleet.managers[1:] or fleet.managers)
+    cpu = "process_cpu_seconds"
+    return figures | {
         "arrivals": len(took_s),
         "astray": len(astray),
         "p50_ms": quantile(took_s, 0.5) * 1e3,
         "p99_ms": quantile(took_s, 0.99) * 1e3,
-        "p99_to_the_budget": quantile(took_s, 0.99) / BUDGET_P99_S,
-        "manager_cpu_ms_a_change": (after["process_cpu_seconds"] - before["process_cpu_seconds"])
+        "manager_cpu_ms_a_change": max(b[cpu] - a[cpu] for a, b in zip(before, after, strict=True))
         / changes
         * 1e3,
         "agents_cpu_ms_a_change": own_s / changes * 1e3,
-        "manager_mib": after["process_resident_memory_bytes"] / 2**20,
-        "all_served_after_a_first_start_s": first_s,
-        "all_served_after_a_restart_s": again_s,
+        "manager_mib": max(each["process_resident_memory_bytes"] for each in after) / 2**20,
     }
 
 
-async def run(agents: int, services: int, changes: int) -> dict[str, float]:
-    """Everything, in a folder of its own."""
+async def run(
+    agents=500, services=40, changes=30, managers=1, release=CURRENT, kill=True
+) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="gtm-agents-") as folder:
-        async with open_fleet(Path(folder), agents, services) as fleet:
-            return await measure(fleet, changes)
+        async with open_fleet(Path(folder), agents, services, managers) as fleet:
+            return await measure(fleet, changes, release, kill=kill)
+
+
+def _run_and_print(**options) -> dict[str, float]:
+    # uvloop forks to start the manager, and gRPC's handler for that can abort the child among 500 channels.
+    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+    configure_logging("error", json=False)
+    tune_interpreter_for_latency()
+    print(f"{options}, load {os.getloadavg()[0]:.1f}")
+    found = uvloop.run(run(**options))
+    for name, value in found.items():
+        print(f"{name:>34} {value:10.2f}", flush=True)
+    return found
+
+
+def ratios(**size) -> dict[str, float]:
+    variants = ({"release": old_release(), "kill": False}, {"kill": False}, {"managers": 2})
+    old, one, two = (_run_and_print(**size, **each)["manager_cpu_ms_a_change"] for each in variants)
+    return {"manager_cpu_per_change": one / old, "manager_cpu_two_managers": two / one}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--agents", type=int, default=500)
     parser.add_argument("--services", type=int, default=40)
-    parser.add_argument("--changes", type=int, default=40)
+    parser.add_argument("--changes", type=int, default=30)
+    parser.add_argument("--managers", type=int, default=1)
+    parser.add_argument("--compare", action="store_true")
     chosen = parser.parse_args()
     if chosen.changes >= (most := chosen.services * (EXPORTERS // 3)):
         parser.error(f"--changes: fewer than {most} with {chosen.services} services")
-    # uvloop forks to start the manager, and gRPC's handler for that can abort the child among 500 channels.
-    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
-    configure_logging("error", json=False)
-    tune_interpreter_for_latency()
-    load = os.getloadavg()[0]
-    found = uvloop.run(run(chosen.agents, chosen.services, chosen.changes))
-    print(f"{chosen.agents} agents, {chosen.services} services, {chosen.changes} changes, load {load:.1f}")
-    for name, value in found.items():
-        print(f"{name:>34} {value:10.2f}")
-    print(json.dumps({"load": load, **vars(chosen), **found}))
+    size = {"agents": chosen.agents, "services": chosen.services, "changes": chosen.changes}
+    print(json.dumps(ratios(**size) if chosen.compare else _run_and_print(**size, managers=chosen.managers)))
 
 
 if __name__ == "__main__":

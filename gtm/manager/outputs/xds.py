@@ -6,8 +6,9 @@ A build failure in one cluster does not delay other clusters.
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from itertools import islice
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Histogram
@@ -15,6 +16,8 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.dns.geo.ranges import Intervals
+from gtm.manager.outputs.build_queue import BuildKind, BuildQueue
+from gtm.manager.outputs.sharding import Shard
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.manager.runtime.supervision import contained
@@ -39,12 +42,9 @@ from gtm.xds.translator.drained_clusters import fully_drained_clusters
 _log = structlog.get_logger()
 SLICE_S = 0.002
 """Time budget for one batch of builds, before the finished ones are published."""
-BACKGROUND_BUILD_DELAY_S = 0.2
-"""Delay before building for agents connected to other managers. They may reconnect here at any time."""
-BACKGROUND_REBUILD_SHARE, BACKGROUND_FIRST_BUILD_SHARE = 0.1, 0.5
-"""Maximum share of time spent on those builds: for rebuilds (every change affects all) and first builds."""
-BACKGROUND_MAX_PAUSE_S = 1.0
-"""Limit of the pause that keeps that share. A bulk change takes seconds to build, and would earn minutes."""
+_MAX_BATCH = 64
+KEEP_AFTER_DISCONNECT_S = 30.0
+"""How long an assignment outside this manager's shard is kept for an agent that may reconnect."""
 
 
 # Compiles the client map for gateways with the DNS compiler, because the data planes do not import each
@@ -100,10 +100,10 @@ _BuildResult = tuple[AssembledAssignment | None, tuple[str, ...]]
 
 
 class AssignmentOutput:
-    """Builds and publishes every declared cluster's assignment in batches, connected agents first.
+    """Builds and publishes assignments in batches: for connected agents first, and then for the `shard`.
 
-    `build` builds one assignment from its previous version. Each build uses the latest cycle at the time that
-    it starts. `digests`, `faults` and `findings` are keyed by cluster.
+    Without a shard, it builds for every declared cluster. `build` builds one assignment from its previous
+    version and the latest cycle. `digests`, `faults` and `findings` are keyed by cluster.
     """
 
     def __init__(
@@ -114,19 +114,25 @@ class AssignmentOutput:
         build: Build | None = None,
         geography_file: GeographyFile | None = None,
         clock: Callable[[], float] = time.monotonic,
+        shard: Shard | None = None,
     ) -> None:
         self._clock = clock
         self._places = ClientMapCache(geography_file or GeographyFile())
         self._build_one = build or build_assignment
         self._board = board
         self._cycle: Cycle | None = None
-        self._waiting: dict[str, None] = {}
-        self._building: set[str] = set()
+        self._shard = shard
+        self._declared: dict[str, None] = {}
+        self._kept: dict[str, None] = {}
+        self._connected_at_s: dict[str, float] = {}
+        self._queue = BuildQueue()
+        self._changes = self._edition_changes = 0
+        """How many cycles have changed the agents' input so far, and how many of them the edition has."""
+        board.on_watch = self._on_watch
         self._built: dict[str, Position] = {}
         self._edition: TranslationInput | None = None
         self._edition_of: Cycle | None = None
-        self._urgent: frozenset[str] = frozenset()
-        self._others_at_s = 0.0
+        self._urgent: set[str] = set()
         self._assemblies: dict[str, AssembledAssignment] = {}
         self._wake = asyncio.Event()
         self._work = Offloader[dict[str, _BuildResult]]("assignments")
@@ -144,8 +150,8 @@ class AssignmentOutput:
 
     @property
     def settled(self) -> bool:
-        """Whether every assignment is built from the latest cycle."""
-        return not self._waiting and not self._building
+        """Whether every assignment that this manager keeps is built from the latest cycle."""
+        return not self._queue
 
     def position(self, view: str) -> Position | None:
         """Return the store position up to which a view's snapshot is current, or None without a snapshot.
@@ -153,97 +159,107 @@ class AssignmentOutput:
         Positions are per cluster, so an agent that moves here does not wait for other clusters' builds.
         """
         cluster = view.removeprefix(assignment_view(""))
-        if self._cycle is None or cluster in self._waiting or cluster in self._building:
+        if self._cycle is None or cluster in self._queue or cluster not in self._built:
             return self._built.get(cluster)
         return self._cycle.world.position
 
     @property
     def served(self) -> bool:
         """Whether the assignments of all connected agents are up to date."""
-        unbuilt = (*self._waiting, *self._building)
-        return not any(map(self._is_watched, unbuilt))
+        return not self._queue.has_connected
 
     def publish(self, cycle: Cycle) -> None:
-        """Queue all assignments for a rebuild if any of their inputs have changed."""
+        """Queue the assignments for a rebuild if any of their inputs have changed."""
         before, self._cycle = self._cycle, cycle
+        if before is None or before.world.documents is not cycle.world.documents:
+            self._declared = dict.fromkeys(cycle.world.clusters())  # other clusters have no agent
+        connected = {name: None for name in self._declared if self._is_watched(name)}
+        kept_before, self._kept = self._kept, self._clusters_to_keep(cycle, connected)
+        for cluster in kept_before.keys() - self._kept.keys():
+            self._forget(cluster)
         if before is not None and _same_for_agents(before, cycle):
-            for cluster in self._built.keys() - self._waiting.keys() - self._building:
-                if not self.faults.get(cluster):
+            for cluster in self._built:
+                if cluster not in self._queue and not self.faults.get(cluster):
                     self._built[cluster] = cycle.world.position
             self._board.ask_again()
-            return
-        for cluster in self._built.keys() - cycle.plan.clusters.keys():
-            self._board.withdraw(assignment_view(cluster))
+            outdated = [name for name in self._kept if name not in kept_before]
+        else:
+            self._changes += 1
+            outdated = list(self._kept)
+        if outdated:
+            self._enqueue([name for name in outdated if name in connected])
+            others = (name for name in outdated if name not in connected)
+            self._queue.add(others, BuildKind.BACKGROUND, self._clock())
+
+    def _clusters_to_keep(self, cycle: Cycle, connected: Collection[str]) -> dict[str, None]:
+        now_s = self._clock()
+        self._connected_at_s = {
+            name: at_s
+            for name, at_s in self._connected_at_s.items()
+            if now_s < at_s + KEEP_AFTER_DISCONNECT_S
+        } | dict.fromkeys(connected, now_s)
+        shard = self._shard.clusters(cycle.world, self._declared) if self._shard else self._declared
+        return {name: None for name in self._declared if name in shard or name in self._connected_at_s}
+
+    def _forget(self, cluster: str) -> None:
+        self._board.withdraw(assignment_view(cluster))
+        self._queue.remove([cluster])
         for known in (self.digests, self.faults, self.findings, self._built, self._assemblies):
-            for cluster in known.keys() - cycle.plan.clusters.keys():
-                del known[cluster]
-        if not self._waiting:
-            self._others_at_s = max(self._others_at_s, self._clock() + BACKGROUND_BUILD_DELAY_S)
-        self._waiting = {name: None for name in self._waiting if name in cycle.plan.clusters}
-        self._waiting |= dict.fromkeys(cycle.world.clusters())  # a cluster without a resource has no agent
+            known.pop(cluster, None)
+
+    def _on_watch(self, view: str) -> None:
+        """Build for an agent that has just connected, unless its assignment is up to date."""
+        cluster = view.removeprefix(assignment_view(""))
+        if cluster in self._declared:
+            self._connected_at_s[cluster] = self._clock()
+            if cluster in self._queue or cluster not in self._kept:
+                self._kept[cluster] = None
+                self._enqueue([cluster])
+
+    def _enqueue(self, connected: Sequence[str]) -> None:
+        now_s = self._clock()
+        self._queue.add((name for name in connected if name in self._assemblies), BuildKind.UPDATE, now_s)
+        self._queue.add((name for name in connected if name not in self._assemblies), BuildKind.FIRST, now_s)
         self._wake.set()
 
     async def run(self) -> None:
-        """Build queued assignments until cancelled."""
-        # Requeue builds that a previous run left unfinished.
-        self._waiting, self._building = dict.fromkeys(self._building) | self._waiting, set()
+        """Build queued assignments until cancelled. A cluster stays queued until its build is published."""
         while True:
-            due = self._due()
+            kind, due = self._queue.due(self._clock())
             if not due or self._cycle is None:
-                await self._rest()
+                await wait_for_event(self._wake, self._queue.idle_s(self._clock()))
+                self._wake.clear()
                 continue
-            self._building = set(due)
-            for cluster in due:
-                del self._waiting[cluster]
-            began_s = self._clock()
+            cycle, changes, began_s = self._cycle, self._changes, self._clock()
+            # A new cycle may make any of the clusters urgent.
+            is_new = self._edition_changes != changes
+            batch = list(due if is_new else islice(due, _MAX_BATCH))
+            were_rebuilds = all(name in self._assemblies for name in batch)
             built = await self._work.do(
-                partial(self._build_some, self._cycle, due),
-                like_last=self._assemblies.keys() >= set(due)
-                and is_small_step(self._edition_of, self._cycle),
+                partial(self._build_some, cycle, changes, batch),
+                like_last=were_rebuilds and (not is_new or is_small_step(self._edition_of, cycle)),
             )
-            if not any(map(self._is_watched, built)):
-                ended_s = self._clock()
-                share = (
-                    BACKGROUND_REBUILD_SHARE
-                    if self._assemblies.keys() >= built.keys()
-                    else BACKGROUND_FIRST_BUILD_SHARE
-                )
-                self._others_at_s = ended_s + min(
-                    (ended_s - began_s) * (1 / share - 1), BACKGROUND_MAX_PAUSE_S
-                )
-            # Unfinished clusters go ahead of those queued in the meantime.
-            left = dict.fromkeys(cluster for cluster in due if cluster not in built)
-            self._waiting = left | self._waiting
+            self._queue.charge(kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds)
+            if is_new:
+                self._queue.prefer(self._urgent)
+            if changes == self._changes:
+                self._queue.remove(built)
+            else:
+                self._queue.requeue(built)
             for cluster, made in built.items():
                 self._take(cluster, *made)
-            self._building = set()
-            for cluster in built:
-                self._board.ask_again(assignment_view(cluster))
-
-    def _due(self) -> list[str]:
-        """Return the clusters to build next: those with connected agents, unless the others are due."""
-        here = [name for name in self._waiting if self._is_watched(name)]
-        if self._clock() < self._others_at_s or len(here) == len(self._waiting):
-            return here
-        return [name for name in self._waiting if not self._is_watched(name)]
 
     def _is_watched(self, cluster: str) -> bool:
         return self._board.is_watched(assignment_view(cluster))
 
-    async def _rest(self) -> None:
-        """Wait for a new cycle, for the background builds to be due, or to check for new agents."""
-        left_s = min(self._others_at_s - self._clock(), BACKGROUND_BUILD_DELAY_S)
-        await wait_for_event(self._wake, left_s if self._waiting else None)
-        self._wake.clear()
-
-    def _build_some(self, cycle: Cycle, clusters: Sequence[str]) -> dict[str, _BuildResult]:
+    def _build_some(self, cycle: Cycle, changes: int, clusters: Sequence[str]) -> dict[str, _BuildResult]:
         """Build as many clusters as fit in `SLICE_S`, and at least one. May run on a thread.
 
         Clusters that must redirect traffic go first.
         """
         ends_s = self._clock() + SLICE_S
         with contained("assignment_not_built", cluster=clusters[0]) as outcome:
-            edition = self._turn_to(cycle)
+            edition = self._turn_to(cycle, changes)
         if outcome.fault:
             return {clusters[0]: (None, (outcome.fault,))}
         built: dict[str, _BuildResult] = {}
@@ -251,31 +267,33 @@ class AssignmentOutput:
             built[cluster] = self._build(edition, cluster)
             if self._clock() > ends_s:
                 break
-        self._urgent -= built.keys()
+        self._urgent.difference_update(built)
         return built
 
-    def _turn_to(self, cycle: Cycle) -> TranslationInput:
+    def _turn_to(self, cycle: Cycle, changes: int) -> TranslationInput:
         before = self._edition
-        if before is None or self._edition_of is not cycle:
+        if before is None or self._edition_changes != changes:
             client_map = cycle.world.client_map()
             territory = self._places.read(client_map.spec if client_map is not None else None)
             edition = prepare_translation(cycle.world, cycle.plan, before, territory)
             if before is not None:
                 self._urgent |= clusters_that_lost_a_target(before, edition)
-            self._edition, self._edition_of = edition, cycle
+            self._edition, self._edition_of, self._edition_changes = edition, cycle, changes
             return edition
         return before
 
     def _build(self, edition: TranslationInput, cluster: str) -> _BuildResult:
         made: _BuildResult = (None, ())
-        with contained("assignment_not_built", cluster=cluster) as outcome, self._seconds.time():
+        began_s = time.perf_counter()
+        with contained("assignment_not_built", cluster=cluster) as outcome:
             made = self._build_one(edition, cluster, self._assemblies.get(cluster))
+        self._seconds.observe(time.perf_counter() - began_s)
         return (None, (outcome.fault,)) if outcome.fault else made
 
     def _take(self, cluster: str, assembly: AssembledAssignment | None, faults: tuple[str, ...]) -> None:
-        if self._cycle is None or cluster not in self._cycle.world.clusters():
+        if cluster not in self._kept:
             return  # withdrawn meanwhile
-        self.faults[cluster] = tuple(
+        self.faults[cluster] = faults and tuple(
             f"assignment of {cluster} is withheld; the last good one stays in effect: {fault}"
             for fault in faults
         )
@@ -284,6 +302,7 @@ class AssignmentOutput:
             # Never send an invalid assignment.
             self._faulty.inc()
             _log.error("assignment_held", cluster=cluster, faults=faults[:5])
+            self._board.ask_again(assignment_view(cluster))
             return
         self._assemblies[cluster] = assembly
         self.digests[cluster] = assembly.snapshot.of(ASSIGNMENT)[MARKER].version

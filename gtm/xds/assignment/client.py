@@ -8,8 +8,10 @@ assignment stays in effect when no manager is reachable.
 import asyncio
 import random
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, TypeAlias
 
 import grpc
@@ -22,8 +24,10 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position
 from gtm.retry import Backoff
+from gtm.waiting import cancel_and_wait
+from gtm.xds.assignment.placement import CHECK_INTERVAL_S, Connection, Rebalancer
 from gtm.xds.assignment.receiver import PartialAssignment
-from gtm.xds.protocol.messages import JOINED_FEATURE, POSITION_KEY, SERVING_KEY
+from gtm.xds.protocol.messages import JOINED_FEATURE, POSITION_KEY, PUSH_FEATURE, SERVING_KEY
 from gtm.xds.resource import ASSIGNMENT, PUSH_ORDER, Resource, XdsSnapshot
 
 _log = structlog.get_logger()
@@ -42,6 +46,7 @@ _OPTIONS = (
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 200),
     ("grpc.max_reconnect_backoff_ms", 2_000),
+    ("grpc.use_local_subchannel_pool", 1),  # a new channel may reach another manager behind the same address
 )
 
 
@@ -75,6 +80,7 @@ class AssignmentClient:
     means plaintext, for trusted sockets only. `server_name` is the expected DNS SAN. `initial` is the
     assignment read from disk, so that the manager sends only differences. A lagging manager keeps the stream
     waiting, and the client then tries the next one. That timeout grows each round, up to `accept_timeout_s`.
+    While it is served, the client checks at least every `rebalance_s` whether it belongs to another manager.
     """
 
     def __init__(
@@ -86,14 +92,15 @@ class AssignmentClient:
         registry: CollectorRegistry,
         *,
         initial: XdsSnapshot | None = None,
-        accept_timeout_s: float = 10.0,
+        accept_timeout_s: float = 30.0,
+        rebalance_s: float = CHECK_INTERVAL_S,
     ) -> None:
         if not targets:
             raise ValueError("an assignment client needs at least one manager to connect to")
         draw = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
         self._targets = draw.sample(list(targets), len(targets))
-        self._credentials = credentials
-        self._server_name = server_name
+        self._connect = partial(_channel, credentials=credentials, server_name=server_name)
+        self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_s)
         self._node_id = node_id
         self._held = initial
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
@@ -126,16 +133,19 @@ class AssignmentClient:
         manager in a NACK and keeps the previous assignment.
         """
         failures = 0
-        turn = 0
+        targets = deque(self._targets)
         while True:
-            target = self._targets[turn % len(self._targets)]
+            target = targets[0]
             patience_s = self._patience_s(failures)
             ended = await self._try(target, on_assignment, held, patience_s)
             served = self._status.connected and ended not in _BACKOFF_ENDINGS
             failures = 0 if served else failures + 1
             self._attempts.labels(ended).inc()
+            if self._status.connected:
+                targets = deque(self._rebalancer.takeover_order(self._status.target))
+            else:
+                targets.rotate(-1)
             self._note(connected=False)
-            turn += 1
             await asyncio.sleep(self._backoff.delay_s(failures // len(self._targets)))
 
     def _patience_s(self, failures: int) -> float:
@@ -151,8 +161,10 @@ class AssignmentClient:
         """Run one stream to its end, and return the metric label for the reason that it ended."""
         reason: object
         try:
-            async with _channel(target, self._credentials, self._server_name) as channel:
-                await self._follow(channel, target, on_assignment, held, patience_s)
+            connection: Connection | None = Connection(target, self._connect(target))
+            while connection is not None:
+                target = connection.target
+                connection = await self._follow_until_moved(connection, on_assignment, held, patience_s)
             ended, reason = "closed", "the manager closed the stream"
         except grpc.aio.AioRpcError as error:
             ended, reason = error.code().name.lower(), error.details()
@@ -169,15 +181,35 @@ class AssignmentClient:
         _log.warning("manager lost", target=target, ended=ended, reason=str(reason))
         return ended
 
+    async def _follow_until_moved(
+        self,
+        connection: Connection,
+        on_assignment: Callable[[XdsSnapshot], None],
+        held: Callable[[], Position | None],
+        patience_s: float,
+    ) -> Connection | None:
+        """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
+        following = asyncio.create_task(self._follow(connection, on_assignment, held, patience_s))
+        searching = asyncio.create_task(self._rebalancer.find_better(connection, held))
+        try:
+            await asyncio.wait((following, searching), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            await cancel_and_wait(following, searching)
+            await connection.channel.close()
+        if searching.cancelled():
+            following.result()
+            return None
+        self._attempts.labels("moved").inc()
+        return searching.result()
+
     async def _follow(
         self,
-        channel: Any,
-        target: str,
+        connection: Connection,
         on_assignment: Callable[[XdsSnapshot], None],
         held: Callable[[], Position | None],
         patience_s: float,
     ) -> None:
-        call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(channel).DeltaAggregatedResources()
+        call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(connection.channel).DeltaAggregatedResources()
         answering: asyncio.Future[None] | None = None
         try:
             accumulated = PartialAssignment.of(self._held)
@@ -187,12 +219,14 @@ class AssignmentClient:
             if SERVING_KEY not in served:
                 raise await _failure(call)
             serving = _position(served[SERVING_KEY])
-            self._note(connected=True, target=target)
+            self._note(connected=True, target=connection.target)
             while (response := await call.read()) is not grpc.aio.EOF:
                 accumulated = _apply_response(accumulated, response)
                 refusal = None
                 if response.type_url == ASSIGNMENT and response.resources:
                     refusal = self._deliver_assignment(accumulated, serving, on_assignment, held())
+                if not response.nonce and refusal is None:
+                    continue
                 # Keep reading while the ACK is written, so that ACKs do not delay the assignment.
                 if answering is not None:
                     await answering
@@ -208,7 +242,7 @@ class AssignmentClient:
                 await asyncio.gather(answering, return_exceptions=True)
 
     async def _subscribe(self, call: Any, accumulated: PartialAssignment, position: Position | None) -> None:
-        node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE])
+        node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE, PUSH_FEATURE])
         if position is not None:
             node.metadata.fields[POSITION_KEY].string_value = str(position)
         for type_url in PUSH_ORDER:
@@ -254,7 +288,7 @@ class AssignmentClient:
         return None
 
     def _note(self, *, connected: bool, target: str = "") -> None:
-        if connected != self._status.connected:
+        if (connected, target) != (self._status.connected, self._status.target):
             self._status = ConnectionStatus(connected=connected, target=target, since_s=time.time())
             self._connected.set(int(connected))
             if connected:

@@ -19,7 +19,7 @@ from gtm.xds.resource import ASSIGNMENT, IMPORT, SIDECAR, Resource, XdsSnapshot,
 from gtm.xds.resources.names import MARKER
 
 
-class _Body(msgspec.Struct, frozen=True):
+class _Body(msgspec.Struct, frozen=True, omit_defaults=True):
     position: str
     digest: str
     imports: str = ""
@@ -38,6 +38,24 @@ class Marker:
     digest: str
     imports: str = ""
     sidecars: str = ""
+
+
+_EMPTY_DIGEST = digest_of(())
+
+
+def marker_of(snapshot: XdsSnapshot) -> Marker:
+    sidecars = digest_of(snapshot.of(SIDECAR).values()) if snapshot.of(SIDECAR) else ""
+    imports = digest_of(snapshot.of(IMPORT).values())
+    return Marker(position=snapshot.position, digest=snapshot.digest(), imports=imports, sidecars=sidecars)
+
+
+def write_marker(marker: Marker) -> Resource:
+    """Serialise a marker. Its version depends only on content, so an unchanged assignment is not resent."""
+    version = marker.digest if marker.imports == _EMPTY_DIGEST else f"{marker.digest}-{marker.imports}"
+    if marker.sidecars:
+        version += f"+{marker.sidecars}"
+    text = msgspec.json.encode(_Body(str(marker.position), marker.digest, marker.imports, marker.sidecars))
+    return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
 
 def read_marker(resource: Resource) -> Marker:
@@ -105,7 +123,7 @@ class PartialAssignment:
         # Unchanged types keep the same mapping object, so consumers can skip them.
         held = {type_url: named for type_url, named in self.resources.items() if named}
         snapshot = XdsSnapshot(position=marker.position, resources=held)
-        if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars or digest_of(())):
+        if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars or _EMPTY_DIGEST):
             return None
         imports = digest_of(snapshot.of(IMPORT).values())
         return (

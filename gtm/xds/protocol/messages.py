@@ -31,6 +31,9 @@ TTL_FEATURE = "xds.config.supports-resource-ttl"
 JOINED_FEATURE = "gtm.joined-marker"
 """An agent's client feature: the delta response with the marker may also carry resources of another type."""
 
+PUSH_FEATURE = "gtm.assignment-push"
+"""An agent's client feature: it subscribes to the marker last, and ACKs only responses that have a nonce."""
+
 MAX_NAMES = 100_000
 """Maximum number of resource names in one request. Only a broken or hostile client sends more."""
 

@@ -23,10 +23,11 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.errors import WireError
 from gtm.model.ids import Position
 from gtm.xds.protocol.client_status import ClientStatus, merge_statuses
-from gtm.xds.protocol.messages import NodeInfo, PeerIdentity, parse_request, read_node
+from gtm.xds.protocol.messages import PUSH_FEATURE, NodeInfo, PeerIdentity, parse_request, read_node
 from gtm.xds.protocol.subscription import NackDetails, Variant, XdsResponse
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, PUSH_ORDER, ROUTE, RUNTIME, SECRET
+from gtm.xds.server.assignment_stream import AssignmentStream
 from gtm.xds.server.config_dump import ResourceStatus, resource_statuses
 from gtm.xds.server.response_cache import XdsResponseCache
 from gtm.xds.server.snapshot_cache import SnapshotCache
@@ -115,6 +116,7 @@ class XdsServer:
     - `name` is sent to clients. Envoy shows it as `control_plane.identifier`.
     - `authenticate` returns a peer's identity from its request headers, instead of its certificate. It raises
       PermissionError to reject the peer, or ConnectionAbortedError if it cannot decide now.
+    - `push_assignments` serves agents with an `AssignmentStream`, which is cheaper and reports no status.
     """
 
     def __init__(
@@ -131,7 +133,10 @@ class XdsServer:
         beside: Sequence[Callable[[grpc.aio.Server], None]] = (),
         name: str = "",
         authenticate: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
+        push_assignments: bool = False,
     ) -> None:
+        self._push_assignments = push_assignments
+        self._agents: set[AssignmentStream] = set()
         self._authenticate = authenticate
         self._board = board
         self._beside = tuple(beside)
@@ -183,7 +188,7 @@ class XdsServer:
 
     def disconnect_clients(self, reason: str) -> None:
         """End all streams with UNAVAILABLE, so that clients try another server. New streams are accepted."""
-        for streams in self._streams.values():
+        for streams in (self._agents, *self._streams.values()):
             for stream in streams:
                 stream.end(reason)
 
@@ -210,7 +215,10 @@ class XdsServer:
             node = read_node(first.node)
             view = self._identify(await self._peer(context), node)
             await self._admit(context)
-            await self._stream(context, variant, only, view, node, first)
+            if self._push_assignments and PUSH_FEATURE in node.features and variant is Variant.DELTA:
+                await self._push(context, view, node, first)
+            else:
+                await self._stream(context, variant, only, view, node, first)
         except PermissionError as error:
             _log.warning("xds client refused", node=first.node.id, reason=str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
@@ -237,6 +245,33 @@ class XdsServer:
         else:
             self._metrics.admissions.labels("at_once").inc()
 
+    def _note_nack(self, view: str, node: NodeInfo, refusal: NackDetails, type_url: str) -> None:
+        self._metrics.nacks.labels(_label(type_url)).inc()
+        _log.warning("xds response refused", view=view, node=node.id, type=type_url, reason=refusal.message)
+
+    async def _push(self, context: _Untyped, view: str, node: NodeInfo, first: _Untyped) -> None:
+        task = cast("asyncio.Task[None]", asyncio.current_task())
+        watch = self._board.watch(view)
+        stream = AssignmentStream(
+            context,
+            self._board,
+            watch,
+            serving=lambda: self._serving(view, node.position),
+            on_refusal=partial(self._note_nack, view, node),
+            on_sent=self._metrics.sent,
+            on_answer=self._metrics.answered,
+            renderings=self._renderings,
+        )
+        self._open.add(task)
+        self._agents.add(stream)
+        try:
+            with self._metrics.streams.labels(Variant.DELTA.value).track_inprogress():
+                await stream.run(first)
+        finally:
+            self._board.release(watch)
+            self._agents.discard(stream)
+            self._open.discard(task)
+
     async def _stream(
         self, context: _Untyped, variant: Variant, only: str, view: str, node: NodeInfo, first: _Untyped
     ) -> None:
@@ -248,12 +283,6 @@ class XdsServer:
             if self._on_status is not None and stream in (speakers := _newest_streams(streams)):
                 self._on_status(view, node.id, merge_statuses(one.status for one in speakers))
 
-        def refused(refusal: NackDetails, type_url: str) -> None:
-            self._metrics.nacks.labels(_label(type_url)).inc()
-            _log.warning(
-                "xds response refused", view=view, node=node.id, type=type_url, reason=refusal.message
-            )
-
         stream = XdsStream(
             context,
             variant,
@@ -264,7 +293,7 @@ class XdsServer:
             only=only,
             serving=lambda: self._serving(view, node.position),
             on_status=report,
-            on_refusal=refused,
+            on_refusal=partial(self._note_nack, view, node),
             on_sent=self._metrics.sent,
             on_answer=self._metrics.answered,
             on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_label(type_url)).inc(),

@@ -44,7 +44,7 @@ class XdsResponseCache:
             self._keep(key, content)
         else:
             self._kept.move_to_end(key)
-        return content + render_nonce(response.nonce, variant)
+        return content + render_nonce(response.nonce, variant) if response.nonce else content
 
     def _keep(self, key: _Key, content: bytes) -> None:
         if len(content) > MAX_CACHED_BYTES:

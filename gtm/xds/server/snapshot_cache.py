@@ -6,17 +6,31 @@ Use it only from the event loop's thread. Snapshots are not queued, so a slow st
 
 import asyncio
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, index_snapshot
-from gtm.xds.resource import XdsSnapshot
+from gtm.xds.resource import XdsSnapshot, changed_resources, removed_names
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _CacheEntry:
+    """`view` is built on first use, because agents' streams need none. It is the index of `indexed`."""
+
     snapshot: XdsSnapshot
-    view: IndexedSnapshot
     changed_at_s: float
+    view: IndexedSnapshot | None = None
+    indexed: XdsSnapshot | None = None
+
+
+def _differs(before: XdsSnapshot, now: XdsSnapshot) -> bool:
+    for type_url in {**before.resources, **now.resources}:
+        old, new = before.resources.get(type_url), now.resources.get(type_url)
+        if old is not new and (
+            changed_resources(old or {}, new or {}) or removed_names(old or {}, new or {})
+        ):
+            return True
+    return False
 
 
 class SnapshotWatch:
@@ -37,20 +51,21 @@ class SnapshotCache:
         self._posted: dict[str, _CacheEntry] = {}
         self._watches: dict[str, set[SnapshotWatch]] = {}
         self._holding_back: set[SnapshotWatch] = set()
+        self.on_watch: Callable[[str], None] = lambda _view: None
+        """Called with the view of each new watch, so that a publisher can build views on demand."""
 
     def publish(self, view: str, snapshot: XdsSnapshot, *, wake_others: bool = True) -> None:
         """Replace a view's snapshot, and wake its streams if any resource changed.
 
         `wake_others` also wakes the unserved streams of other views, in case they depend on this one.
         """
-        before = self._posted.get(view)
-        indexed = index_snapshot(before.view if before else None, snapshot)
-        changed = before is None or any(
-            part is not before.view.of(type_url) for type_url, part in indexed.types.items()
-        )
-        changed_at_s = time.monotonic() if before is None or changed else before.changed_at_s
-        self._posted[view] = _CacheEntry(snapshot, indexed, changed_at_s)
+        posted = self._posted.get(view)
+        changed = posted is None or _differs(posted.snapshot, snapshot)
+        if posted is None:
+            posted = self._posted[view] = _CacheEntry(snapshot, 0.0)
+        posted.snapshot = snapshot
         if changed:
+            posted.changed_at_s = time.monotonic()
             for watch in self._watches.get(view, ()):
                 watch.wake.set()
         self.ask_again(None if wake_others else view)
@@ -74,13 +89,22 @@ class SnapshotCache:
     def view(self, view: str) -> tuple[IndexedSnapshot | None, float]:
         """Return the latest indexed snapshot and the monotonic time of its last change, in seconds."""
         posted = self._posted.get(view)
-        return (posted.view, posted.changed_at_s) if posted else (None, 0.0)
+        if posted is None:
+            return None, 0.0
+        if posted.indexed is not posted.snapshot:
+            posted.view, posted.indexed = index_snapshot(posted.view, posted.snapshot), posted.snapshot
+        return posted.view, posted.changed_at_s
+
+    def changed_at_s(self, view: str) -> float:
+        """Return the monotonic time of a published view's last change."""
+        return self._posted[view].changed_at_s
 
     def watch(self, view: str) -> SnapshotWatch:
         """Create a watch, which is pending until `accept` is called."""
         watch = SnapshotWatch(view)
         self._watches.setdefault(view, set()).add(watch)
         self._holding_back.add(watch)
+        self.on_watch(view)
         return watch
 
     def accept(self, watch: SnapshotWatch) -> None:

@@ -64,16 +64,16 @@ class World:
     def doors(self) -> dict[str, Door]:
         """By name."""
         return {
-            "gateway ingress": Door(SpiffeId.of(US, "gateway", "us"), self._through_ingress),
+            "gateway ingress": Door(SpiffeId.of(US, "gateway", "us"), self.through_ingress),
             "manager xDS": Door(SpiffeId.of(CONTROL, "agent", "eu"), self._as_agent),
             "agent xDS": Door(SpiffeId.of(EU, "gateway", "eu"), self._as_gateway),
             "API": Door(SpiffeId.of(CONTROL, "operator", "op"), self._as_operator),
             "bundle endpoint": Door(SpiffeId.of(CONTROL, "manager", "m2"), self._as_partner),
         }
 
-    async def _through_ingress(self, chain: Path, key: Path) -> bool:
+    async def through_ingress(self, chain: Path, key: Path, starting: bool = False) -> bool:
         url = f"https://127.0.0.1:{self.stage.ingress}/"
-        return await _asks(url, chain, key, gateway_server_name("eu"), "web.shop.global")
+        return await _asks(url, chain, key, gateway_server_name("eu"), "web.shop.global", starting)
 
     async def _as_operator(self, chain: Path, key: Path) -> bool:
         return await _asks(f"https://{self.api}/api/v1/status", chain, key)
@@ -105,7 +105,8 @@ def _careless(chain: Path, key: Path) -> ssl.SSLContext:
     return context
 
 
-async def _asks(url: str, chain: Path, key: Path, name: str = "localhost", host: str = "localhost") -> bool:
+async def _asks(url, chain, key, name="localhost", host="localhost", starting=False) -> bool:
+    """Return whether the request succeeds. A gateway that is `starting` may still lack routes or endpoints."""
     try:
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(20)) as session,
@@ -113,7 +114,7 @@ async def _asks(url: str, chain: Path, key: Path, name: str = "localhost", host:
                 url, ssl=_careless(chain, key), server_hostname=name, headers={"host": host}
             ) as response,
         ):
-            assert response.status in {200, 401, 403}
+            assert response.status in {200, 401, 403} or starting
             return response.status == 200
     except aiohttp.ClientError:
         return False
@@ -183,8 +184,10 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
         await stack.enter_async_context(made.envoy())
         found = World(made, app, api, bundles, folder / "manager")
         files = made.pki.gateway("us")
-        gateway = found.doors()["gateway ingress"]
-        await eventually(lambda: gateway.enter(files.svid_path, files.key_path), "eu lets us's gateway in")
+        await eventually(
+            lambda: found.through_ingress(files.svid_path, files.key_path, starting=True),
+            "eu lets us's gateway in",
+        )
         yield found
 
 

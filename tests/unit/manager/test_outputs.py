@@ -89,11 +89,18 @@ async def test_assignments_stand_in_line_behind_nobodys_work(world: World) -> No
 
 
 async def test_what_was_being_built_when_building_ended_is_built_afterwards(world: World) -> None:
-    output = AssignmentOutput(SnapshotCache(), CollectorRegistry())
+    started = []
+
+    def noted(edition, cluster, before):
+        started.append(cluster)
+        return build_assignment(edition, cluster, before)
+
+    output = AssignmentOutput(SnapshotCache(), CollectorRegistry(), build=noted)
     output.publish(_cycle(world))
     for _ in range(2):
         task = asyncio.create_task(output.run())
-        await until(lambda: bool(output._building) or output.settled)
+        await until(lambda: bool(started) or output.settled)
+        started.clear()
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
     task = asyncio.create_task(output.run())

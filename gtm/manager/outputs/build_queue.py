@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides which assignments a manager builds next. Pure: the caller passes the time.
+
+An update takes a fraction of a millisecond, and a first build can take a thousand times as long. Each kind of
+build has its own queue, so that a takeover of many agents does not delay a failover for the others.
+"""
+
+from collections.abc import Collection, Iterable
+from enum import Enum, auto
+
+BACKGROUND_BUILD_DELAY_S = 0.2
+"""Delay before building for agents that are not connected to this manager."""
+BACKGROUND_REBUILD_SHARE, BACKGROUND_FIRST_BUILD_SHARE = 0.1, 0.5
+"""Maximum share of time spent on those builds: for rebuilds (every change affects all) and first builds."""
+BACKGROUND_MAX_PAUSE_S = 1.0
+"""Limit of the pause that keeps that share. A bulk change takes seconds to build, and would earn minutes."""
+
+
+class BuildKind(Enum):
+    UPDATE = auto()
+    """For a connected agent that has an assignment here."""
+    FIRST = auto()
+    """For a connected agent that waits for its first assignment. These get half of the time under load."""
+    BACKGROUND = auto()
+
+
+class BuildQueue:
+    """The clusters whose assignments are out of date, in the order in which to build them."""
+
+    def __init__(self) -> None:
+        self._updates: dict[str, None] = {}
+        self._firsts: dict[str, None] = {}
+        self._background: dict[str, None] = {}
+        self._firsts_at_s = self._background_at_s = 0.0
+
+    def __contains__(self, cluster: str) -> bool:
+        return cluster in self._updates or cluster in self._firsts or cluster in self._background
+
+    def __len__(self) -> int:
+        return len(self._updates) + len(self._firsts) + len(self._background)
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether a connected agent waits for a build."""
+        return bool(self._updates or self._firsts)
+
+    def add(self, clusters: Iterable[str], kind: BuildKind, now_s: float) -> None:
+        """Queue the clusters. Those that are already queued as this kind keep their place."""
+        if kind is BuildKind.BACKGROUND and not self._background:
+            self._background_at_s = max(self._background_at_s, now_s + BACKGROUND_BUILD_DELAY_S)
+        added, chosen = dict.fromkeys(clusters), self._of(kind)
+        for queue in (self._updates, self._firsts, self._background):
+            for cluster in queue.keys() & added.keys() if queue is not chosen else ():
+                del queue[cluster]
+        chosen.update(added)
+
+    def remove(self, clusters: Iterable[str]) -> None:
+        for cluster in clusters:
+            for queue in (self._updates, self._firsts, self._background):
+                queue.pop(cluster, None)
+
+    def requeue(self, clusters: Iterable[str]) -> None:
+        """Move clusters to the end of their queues."""
+        for cluster in clusters:
+            for queue in (self._updates, self._firsts, self._background):
+                if cluster in queue:
+                    queue[cluster] = queue.pop(cluster)
+
+    def prefer(self, clusters: Collection[str]) -> None:
+        """Move clusters to the front of their queues."""
+        for queue in (self._updates, self._background):
+            ordered = {name: None for name in queue if name in clusters} | queue
+            queue.clear()
+            queue.update(ordered)
+
+    def due(self, now_s: float) -> tuple[BuildKind, Collection[str]]:
+        """Return the queue to build from now. It is empty if no build is due."""
+        if self._background and now_s >= self._background_at_s:
+            return BuildKind.BACKGROUND, self._background
+        if self._firsts and (now_s >= self._firsts_at_s or not self._updates):
+            return BuildKind.FIRST, self._firsts
+        return BuildKind.UPDATE, self._updates
+
+    def idle_s(self, now_s: float) -> float | None:
+        """Return the time until the background builds are due, or None if there are none."""
+        return self._background_at_s - now_s if self._background else None
+
+    def charge(self, kind: BuildKind, took_s: float, now_s: float, *, were_rebuilds: bool) -> None:
+        """Account for finished builds, so that their kind stays within its share of the time."""
+        if kind is BuildKind.FIRST:
+            self._firsts_at_s = now_s + min(took_s, BACKGROUND_MAX_PAUSE_S)
+        elif kind is BuildKind.BACKGROUND:
+            share = BACKGROUND_REBUILD_SHARE if were_rebuilds else BACKGROUND_FIRST_BUILD_SHARE
+            self._background_at_s = now_s + min(took_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
+
+    def _of(self, kind: BuildKind) -> dict[str, None]:
+        if kind is BuildKind.UPDATE:
+            return self._updates
+        return self._firsts if kind is BuildKind.FIRST else self._background

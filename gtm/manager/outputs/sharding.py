@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Divides the clusters among the live managers by rendezvous hashing. Pure.
+
+The result only spreads work. Any manager serves any agent, so managers need not agree on it.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from functools import lru_cache
+
+from gtm.health.write_order import rank_by_affinity
+from gtm.model.world import World
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Shard:
+    """One manager's part of the fleet: the clusters that rank it first, and up to `standby` others."""
+
+    manager: str
+    standby: int
+
+    def clusters(self, world: World, declared: Collection[str]) -> frozenset[str]:
+        """Return the clusters whose assignments this manager keeps built, even without their agents."""
+        return _kept_clusters(self, live_managers(world) | {self.manager}, tuple(declared))
+
+
+def live_managers(world: World) -> frozenset[str]:
+    """Return the processes that serve agents and have a heartbeat."""
+    return frozenset(name for name, beat in world.heartbeats.items() if "manager" in (beat.roles or ()))
+
+
+def withheld_elsewhere(world: World, built_here: Collection[str]) -> list[str]:
+    """Return a message for each assignment that another manager withholds and this one does not build."""
+    return sorted(
+        f"assignment of {cluster} is withheld; the last good one stays in effect. "
+        f"Run `gtm status` against manager {name} for the reason"
+        for name, beat in world.heartbeats.items()
+        if beat.withheld_assignments and "manager" in (beat.roles or ())
+        for cluster in beat.withheld_assignments
+        if cluster not in built_here
+    )
+
+
+@lru_cache(maxsize=2)
+def _kept_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
+    ranked = sorted((rank_by_affinity(managers, name).index(shard.manager), name) for name in clusters)
+    own = sum(rank == 0 for rank, _ in ranked)
+    return frozenset(name for _, name in ranked[: own + shard.standby])

@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Moves an agent to the best-ranked manager that it can reach. IO.
+
+Managers rank themselves for each cluster. An address may be a load balancer in front of several managers, so
+the agent finds a manager by asking each new connection who answers. It leaves its current manager only after
+a better one has its assignment ready. Managers that lack these calls keep their agents.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+import grpc
+import msgspec
+
+from gtm.model.errors import ConfigError
+from gtm.model.ids import Position
+from gtm.retry import Backoff
+
+SERVICE = "gtm.v1.Placement"
+LOCATE = "Locate"
+"""Takes an empty request and returns a `Placement` as JSON."""
+PREPARE = "Prepare"
+"""Takes the agent's position as text, and returns when the manager can serve the agent."""
+
+CHECK_INTERVAL_S = 20.0
+"""The longest time between two checks. It doubles after each search, up to 16 times, and shrinks again while
+the agent stays with its first choice. This damps moves to a manager that keeps failing."""
+_MAX_DOUBLINGS = 4
+_CONNECTIONS_PER_ADDRESS = 3
+_CALL_TIMEOUT_S = 5.0
+
+
+class Placement(msgspec.Struct, frozen=True, kw_only=True):
+    """The name of the manager that answered, and the live managers in the cluster's order of preference."""
+
+    manager: str
+    ranking: tuple[str, ...]
+
+
+class Connection(NamedTuple):
+    target: str
+    channel: Any
+
+
+class Rebalancer:
+    """Finds better managers among `targets`. `connect` opens a channel with a connection of its own."""
+
+    def __init__(
+        self, targets: Sequence[str], connect: Callable[[str], Any], interval_s: float = CHECK_INTERVAL_S
+    ) -> None:
+        self._targets = targets
+        self._connect = connect
+        self._pauses = Backoff(interval_s, interval_s * 2**_MAX_DOUBLINGS)
+        self._searches = 0
+        self._has_searched = False
+        self._ranking: tuple[str, ...] = ()
+        self._managers: dict[str, str] = {}
+
+    def takeover_order(self, lost: str) -> list[str]:
+        """Return the targets to try after losing one. The next-ranked manager keeps a standby assignment."""
+        return sorted(
+            self._targets, key=lambda each: (each == lost, self._rank(self._managers.get(each, "")))
+        )
+
+    async def find_better(self, current: Connection, held: Callable[[], Position | None]) -> Connection:
+        """Wait until a better manager is ready, and return the connection to it. The caller closes it."""
+        while True:
+            await asyncio.sleep(self._pauses.delay_s(self._searches))
+            here = await self._locate(current)
+            if here is None or here.manager not in here.ranking:
+                continue
+            self._ranking = here.ranking
+            rank = self._rank(here.manager)
+            # One search also tells a well-placed agent where its next-ranked manager is.
+            if rank == 0 and (self._has_searched or not self._ranking[2:]):
+                self._searches = max(0, self._searches - 1)
+                continue
+            self._searches, self._has_searched = min(self._searches + 1, _MAX_DOUBLINGS), True
+            if better := await self._search(rank, held):
+                return better
+
+    async def _search(self, rank: int, held: Callable[[], Position | None]) -> Connection | None:
+        """Return a connection to the best manager that ranks before `rank` and is ready, if there is one."""
+        opened: list[Connection] = []
+        better: dict[int, Connection] = {}
+        chosen = None
+        try:
+            for turn, target in enumerate([*self._targets] * _CONNECTIONS_PER_ADDRESS):
+                if turn >= len(self._targets) and (rank == 0 or 0 in better):
+                    break
+                opened.append(connection := Connection(target, self._connect(target)))
+                found = await self._locate(connection)
+                if found is not None and self._rank(found.manager) < rank:
+                    better[self._rank(found.manager)] = connection
+            for _, connection in sorted(better.items()):
+                if await _call(connection, PREPARE, str(held() or "").encode()) is not None:
+                    chosen = connection
+                    break
+        except ConfigError:
+            pass  # the identity files are unreadable; the current connection still works
+        finally:
+            for each in opened:
+                if each is not chosen:
+                    await each.channel.close()
+        return chosen
+
+    async def _locate(self, connection: Connection) -> Placement | None:
+        try:
+            found = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
+        except msgspec.MsgspecError:
+            return None
+        self._managers[connection.target] = found.manager
+        return found
+
+    def _rank(self, manager: str) -> int:
+        return self._ranking.index(manager) if manager in self._ranking else len(self._ranking)
+
+
+async def _call(connection: Connection, method: str, request: bytes) -> bytes | None:
+    """Return the response, or None if the call fails for any reason."""
+    try:
+        call = connection.channel.unary_unary(f"/{SERVICE}/{method}")
+        return bytes(await call(request, timeout=_CALL_TIMEOUT_S) or b"")
+    except grpc.aio.AioRpcError:
+        return None

@@ -1,0 +1,167 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Pushes whole assignments to one agent over delta xDS. IO.
+
+An agent applies an assignment atomically, so it needs neither the ordering of types nor the tracking of each
+resource that Envoy does. The stream sends the difference from the last assignment, usually as one message.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import grpc
+
+from gtm.model.ids import Position
+from gtm.waiting import cancel_and_wait
+from gtm.xds.protocol.client_status import redact
+from gtm.xds.protocol.messages import SERVING_KEY, read_request
+from gtm.xds.protocol.subscription import NackDetails, Variant, XdsResponse
+from gtm.xds.resource import ASSIGNMENT, Resource, XdsSnapshot, changed_resources, removed_names
+from gtm.xds.server.response_cache import XdsResponseCache
+from gtm.xds.server.snapshot_cache import SnapshotCache, SnapshotWatch
+
+ACK_EVERY = 8
+"""Only every Nth assignment asks for an ACK, because an ACK costs the manager as much as the push. The next
+such assignment waits for that ACK, so a slow agent skips to the latest instead of building up a backlog."""
+
+Resources = Mapping[str, Mapping[str, Resource]]
+
+
+class AssignmentStream:
+    """Serves an agent that has the client feature `PUSH_FEATURE`. `run` raises as `XdsStream.run` does."""
+
+    def __init__(
+        self,
+        context: Any,
+        board: SnapshotCache,
+        watch: SnapshotWatch,
+        *,
+        serving: Callable[[], Position | None],
+        on_refusal: Callable[[NackDetails, str], None],
+        on_sent: Callable[[XdsResponse, float], None],
+        on_answer: Callable[[str, float], None],
+        renderings: XdsResponseCache,
+    ) -> None:
+        self._context = context
+        self._board = board
+        self._watch = watch
+        self._serving = serving
+        self._on_refusal = on_refusal
+        self._on_sent = on_sent
+        self._on_answer = on_answer
+        self._renderings = renderings
+        self._subscribed: list[str] = []
+        self._held: Resources = {}
+        self._sent = 0
+        self._unacked_since_s: float | None = None
+        self._opened_at_s = time.monotonic()
+        self._ended = ""
+
+    def end(self, reason: str) -> None:
+        """Make `run` raise ConnectionAbortedError with this reason."""
+        self._ended = reason
+        self._watch.wake.set()
+
+    async def run(self, first: Any) -> None:
+        """Serve until the agent disconnects. `first` is the request that was already read."""
+        reader = asyncio.create_task(self._read(first))
+        try:
+            while True:
+                await self._watch.wake.wait()
+                self._watch.wake.clear()
+                if self._ended:
+                    raise ConnectionAbortedError(self._ended)
+                if reader.done():
+                    return reader.result()
+                if self._watch.holding_back and not await self._accept():
+                    continue
+                snapshot = self._board.get(self._watch.view_name)
+                if snapshot is None:
+                    raise PermissionError("this client's configuration was withdrawn")
+                if not self._waits_for_ack:
+                    await self._push(snapshot)
+        finally:
+            await cancel_and_wait(reader)
+
+    @property
+    def _waits_for_ack(self) -> bool:
+        return self._unacked_since_s is not None and self._sent % ACK_EVERY == 0
+
+    async def _read(self, message: Any) -> None:
+        try:
+            while message is not grpc.aio.EOF:
+                self._take(message)
+                message = await self._context.read()
+        finally:
+            self._watch.wake.set()
+
+    def _take(self, message: Any) -> None:
+        request = read_request(message, Variant.DELTA)
+        kind = request.type_url
+        if ASSIGNMENT not in self._subscribed:
+            held = {name: Resource(kind, name, each, b"") for name, each in request.initial_versions.items()}
+            self._held = {**self._held, kind: held}
+            self._subscribed = list(self._held)
+            self._watch.wake.set()
+            return
+        if request.error is not None:
+            self._on_refusal(NackDetails(message=redact(request.error), version="", resources={}), kind)
+        if request.nonce and self._unacked_since_s is not None:
+            if self._waits_for_ack:
+                self._watch.wake.set()
+            self._on_answer(kind, time.monotonic() - self._unacked_since_s)
+            self._unacked_since_s = None
+
+    async def _accept(self) -> bool:
+        """Start serving once the agent has subscribed and a suitable assignment exists."""
+        is_ready = ASSIGNMENT in self._subscribed and self._board.get(self._watch.view_name) is not None
+        position = self._serving() if is_ready else None
+        if position is None:
+            return False
+        self._board.accept(self._watch)
+        await self._context.send_initial_metadata(((SERVING_KEY, str(position)),))
+        return True
+
+    async def _push(self, snapshot: XdsSnapshot) -> None:
+        due_at_s = max(self._board.changed_at_s(self._watch.view_name), self._opened_at_s)
+        nonce = "" if self._sent % ACK_EVERY else str(self._sent)
+        responses = _differences(self._subscribed, self._held, snapshot, nonce)
+        self._held = snapshot.resources
+        if not responses:
+            return
+        self._sent += 1
+        if nonce:
+            self._unacked_since_s = time.monotonic()
+        # Protobuf merges concatenated messages. Removed names have no type URL, so they are sent separately.
+        joined = []
+        for response in responses:
+            content = self._renderings.render(response, Variant.DELTA, with_ttl=False)
+            if response.removed:
+                await self._context.write(content)
+            else:
+                joined.append(content)
+        await self._context.write(b"".join(joined))
+        age_s = time.monotonic() - due_at_s
+        for response in responses:
+            self._on_sent(response, age_s)
+
+
+def _differences(kinds: list[str], held: Resources, snapshot: XdsSnapshot, nonce: str) -> list[XdsResponse]:
+    """Return a response for each type that differs, and then the marker. Return none if nothing differs."""
+    found, version, resources = [], str(snapshot.position), snapshot.resources
+    for kind in kinds:
+        if (new := resources.get(kind)) is (old := held.get(kind)) or kind == ASSIGNMENT:
+            continue
+        changed, removed = changed_resources(old or {}, new or {}), removed_names(old or {}, new or {})
+        if changed or removed:
+            updates, gone = tuple(changed.values()), tuple(sorted(removed))
+            found.append(
+                XdsResponse(type_url=kind, nonce="", version=version, resources=updates, removed=gone)
+            )
+    marker = snapshot.of(ASSIGNMENT)
+    if found or changed_resources(held.get(ASSIGNMENT, {}), marker):
+        found.append(
+            XdsResponse(type_url=ASSIGNMENT, nonce=nonce, version=version, resources=(*marker.values(),))
+        )
+    return found

@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prepares the input that all clusters' assignments share for one plan, and compares two of them. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.plan import Liveness, RoutingPlan, SourceKind
+from gtm.model.world import World
+from gtm.xds.resources.route.client_locality import ClientAddressRanges
+from gtm.xds.translator.drained_clusters import fully_drained_clusters
+from gtm.xds.translator.priorities import (
+    GatewaysByCluster,
+    ServicePeers,
+    gateway_addresses_by_cluster,
+    make_peer_lookup,
+    resolve_service_peers,
+)
+from gtm.xds.translator.scoping import Scopes
+from gtm.xds.translator.service_imports import Imports, next_imports
+from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
+from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class TranslationInput:
+    """The input for building assignments: one plan and the configuration that all clusters share.
+
+    A service's `ways` stays the same object while its shares are unchanged for all callers. `drained` lists
+    the clusters that an operator has fully drained.
+    """
+
+    catalog: Catalog
+    reports: Reports
+    plan: RoutingPlan
+    doors: GatewaysByCluster
+    ways: Mapping[ServiceKey, ServicePeers]
+    drained: frozenset[ClusterName]
+    imports: Imports
+    splits: SubsetSplits | None = None
+    scopes: Scopes | None = None
+    token: object = field(default_factory=object, init=False)
+    """Identifies this input without keeping its plan alive."""
+    _replanned: dict[object, list[ServiceKey] | None] = field(default_factory=dict, init=False)
+
+    def replanned_since(self, before: "TranslationInput") -> list[ServiceKey] | None:
+        """Return the services whose shares or peers differ from `before`, or None if anything else does.
+
+        The result is computed once for all clusters whose assignments were built from `before`.
+        """
+        if before.token not in self._replanned:
+            self._replanned[before.token] = (
+                [key for key, found in self.ways.items() if before.ways[key] is not found]
+                if _same_config(before, self)
+                else None
+            )
+        return self._replanned[before.token]
+
+
+def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
+    old, new = before.imports.bases, after.imports.bases
+    return (
+        before.catalog is after.catalog
+        and before.scopes is after.scopes
+        and before.splits is after.splits
+        and before.drained == after.drained
+        and before.imports.resources is after.imports.resources
+        # A scoped cluster gets the imports of the services that it reports, even if they are hidden from it.
+        and old.keys() == new.keys()
+        and all(one is old[key] or set(one.reports) == set(old[key].reports) for key, one in new.items())
+    )
+
+
+def prepare_translation(
+    world: World,
+    plan: RoutingPlan,
+    before: TranslationInput | None = None,
+    territory: ClientAddressRanges | None = None,
+) -> TranslationInput:
+    """Prepare the translation input for a plan. Parts that are unchanged from `before` keep their identity.
+
+    `territory` is the result of a file-based client map.
+    """
+    doors = (
+        before.doors
+        if before and before.plan.clusters == plan.clusters
+        else gateway_addresses_by_cluster(plan)
+    )
+    catalog = read_catalog(
+        world, before.catalog if before else None, before.reports if before else {}, territory
+    )
+    doors = before.doors if before and before.doors == doors else doors
+    return TranslationInput(
+        catalog=catalog,
+        reports=world.services,
+        plan=plan,
+        doors=doors,
+        ways=_resolve_peers(catalog, plan, doors, before),
+        drained=fully_drained_clusters(world, plan.plan_time),
+        splits=read_subset_splits(catalog, plan, before.splits if before else None),
+        scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
+        imports=next_imports(
+            world,
+            {key: parts.policy for key, parts in catalog.services.items()},
+            frozenset(catalog.places),
+            frozenset(name for name, one in plan.clusters.items() if one.liveness is Liveness.LOST),
+            before.imports if before else Imports(),
+        ),
+    )
+
+
+def _resolve_peers(
+    catalog: Catalog, plan: RoutingPlan, doors: GatewaysByCluster, before: TranslationInput | None
+) -> dict[ServiceKey, ServicePeers]:
+    """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
+    same = before if before is not None and before.catalog.places == catalog.places else None
+    old, known = (same.ways, same.catalog.services) if same is not None else ({}, {})
+    moved: set[ClusterName] = set()
+    if same is not None and same.doors is not doors:
+        moved = {name for name in {*same.doors, *doors} if same.doors.get(name) != doors.get(name)}
+    found, behind = {}, make_peer_lookup(catalog.places, doors)
+    for key, parts in catalog.services.items():
+        if parts.policy.outside is not None:
+            continue
+        planned, was = plan.services.get(parts.name), old.get(key)
+        if (
+            was is None
+            or was.planned is not planned
+            or known.get(key) is not parts
+            or (moved and not moved.isdisjoint(parts.peers))
+        ):
+            was = None
+        found[key] = was or resolve_service_peers(planned, parts.peers, behind)
+    return found
+
+
+def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInput) -> frozenset[ClusterName]:
+    """Return the clusters whose routes lost a target. They get their new assignments first."""
+    found = set()
+    for key, ways in after.ways.items():
+        old = before.ways.get(key)
+        if old is None or old is ways or old.planned is None or ways.planned is None:
+            continue
+        for was, now in zip(old.planned.routes, ways.planned.routes, strict=False):
+            if was.targets is now.targets or was.source != now.source:
+                continue
+            if {each.cluster for each in was.targets} - {each.cluster for each in now.targets}:
+                found.add(now.source)
+    return frozenset(source.name for source in found if source.kind is SourceKind.CLUSTER)
