@@ -227,8 +227,9 @@ class AgentSettings(SettingsPart):
     etcd: EtcdSettings
     """Connection to etcd."""
     managers: tuple[DialAddress, ...] = ()
-    """`host:port` of each manager's xDS listener. If one fails, the agent tries the next. Required for
-    imports and for gateways that gtm configures.
+    """`host:port` of each manager's xDS listener, or of load balancers in front of them. Agents spread
+    over the managers, and try the next if one fails. Required for imports and for gateways that gtm
+    configures.
     """
     xds: StreamListenSettings | None = None
     """xDS listener for this cluster's gateways. Required if gtm configures a gateway."""

@@ -22,6 +22,7 @@ from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.spiffe_id import gateway_id, gateway_server_name
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.model.document import GlobalService
+from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.model.vote import Heartbeat
 from gtm.store import keys
@@ -63,7 +64,8 @@ class Crowd:
                 connected_round=number,
                 wall_time_s=time.time(),
             )
-            await _put(store, {keys.heartbeat(name): beat for name in self._names})
+            with suppress(StoreUnavailable):  # as an agent does, try again with the next heartbeat
+                await _put(store, {keys.heartbeat(name): beat for name in self._names})
             await asyncio.sleep(BEAT_EVERY_S)
 
     @asynccontextmanager

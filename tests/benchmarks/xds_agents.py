@@ -33,12 +33,14 @@ from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.health.write_order import rank_by_affinity
 from gtm.manager.outputs.xds import KEEP_AFTER_DISCONNECT_S
 from gtm.model.document import Witness
+from gtm.model.errors import GtmError
 from gtm.model.ids import Position, ServiceKey
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
 from gtm.telemetry.log import configure_logging
 from gtm.telemetry.responsive import tune_interpreter_for_latency
+from gtm.waiting import cancel_and_wait
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.resource import ASSIGNMENT, ENDPOINT, XdsSnapshot
 from gtm.xds.resources.names import MARKER, egress_cluster
@@ -47,7 +49,7 @@ from tests.benchmarks.crowd import Crowd
 from tests.benchmarks.latency import quantile
 from tests.benchmarks.routing_worlds import Size
 from tests.integration.manager.stage import Node, Stage, open_stage, started
-from tests.support.waiting import until
+from tests.support.waiting import until, until_answered
 from tests.upgrade.release import CURRENT, Release, old_release
 
 EXPORTERS = 10
@@ -141,7 +143,7 @@ class Fleet:
 
 @asynccontextmanager
 async def open_fleet(folder: Path, agents: int, services: int, count: int) -> AsyncIterator[Fleet]:
-    """So many clusters with beating hearts, whose agents ask for their manager already."""
+    """Write the clusters and services to a new etcd, and keep their heartbeats alive."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     crowd = Crowd(Size(services=services, clusters=agents, presence=EXPORTERS / agents))
@@ -154,10 +156,9 @@ async def open_fleet(folder: Path, agents: int, services: int, count: int) -> As
             witness = Witness.model_validate({"metadata": {"name": each.name}, "spec": spec})
             await stage.store.commit((), [Put(keys.document(witness.key), encode(witness))])
         await crowd.settle(stage.store)
-        living = [group.create_task(crowd.beat(stage.store)), group.create_task(lines.follow())]
+        beating = group.create_task(crowd.beat(stage.store))
         yield Fleet(stage, managers, crowd, lines)
-        for task in living:
-            task.cancel()
+        beating.cancel()
 
 
 def _used(pid: int) -> dict[str, float]:
@@ -166,12 +167,22 @@ def _used(pid: int) -> dict[str, float]:
     return {metric.name: metric.samples[0].value for metric in metrics}
 
 
+async def _has_planned(stage: Stage, manager: Node) -> bool:
+    try:
+        return bool((await stage.ask(manager))["digests"]["assignments"])
+    except GtmError:
+        return False
+
+
 async def measure(fleet: Fleet, changes: int, release: Release, *, kill: bool) -> dict[str, float]:
     """Return the figures by name. CPU and memory are the busiest manager's."""
     exports, took_s, figures = fleet.exports(), [], {}
     async with AsyncExitStack() as stack:
         start = partial(started, env=release.environment)
         processes = [await stack.enter_async_context(start(each)) for each in fleet.managers]
+        for each in fleet.managers:
+            await until_answered(partial(_has_planned, fleet.stage, each), PATIENCE_S, 0.5)
+        stack.push_async_callback(cancel_and_wait, asyncio.create_task(fleet.agents.follow()))
         began_s = time.monotonic()
         figures["all_served_after_a_first_start_s"] = (
             max(await fleet.agents.arrivals(lambda _agent, _held: True)) - began_s

@@ -2,15 +2,17 @@
 """A TCP proxy on loopback whose connections can be cut, stalled or made deaf in one direction."""
 
 import asyncio
+import itertools
 from typing import Self
 
 
 class TcpProxy:
-    """Forwards 127.0.0.1:`port` to a target. An async context manager."""
+    """Forwards 127.0.0.1:`port` to the targets in turn. An async context manager."""
 
-    def __init__(self, target: str) -> None:
-        host, _, port = target.rpartition(":")
-        self._target = (host, int(port))
+    def __init__(self, *targets: str) -> None:
+        self._targets = itertools.cycle(
+            (host, int(port)) for host, _, port in (t.rpartition(":") for t in targets)
+        )
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._flows = asyncio.Event()
@@ -75,7 +77,7 @@ class TcpProxy:
             return
         self.connections += 1
         try:
-            up_reader, up_writer = await asyncio.open_connection(*self._target)
+            up_reader, up_writer = await asyncio.open_connection(*next(self._targets))
         except OSError:
             writer.transport.abort()
             return

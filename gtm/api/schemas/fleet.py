@@ -99,7 +99,7 @@ class GatewayRow(Struct):
     wanted: str
     """The digest of the configuration that its agent wants applied."""
     assignment: str
-    """The digest of this manager's assignment for the cluster, or empty if there is none."""
+    """The digest of this manager's assignment for the cluster, or empty if this manager builds none."""
     since_s: float
     """The Unix time at which this state began, by the agent's clock, or 0 if unknown."""
     remaining: dict[str, SideTraffic]
@@ -236,7 +236,7 @@ class Digests(Struct):
     table: str | None
     """The digest of the DNS answer table, or null without the DNS role."""
     assignments: dict[str, str]
-    """The digests of the agents' assignments, by cluster. Empty without the xDS role."""
+    """The digests of the assignments that this manager builds, by cluster. Empty without the xDS role."""
 
 
 class Status(Struct):

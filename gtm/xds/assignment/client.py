@@ -135,14 +135,12 @@ class AssignmentClient:
         failures = 0
         targets = deque(self._targets)
         while True:
-            target = targets[0]
-            patience_s = self._patience_s(failures)
-            ended = await self._try(target, on_assignment, held, patience_s)
+            target, ended = await self._try(targets[0], on_assignment, held, self._patience_s(failures))
             served = self._status.connected and ended not in _BACKOFF_ENDINGS
             failures = 0 if served else failures + 1
             self._attempts.labels(ended).inc()
             if self._status.connected:
-                targets = deque(self._rebalancer.takeover_order(self._status.target))
+                targets = deque(self._rebalancer.takeover_order(target))
             else:
                 targets.rotate(-1)
             self._note(connected=False)
@@ -157,8 +155,8 @@ class AssignmentClient:
         on_assignment: Callable[[XdsSnapshot], None],
         held: Callable[[], Position | None],
         patience_s: float,
-    ) -> str:
-        """Run one stream to its end, and return the metric label for the reason that it ended."""
+    ) -> tuple[str, str]:
+        """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
         try:
             connection: Connection | None = Connection(target, self._connect(target))
@@ -179,7 +177,7 @@ class AssignmentClient:
             self._held = None
             ended, reason = "torn", error
         _log.warning("manager lost", target=target, ended=ended, reason=str(reason))
-        return ended
+        return target, ended
 
     async def _follow_until_moved(
         self,

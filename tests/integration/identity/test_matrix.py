@@ -106,7 +106,7 @@ def _careless(chain: Path, key: Path) -> ssl.SSLContext:
 
 
 async def _asks(url, chain, key, name="localhost", host="localhost", starting=False) -> bool:
-    """Return whether the request succeeds. A gateway that is `starting` may still lack routes or endpoints."""
+    """Return whether the request succeeds. A `starting` gateway may still lack routes or endpoints."""
     try:
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(20)) as session,

@@ -294,7 +294,7 @@ class Follower:
 
 @asynccontextmanager
 async def agent(
-    stage: Stage, cluster: str, nodes: Sequence[Node], held: Position | None = None
+    stage: Stage, cluster: str, nodes: Sequence[Node], held: Position | None = None, **options: Any
 ) -> AsyncIterator[Follower]:
     """Follows a cluster's assignment as its agent does."""
     identity = stage.pki.agent(cluster)
@@ -304,6 +304,7 @@ async def agent(
         "manager.gtm.internal",
         f"agent-{cluster}",
         CollectorRegistry(),
+        **options,
     )
     taken: list[XdsSnapshot] = []
     task = asyncio.create_task(client.run(taken.append, lambda: taken[-1].position if taken else held))

@@ -52,7 +52,10 @@ class StatusLog:
 class Harness:
     """One server at a time over one board."""
 
-    def __init__(self, admission: AdmissionRate | None = None, patience_s: float = ACK_TIMEOUT_S) -> None:
+    def __init__(
+        self, admission: AdmissionRate | None = None, patience_s: float = ACK_TIMEOUT_S, **options
+    ) -> None:
+        self._options = options
         self.patience_s = patience_s
         self.board = SnapshotCache()
         self.statuses = StatusLog()
@@ -108,6 +111,7 @@ class Harness:
             admission=self.admission,
             patience_s=self.patience_s,
             name="test",
+            **self._options,
         )
 
 
