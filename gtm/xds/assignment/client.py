@@ -147,7 +147,8 @@ class AssignmentClient:
             await asyncio.sleep(self._backoff.delay_s(failures // len(self._targets)))
 
     def _patience_s(self, failures: int) -> float:
-        return self._accept_timeouts.delay_s(failures // len(self._targets))
+        # It quadruples, because each attempt that times out wastes a handshake on a busy manager.
+        return self._accept_timeouts.delay_s(2 * (failures // len(self._targets)))
 
     async def _try(
         self,

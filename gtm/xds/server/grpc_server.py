@@ -188,7 +188,9 @@ class XdsServer:
 
     def disconnect_clients(self, reason: str) -> None:
         """End all streams with UNAVAILABLE, so that clients try another server. New streams are accepted."""
-        for streams in (self._agents, *self._streams.values()):
+        for agent in self._agents:
+            agent.end(reason)
+        for streams in self._streams.values():
             for stream in streams:
                 stream.end(reason)
 
