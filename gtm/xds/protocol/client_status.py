@@ -80,8 +80,9 @@ def stream_client_status(
 
 def merge_statuses(parts: Iterable[ClientStatus]) -> ClientStatus:
     """Merge the statuses of one client's streams. `parts` must be ordered oldest first."""
-    joined = ClientStatus(connected=False)
-    for part in parts:
+    rest = iter(parts)
+    joined = next(rest, None) or ClientStatus(connected=False)
+    for part in rest:
         joined = ClientStatus(
             connected=joined.connected or part.connected,
             acknowledged={**joined.acknowledged, **part.acknowledged},
