@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Times one endpoint change from its publication to 500 delta xDS clients, on gtm and on go-control-plane.
 
-    python -m tests.benchmarks.xds_fanout [--streams 500] [--rounds 5] [--pushes 20] [--endpoints 1]
+    python -m tests.benchmarks.xds_fanout [--streams 500] [--rounds 5] [--pushes 12] [--endpoints 1]
 
 Both servers get the same resources, changes and clients, and take turns in rounds. Each serves one snapshot
 to all clients, in plaintext, and may use every core. Each client has its own connection, subscribes to all
@@ -181,7 +181,7 @@ def run(arguments: Sequence[str] | None) -> dict[str, float]:
     parser.add_argument("--streams", type=int, default=500)
     parser.add_argument("--services", type=int, default=100)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--pushes", type=int, default=20, help="changes per round")
+    parser.add_argument("--pushes", type=int, default=12, help="changes per round")
     parser.add_argument("--endpoints", type=int, default=1, help="of the service that changes")
     parser.add_argument("--unshared", action="store_true", help="make gtm serialise for each stream")
     options = parser.parse_args(arguments)
