@@ -330,7 +330,8 @@ def test_a_table_of_another_shape_is_refused_whole() -> None:
         for _ in range(chance.randrange(1, 4)):
             damaged[chance.randrange(len(damaged))] = chance.randrange(256)
         damaged = damaged[: chance.randrange(len(damaged))] if chance.random() < 0.2 else damaged
-        LIBRARY.gtm_take(loop._server, bytes(damaged), len(damaged), 7)
+        table = bytes(damaged)  # C points into these bytes until the next gtm_take
+        LIBRARY.gtm_take(loop._server, table, len(table), 7)
         loop.answer(some_query(chance, HOSTS[0]), ip_address(HOSTS[0]).packed, NOW)
         LIBRARY.gtm_take(loop._server, None, 0, 0)
 
