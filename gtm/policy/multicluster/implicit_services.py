@@ -15,6 +15,7 @@ from zlib import crc32
 from immutables import Map
 from pydantic import ValidationError
 
+from gtm.model.changes import changed_keys
 from gtm.model.document import Document, GlobalService
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.multicluster_service import Export
@@ -67,7 +68,11 @@ def add_implicit_services(world: World, before: ImplicitServices) -> ImplicitSer
     written = before.written is world.documents and before.first is world.created
     if written and before.services is world.services:
         return before
-    found = dict(_exported(world, before.found))
+    found = dict(before.found) if written else {}
+    changed = changed_keys(world.services, before.services) if written else world.services.keys()
+    for key in changed:
+        found.pop(key, None)
+    found.update(_exported(world, changed, before.found))
     if written and found == before.found:
         made, documents, created = before.made, before.documents, before.created
     else:
@@ -93,12 +98,12 @@ def is_implied(document: Document) -> bool:
 
 
 def _exported(
-    world: World, before: Mapping[ServiceKey, _ExportedService]
+    world: World, keys: Iterable[ServiceKey], before: Mapping[ServiceKey, _ExportedService]
 ) -> Iterator[tuple[ServiceKey, _ExportedService]]:
-    """Yield exported services that have no GlobalService. Reuse results whose reports are unchanged."""
-    for key, reports in world.services.items():
-        known = before.get(key)
-        if DocumentKey("GlobalService", key.namespace, key.name) in world.documents:
+    """Yield those services that are exported and have no GlobalService. Reuse unchanged results."""
+    for key in keys:
+        reports, known = world.services.get(key), before.get(key)
+        if reports is None or DocumentKey("GlobalService", key.namespace, key.name) in world.documents:
             continue
         if known is not None and known.reports is reports:
             yield key, known

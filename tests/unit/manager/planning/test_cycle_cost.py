@@ -75,6 +75,11 @@ def test_time_and_load_cost_the_same_with_any_number_of_services(change) -> None
     assert _cycle_lines(_fleet(MANY), change) == _cycle_lines(_fleet(FEW), change)
 
 
+def test_one_report_costs_the_same_with_any_number_of_services() -> None:
+    many, few = (_with_implicit_service(_fleet(count)) for count in (MANY, FEW))
+    assert _cycle_lines(many, partial(_report, healthy=0)) == _cycle_lines(few, partial(_report, healthy=0))
+
+
 def test_an_implicit_service_does_not_make_each_cycle_sort_all_resources() -> None:
     many, few = (_with_implicit_service(_fleet(count)) for count in (MANY, FEW))
     assert _cycle_lines(many, _tick) == _cycle_lines(few, _tick)
