@@ -6,7 +6,7 @@
 
 etcd and `gtm serve` are real. Each agent is a real assignment client with its own cluster's identity; all run
 in this process. Each service runs in ten clusters. A change removes one service's endpoints in one cluster,
-which changes every assignment, and the next change follows once all agents have it. Finally the first manager
+and the next change follows once every agent that routed there has its new assignment. Finally the first manager
 is killed and a service changes. With one manager it is started again, and otherwise the others take over.
 
 `--compare` runs release 0.1.0, one manager and two managers in turn.
@@ -92,15 +92,17 @@ class Agents:
     def _position(self, name: str) -> Position | None:
         return self.held[name].position if name in self.held else None
 
-    async def arrivals(self, fits: Callable[[str, XdsSnapshot], bool]) -> list[float]:
-        """When each agent came to hold an assignment that fits, on the monotonic clock."""
-        found: dict[str, float] = {}
+    async def arrivals(self, fits: Callable[[XdsSnapshot], bool]) -> list[float]:
+        """Wait until every assignment fits. Return the monotonic arrival times of those that had to change."""
+        waiting = {name for name in self._clients if name not in self.held or not fits(self.held[name])}
+        found = []
         async with asyncio.timeout(PATIENCE_S):
-            while len(found) < len(self._clients):
+            while waiting:
                 name = await self._news.get()
-                if name not in found and fits(name, self.held[name]):
-                    found[name] = self._taken_at_s[name]
-        return list(found.values())
+                if name in waiting and fits(self.held[name]):
+                    waiting.remove(name)
+                    found.append(self._taken_at_s[name])
+        return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,20 +120,17 @@ class Fleet:
             for service, reports in sorted(self.crowd.world.services.items()):
                 yield service, sorted(reports)[turn]
 
-    async def fail(self, service: ServiceKey, cluster: str) -> Callable[[str, XdsSnapshot], bool]:
-        """Report that no endpoint is well; returns what tells an agent's assignment that has heard of it."""
-        name = egress_cluster(service)
-        before = {agent: held.of(ENDPOINT)[name] for agent, held in self.agents.held.items()}
+    async def fail(self, service: ServiceKey, cluster: str) -> asyncio.Task[list[float]]:
+        """Report that no endpoint is healthy. The task returns when the affected agents have heard of it."""
+        name, peer = egress_cluster(service), f"@{cluster}".encode()
+        heard = asyncio.create_task(
+            self.agents.arrivals(lambda held: peer not in held.of(ENDPOINT)[name].body)
+        )
         report = self.crowd.world.services[service][cluster]
         parts = tuple(msgspec.structs.replace(part, healthy=0) for part in report.localities)
         value = encode(msgspec.structs.replace(report, localities=parts))
         await self.stage.store.commit((), [Put(keys.service_report(cluster, service), value)])
-
-        def has_heard(agent: str, held: XdsSnapshot) -> bool:
-            now = held.of(ENDPOINT)[name]
-            return now != before[agent] and f"@{cluster}".encode() not in now.body
-
-        return has_heard
+        return heard
 
     async def astray(self, managers: list[Node]) -> list[str]:
         """Return the agents whose assignments differ from the managers'."""
@@ -185,7 +184,7 @@ async def measure(fleet: Fleet, changes: int, release: Release, *, kill: bool) -
         stack.push_async_callback(cancel_and_wait, asyncio.create_task(fleet.agents.follow()))
         began_s = time.monotonic()
         figures["all_served_after_a_first_start_s"] = (
-            max(await fleet.agents.arrivals(lambda _agent, _held: True)) - began_s
+            max(await fleet.agents.arrivals(lambda _held: True)) - began_s
         )
         await until(fleet.agents.are_balanced, PATIENCE_S)
         if len(processes) > 1:
@@ -194,19 +193,19 @@ async def measure(fleet: Fleet, changes: int, release: Release, *, kill: bool) -
         astray = await fleet.astray(fleet.managers)
         before, own_s = [_used(each.pid) for each in processes], time.process_time()
         for _ in range(changes):
-            has_heard = await fleet.fail(*next(exports))
+            heard = await fleet.fail(*next(exports))
             began_s = time.monotonic()
-            took_s += [at_s - began_s for at_s in await fleet.agents.arrivals(has_heard)]
+            took_s += [at_s - began_s for at_s in await heard]
         after, own_s = [_used(each.pid) for each in processes], time.process_time() - own_s
         astray += await fleet.astray(fleet.managers)
         if kill:
             processes[0].kill()
             await processes[0].wait()
-            has_heard = await fleet.fail(*next(exports))
+            heard = await fleet.fail(*next(exports))
             if len(processes) == 1:
                 await stack.enter_async_context(start(fleet.managers[0]))
             began_s = time.monotonic()
-            figures["all_served_after_a_kill_s"] = max(await fleet.agents.arrivals(has_heard)) - began_s
+            figures["all_served_after_a_kill_s"] = max(await heard, default=began_s) - began_s
             astray += await fleet.astray(fleet.managers[1:] or fleet.managers)
     cpu = "process_cpu_seconds"
     return figures | {

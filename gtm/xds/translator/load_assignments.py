@@ -78,9 +78,14 @@ def _planned_assignments(
 
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
-    places, ways = edition.catalog.places, edition.ways[key]
-    whole = serialised_localities(ways, cluster, places)
+    places, ways, parts = edition.catalog.places, edition.ways[key], edition.catalog.services[key]
+    every = bool(parts.policy.sessions)  # a session may be pinned to any cluster
+    whole = serialised_localities(ways, cluster, places, all_fallbacks=every)
     yield _shared_load_assignment(names.egress_cluster(key), tuple(whole))
-    for one in edition.catalog.services[key].narrower:
-        fit = serialised_localities(ways, cluster, places, one.unfit) if one.unfit else whole
+    for one in parts.narrower:
+        fit = (
+            serialised_localities(ways, cluster, places, one.unfit, all_fallbacks=every)
+            if one.unfit
+            else whole
+        )
         yield _shared_load_assignment(one.egress.name, tuple(fit))

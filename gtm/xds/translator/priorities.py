@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Converts a route in the plan to the priority levels of a load assignment, keeping its shares.
 
-Priority 0 holds the targets, and each fallback gets its own priority. If the route omits the local cluster,
-it is added last, so that an isolated gateway still serves its local endpoints. Only force-down removes it.
+Priority 0 holds the targets, and the best fallbacks get a priority each. If the route omits the local
+cluster, it is added last, so that an isolated gateway still serves its local endpoints. Only force-down
+removes it.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, lru_cache
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -31,6 +33,11 @@ from gtm.xds.resources.cluster.endpoints import (
 _FALLBACK = Reason.FALLBACK
 _MAX_LEVELS = 120
 """Envoy supports priorities 0 to 128."""
+MAX_FALLBACKS = 6
+"""Peers that a gateway keeps as fallbacks of one service. Each costs about 20 KiB in Envoy, and the plan
+replaces those that fail."""
+_FIRST_FALLBACKS = 3
+"""These are always kept, because a request is retried up to three times."""
 
 Priorities = Sequence[Sequence[WeightedLocality]]
 Places = Mapping[ClusterName, Locality]
@@ -69,7 +76,12 @@ def resolve_service_peers(
 
 
 def serialised_localities(
-    ways: ServicePeers, cluster: ClusterName, places: Places, unfit: Collection[ClusterName] = ()
+    ways: ServicePeers,
+    cluster: ClusterName,
+    places: Places,
+    unfit: Collection[ClusterName] = (),
+    *,
+    all_fallbacks: bool = False,
 ) -> Sequence[bytes]:
     """Return a service's serialised localities for callers in `cluster`, without the `unfit` peers."""
     own = local_cluster_locality(places.get(cluster, Locality()).region)
@@ -80,11 +92,30 @@ def serialised_localities(
         route = _replace_unfit_targets(route, {*ways.peers, cluster}.difference(unfit))
     reached = {name: one for name, one in ways.peers.items() if name not in unfit} if unfit else ways.peers
     reached = {**reached, cluster: own}
+    if len(route.fallbacks) > MAX_FALLBACKS and not all_fallbacks:
+        route = _limit_fallbacks(route, cluster, reached, places)
     found = _priorities_fast_path(route, cluster, reached) if not ways.shares_doors else None
     if found is not None:
         return found
     levels = _priorities(route, cluster, reached)
     return serialise_localities(deduplicate_addresses(levels) if ways.shares_doors else levels)
+
+
+def _limit_fallbacks(
+    route: Route, cluster: ClusterName, reached: Collection[ClusterName], places: Places
+) -> Route:
+    """Keep the local cluster and `MAX_FALLBACKS` peers, in the plan's order.
+
+    After the first few, the best peer of each further region is preferred, so that the loss of a region
+    leaves a gateway with fallbacks even while no manager can send it others.
+    """
+    peers = [each.cluster for each in route.fallbacks if each.cluster in reached and each.cluster != cluster]
+    by_region: dict[str, ClusterName] = {}
+    for name in peers:
+        by_region.setdefault(places[name].region if name in places else "", name)
+    preferred = dict.fromkeys((*peers[:_FIRST_FALLBACKS], *by_region.values(), *peers))
+    kept = {cluster, *islice(preferred, MAX_FALLBACKS)}
+    return replace(route, fallbacks=tuple([each for each in route.fallbacks if each.cluster in kept]))
 
 
 def _replace_unfit_targets(route: Route, fit: Collection[ClusterName]) -> Route:

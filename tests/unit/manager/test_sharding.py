@@ -142,7 +142,7 @@ async def test_a_takeover_of_many_agents_does_not_hold_up_a_failover_for_the_oth
         for name in (*guests, served):
             board.watch(assignment_view(name))
         await publish(next_cycle(cycle, health(0, 0, 0, world)))
-        assert built.index(served) <= 1
+        assert len(guests.intersection(built[: built.index(served)])) <= 1
         assert guests <= set(built)
 
 
