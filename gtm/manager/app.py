@@ -193,7 +193,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             self._board,
             cluster_of=self._cluster_of,
             managers=lambda: live_managers(self.world),
-            can_serve=self._can_take_over,
+            is_healthy=self._can_take_over,
+            serving=self._serving_position,
         )
         return XdsServer(
             self._board,
@@ -224,11 +225,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 return role[1]
         raise PermissionError(f"not an agent of {self._trust_domain} (presented: {spiffe_ids})")
 
-    def _can_take_over(self, cluster: str, held: Position | None) -> bool:
-        """Return whether an agent that another manager serves would lose nothing by moving here."""
-        if not self.connected or self._planner.fault or cluster in self._withheld_assignments():
-            return False
-        return self._serving_position(assignment_view(cluster), held) is not None
+    def _can_take_over(self, cluster: str) -> bool:
+        return self.connected and not self._planner.fault and cluster not in self._withheld_assignments()
 
     def _withheld_assignments(self) -> list[str]:
         return (

@@ -6,8 +6,8 @@
 
 etcd and `gtm serve` are real. Each agent is a real assignment client with its own cluster's identity; all run
 in this process. Each service runs in ten clusters. A change removes one service's endpoints in one cluster,
-and the next change follows once every agent that routed there has its new assignment. Finally the first manager
-is killed and a service changes. With one manager it is started again, and otherwise the others take over.
+and the next change follows once every agent that routed there has its new assignment. Finally the first
+manager is killed and a service changes. A single manager is started again; otherwise the others take over.
 
 `--compare` runs release 0.1.0, one manager and two managers in turn.
 """
@@ -31,7 +31,6 @@ from prometheus_client import CollectorRegistry, ProcessCollector
 
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.health.write_order import rank_by_affinity
-from gtm.manager.outputs.xds import KEEP_AFTER_DISCONNECT_S
 from gtm.model.document import Witness
 from gtm.model.errors import GtmError
 from gtm.model.ids import Position, ServiceKey
@@ -93,7 +92,7 @@ class Agents:
         return self.held[name].position if name in self.held else None
 
     async def arrivals(self, fits: Callable[[XdsSnapshot], bool]) -> list[float]:
-        """Wait until every assignment fits. Return the monotonic arrival times of those that had to change."""
+        """Wait until every assignment fits. Return the monotonic arrival times of those that changed."""
         waiting = {name for name in self._clients if name not in self.held or not fits(self.held[name])}
         found = []
         async with asyncio.timeout(PATIENCE_S):
@@ -131,6 +130,12 @@ class Fleet:
         value = encode(msgspec.structs.replace(report, localities=parts))
         await self.stage.store.commit((), [Put(keys.service_report(cluster, service), value)])
         return heard
+
+    async def has_dropped_guests(self) -> bool:
+        """Whether the managers build only their own and their standby assignments."""
+        built = [len((await self.stage.ask(each))["digests"]["assignments"]) for each in self.managers]
+        standby = sum(each.settings.xds.standby_assignments for each in self.managers)
+        return sum(built) <= len(self.agents.held) + standby
 
     async def astray(self, managers: list[Node]) -> list[str]:
         """Return the agents whose assignments differ from the managers'."""
@@ -189,7 +194,7 @@ async def measure(fleet: Fleet, changes: int, release: Release, *, kill: bool) -
         await until(fleet.agents.are_balanced, PATIENCE_S)
         if len(processes) > 1:
             figures["balanced_after_s"] = time.monotonic() - began_s
-            await asyncio.sleep(KEEP_AFTER_DISCONNECT_S)
+            await until_answered(fleet.has_dropped_guests, PATIENCE_S, 2)
         astray = await fleet.astray(fleet.managers)
         before, own_s = [_used(each.pid) for each in processes], time.process_time()
         for _ in range(changes):

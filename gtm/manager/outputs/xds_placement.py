@@ -2,7 +2,7 @@
 """Tells agents which managers they belong to, and prepares for an agent that is about to move here. IO."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import TypeAlias
 
 import grpc
 import msgspec
@@ -14,12 +14,14 @@ from gtm.model.ids import Position
 from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, Placement
 from gtm.xds.server.snapshot_cache import SnapshotCache
 
+_Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
+
 
 class PlacementService:
     """The manager's side of gtm.xds.assignment.placement.
 
-    `cluster_of` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError. `can_serve` says whether
-    this manager is following etcd and has a valid assignment for a cluster, at a position or later.
+    `cluster_of` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError. `is_healthy` says whether
+    this manager can keep a cluster's assignment current. `serving` is the same as for `XdsServer`.
     """
 
     def __init__(
@@ -29,24 +31,26 @@ class PlacementService:
         *,
         cluster_of: Callable[[tuple[str, ...]], str],
         managers: Callable[[], frozenset[str]],
-        can_serve: Callable[[str, Position | None], bool],
+        is_healthy: Callable[[str], bool],
+        serving: Callable[[str, Position | None], Position | None],
     ) -> None:
         self._name = name
         self._board = board
         self._cluster_of = cluster_of
         self._managers = managers
-        self._can_serve = can_serve
+        self._is_healthy = is_healthy
+        self._serving = serving
 
     def register(self, server: grpc.aio.Server) -> None:
         methods = {LOCATE: self._locate, PREPARE: self._prepare}
         handlers = {name: grpc.unary_unary_rpc_method_handler(method) for name, method in methods.items()}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
 
-    async def _locate(self, _request: bytes, context: Any) -> bytes:
+    async def _locate(self, _request: bytes, context: _Context) -> bytes:
         ranking = rank_by_affinity(self._managers(), await self._cluster(context))
         return msgspec.json.encode(Placement(manager=self._name, ranking=ranking))
 
-    async def _prepare(self, request: bytes, context: Any) -> bytes:
+    async def _prepare(self, request: bytes, context: _Context) -> bytes:
         """Wait until the agent can be served, or until its deadline cancels the call."""
         cluster = await self._cluster(context)
         try:
@@ -55,14 +59,16 @@ class PlacementService:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the position is not epoch.revision")
         watch = self._board.watch(assignment_view(cluster))
         try:
-            while not self._can_serve(cluster, held):
+            while self._is_healthy(cluster) and self._serving(watch.view_name, held) is None:
                 await watch.wake.wait()
                 watch.wake.clear()
         finally:
             self._board.release(watch)
+        if not self._is_healthy(cluster):
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "this manager cannot serve the cluster now")
         return b""
 
-    async def _cluster(self, context: Any) -> str:
+    async def _cluster(self, context: _Context) -> str:
         try:
             return self._cluster_of(peer_spiffe_ids_from_grpc(context))
         except PermissionError as error:

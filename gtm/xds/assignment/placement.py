@@ -8,7 +8,7 @@ a better one has its assignment ready. Managers that lack these calls keep their
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import grpc
 import msgspec
@@ -40,14 +40,17 @@ class Placement(msgspec.Struct, frozen=True, kw_only=True):
 
 class Connection(NamedTuple):
     target: str
-    channel: Any
+    channel: grpc.aio.Channel
 
 
 class Rebalancer:
     """Finds better managers among `targets`. `connect` opens a channel with a connection of its own."""
 
     def __init__(
-        self, targets: Sequence[str], connect: Callable[[str], Any], interval_s: float = CHECK_INTERVAL_S
+        self,
+        targets: Sequence[str],
+        connect: Callable[[str], grpc.aio.Channel],
+        interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
         self._targets = targets
         self._connect = connect

@@ -8,9 +8,9 @@ resource that Envoy does. The stream sends the difference from the last assignme
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from typing import Any
 
 import grpc
+from google.protobuf.message import Message
 
 from gtm.model.ids import Position
 from gtm.waiting import cancel_and_wait
@@ -33,7 +33,7 @@ class AssignmentStream:
 
     def __init__(
         self,
-        context: Any,
+        context: "grpc.aio.ServicerContext[Message, bytes]",
         board: SnapshotCache,
         watch: SnapshotWatch,
         *,
@@ -63,7 +63,7 @@ class AssignmentStream:
         self._ended = reason
         self._watch.wake.set()
 
-    async def run(self, first: Any) -> None:
+    async def run(self, first: Message) -> None:
         """Serve until the agent disconnects. `first` is the request that was already read."""
         reader = asyncio.create_task(self._read(first))
         try:
@@ -88,7 +88,7 @@ class AssignmentStream:
     def _waits_for_ack(self) -> bool:
         return self._unacked_since_s is not None and self._sent % ACK_EVERY == 0
 
-    async def _read(self, message: Any) -> None:
+    async def _read(self, message: Message) -> None:
         try:
             while message is not grpc.aio.EOF:
                 self._take(message)
@@ -96,7 +96,7 @@ class AssignmentStream:
         finally:
             self._watch.wake.set()
 
-    def _take(self, message: Any) -> None:
+    def _take(self, message: Message) -> None:
         request = read_request(message, Variant.DELTA)
         kind = request.type_url
         if ASSIGNMENT not in self._subscribed:

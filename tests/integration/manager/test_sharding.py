@@ -34,20 +34,12 @@ async def follows_a_change(stage, line, healthy):
     await until(lambda: line.taken[-1].position.revision >= revision)
 
 
-@pytest.fixture
-def prepared(monkeypatch):
-    """Whether each of the agent's requests to prepare for a move succeeded."""
-    results, call = [], placement._call
-
-    async def noted(connection, method, request):
-        response = await call(connection, method, request)
-        if method == placement.PREPARE:
-            results.append(response is not None)
-        return response
-
-    monkeypatch.setattr(placement, "_call", noted)
-    monkeypatch.setattr(placement, "_CALL_TIMEOUT_S", 1.0)
-    return results
+async def stays_through_two_searches(line, door):
+    """Open the way to the first-ranked manager, and check that the agent looks at it but stays."""
+    await line.first()
+    served, before, door.refuse = line.client.status, door.connections, False
+    await until(lambda: door.connections > before + 2)
+    assert line.client.status == served
 
 
 async def test_an_agent_moves_to_a_new_manager_and_the_next_ranked_one_takes_over(stage):
@@ -80,7 +72,7 @@ async def test_an_agent_finds_its_manager_behind_a_load_balancer(stage):
             await follows_a_change(stage, line, 0)
 
 
-async def test_an_agent_does_not_move_to_a_manager_that_has_lost_etcd(stage, prepared):
+async def test_an_agent_does_not_move_to_a_manager_that_has_lost_etcd(stage):
     async with TcpProxy(stage.etcd.endpoints[0]) as link, AsyncExitStack() as stack:
         owner = manager(stage, OWNER, etcd={"endpoints": [link.endpoint], "request_timeout": "1s"})
         second = manager(stage, SECOND)
@@ -92,26 +84,23 @@ async def test_an_agent_does_not_move_to_a_manager_that_has_lost_etcd(stage, pre
         door.refuse = True
         targets = [replace(owner, xds=door.endpoint), second]
         line = await stack.enter_async_context(agent(stage, "us", targets, rebalance_s=0.05))
-        await line.first()
-        served, door.refuse = line.client.status, False
-        await until(lambda: len(prepared) > 1)
+        await stays_through_two_searches(line, door)
         await follows_a_change(stage, line, 0)
-        assert not any(prepared)
-        assert line.client.status == served
         link.flow()
         await until(lambda: line.client.status.target == door.endpoint)
 
 
-async def test_an_agent_does_not_move_to_a_manager_that_cannot_build_for_it(stage, prepared, monkeypatch):
+async def test_an_agent_does_not_move_to_a_manager_that_cannot_build_for_it(stage):
     owner, second = manager(stage, OWNER, witness={"heartbeat": "1s"}), manager(stage, SECOND)
-    async with running(second) as other, agent(stage, "us", [owner, second], rebalance_s=0.05) as line:
-        await line.first()
-        monkeypatch.setattr(xds, "build_assignment", lambda *_: (None, ("a bug",)))
-        async with running(owner):
-            await until(lambda: len(prepared) > 1)
+    async with running(second) as other, running(owner) as own, TcpProxy(owner.xds) as door:
+        door.refuse = True
+        own._assignments._build_one = lambda *_: (None, ("a bug",))
+        async with agent(stage, "us", [replace(owner, xds=door.endpoint), second], rebalance_s=0.05) as line:
+            await line.first()
+            await follows_a_change(stage, line, 0)
+            await until(lambda: OWNER in other.world.heartbeats)
             await until(lambda: "us" in (other.world.heartbeats[OWNER].withheld_assignments or ()))
-            assert not any(prepared)
-            assert line.client.status.target == second.xds
+            await stays_through_two_searches(line, door)
 
 
 async def test_only_agents_may_ask_where_they_belong(stage):

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The manager's push stream, with the agent's real client."""
 
-import asyncio
-
 import pytest
 
 from gtm.model.ids import Position
@@ -52,14 +50,18 @@ async def test_an_agent_that_reconnects_gets_only_the_differences(manager):
     assert len(manager.seen) == 2
 
 
-async def test_a_stalled_agent_skips_to_the_latest_assignment(manager):
-    holder = Holder()
-    async with TcpProxy(manager.target) as link, following(new_client(link.endpoint), holder):
+async def test_a_stalled_agent_skips_to_the_latest_assignment_and_delays_no_other(manager):
+    holder, other = Holder(), Holder()
+    async with (
+        TcpProxy(manager.target) as link,
+        following(new_client(link.endpoint), holder),
+        following(new_client(manager.target), other),
+    ):
         await holder.until(at(1))
         link.stall()
         for revision in range(2, 101):
             manager.board.publish(VIEW, assignment(revision, a=str(revision)))
-            await asyncio.sleep(0.001)
+            await other.until(at(revision))
         link.flow()
         await holder.until(at(100))
     assert len(holder.taken) <= 2 * ACK_EVERY + 1
