@@ -1,8 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """`make bench` reports each row as met, missed or not measured."""
 
+import json
+import subprocess
+import sys
+
 import pytest
 
+from tests.architecture.tree import ROOT
 from tests.benchmarks import targets
 
 
@@ -17,9 +22,8 @@ from tests.benchmarks import targets
         ("dns_tcp", "no gdnsd", "not measured: no gdnsd", 1),
     ],
 )
-def test_a_selected_row_gets_its_verdict(monkeypatch, capsys, row, result, verdict, code):
-    monkeypatch.setattr(targets, "measure", lambda _module: result)
-    assert targets.main([row]) == code
+def test_a_selected_row_gets_its_verdict(capsys, row, result, verdict, code):
+    assert targets.main([row], lambda _module: result) == code
     *_, header, line = capsys.readouterr().out.splitlines()
     assert line[header.index("Result") :] == verdict
 
@@ -32,7 +36,8 @@ def test_a_selected_row_gets_its_verdict(monkeypatch, capsys, row, result, verdi
         ("raise SystemExit(3)", "exited with 3"),
     ],
 )
-def test_a_module_returns_its_ratios_or_the_reason_for_its_failure(tmp_path, monkeypatch, body, result):
+def test_a_module_returns_its_ratios_or_the_reason_for_its_failure(tmp_path, body, result):
     (tmp_path / "example.py").write_text(f"def ratios():\n    {body}\n")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    assert targets.measure("example") == result
+    code = "import json, tests.benchmarks.targets as t; print(json.dumps(t.measure('example')))"
+    output = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, env={"PYTHONPATH": tmp_path})
+    assert json.loads(output) == result

@@ -15,7 +15,7 @@ import subprocess
 import sys
 import tempfile
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -92,7 +92,7 @@ def print_table(rows: Sequence[Row], results: Mapping[str, Result]) -> bool:
     return complete
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
+def main(arguments: Sequence[str] | None = None, run: Callable[[str], Result] = measure) -> int:
     known = sorted({name for row in ROWS for name in (row.key, row.module)})
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("names", nargs="*", help=f"rows or modules (default: all): {', '.join(known)}")
@@ -103,7 +103,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     results = {}
     for module in dict.fromkeys(row.module for row in rows):
         print(f"== {module}", flush=True)
-        results[module] = measure(f"tests.benchmarks.{module}")
+        results[module] = run(f"tests.benchmarks.{module}")
     return 0 if print_table(rows, results) else 1
 
 

@@ -7,41 +7,43 @@ The tests compare C with Python for plain, signed, rate-limited and TCP response
 """
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from unittest import mock
 
-import pytest
-
-from gtm.native.build import DNS_LOOP, Library, find_compiler
+from gtm.native.build import DNS_LOOP, PACKAGE, find_compiler
 from tests.fuzz.native_fuzz import FLAGS
 
 TESTS = sorted((Path(__file__).parents[1] / "property").glob("test_dns_native*.py"))
 
+# Imports the copy of gtm before pytest puts the repository on the path. The compiler and the fuzzer's
+# harness, which some tests start, must not inherit the sanitizer's settings.
+RUN_PYTEST = """
+import os, sys
+del os.environ["LD_PRELOAD"], os.environ["ASAN_OPTIONS"]
+sys.path.insert(0, sys.argv.pop(1))
+import gtm, pytest
+assert gtm.__file__.startswith(sys.path[0])
+sys.exit(pytest.main())
+"""
 
-def restart_with_sanitizer() -> None:
-    """Replace this process, because AddressSanitizer's runtime must be the first library that it loads."""
+
+def main() -> int:
+    """Test a copy of the package, so that no other process ever loads the instrumented library."""
     runtime = subprocess.check_output([find_compiler(), "-print-file-name=libasan.so"], text=True).strip()
     environment = {
         "LD_PRELOAD": runtime,
         "ASAN_OPTIONS": "detect_leaks=0",  # the interpreter does not free everything at exit
         "PYTHONMALLOC": "malloc",  # so that the buffers that Python passes to C are checked too
     }
-    os.execve(sys.executable, sys.orig_argv, os.environ | environment)
-
-
-def main() -> int:
-    if "libasan" not in os.environ.pop("LD_PRELOAD", ""):
-        restart_with_sanitizer()
-    del os.environ["ASAN_OPTIONS"]  # the fuzzer's harness, which one test starts, does check for leaks
     with tempfile.TemporaryDirectory() as directory:
-        library = Path(directory) / "loop.so"
-        DNS_LOOP.compile(library, flags=(*FLAGS, "-fPIC", "-shared"))
-        with mock.patch.object(Library, "path", return_value=library):
-            # A sanitizer ends the process, so pytest must not capture the descriptor that it reports to.
-            return pytest.main(["--capture=sys", *map(str, TESTS), *sys.argv[1:]])
+        copy = shutil.copytree(PACKAGE, Path(directory) / "gtm")
+        DNS_LOOP.compile(copy / DNS_LOOP.path().relative_to(PACKAGE), flags=(*FLAGS, "-fPIC", "-shared"))
+        # A sanitizer ends the process, so pytest must not capture the descriptor that it reports to.
+        command = [sys.executable, "-c", RUN_PYTEST, directory, "--capture=sys", *TESTS, *sys.argv[1:]]
+        return subprocess.run(command, env=os.environ | environment, check=False).returncode
 
 
 if __name__ == "__main__":
