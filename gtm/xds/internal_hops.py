@@ -18,8 +18,11 @@ from gtm.xds.resource import (
     ENDPOINT,
     LISTENER,
     Resource,
+    UpdatedResources,
     XdsSnapshot,
+    changed_resources,
     make_resource,
+    removed_names,
     resource_from_bytes,
 )
 from gtm.xds.resources import names
@@ -60,17 +63,28 @@ class InternalHops:
     _clusters: dict[str, _Rewritten] = field(default_factory=dict)
     _endpoints: dict[str, _Rewritten] = field(default_factory=dict)
     _all_clusters: Named = field(default_factory=dict)
+    _given_endpoints: Named = field(default_factory=dict)
+    _all_endpoints: Named = field(default_factory=dict)
     _listeners: Named = field(default_factory=dict)
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
         """Return the snapshot with its endpoints redirected and the internal listeners that they need."""
-        if snapshot.of(CLUSTER) is not self._source:
+        old, new, same = self._given_endpoints, snapshot.of(ENDPOINT), snapshot.of(CLUSTER) is self._source
+        if not same:
             self._take_clusters(snapshot.of(CLUSTER))
-        self._endpoints = {name: self._assignment(each) for name, each in snapshot.of(ENDPOINT).items()}
+        if same and not removed_names(old, new):
+            changed = {name: self._assignment(each) for name, each in changed_resources(old, new).items()}
+            self._endpoints |= changed
+            results = {name: each.result for name, each in changed.items()}
+            self._all_endpoints = UpdatedResources(self._all_endpoints, results)
+        else:
+            self._endpoints = {name: self._assignment(each) for name, each in new.items()}
+            self._all_endpoints = {name: each.result for name, each in self._endpoints.items()}
+        self._given_endpoints = new
         resources = {
             **snapshot.resources,
             CLUSTER: self._all_clusters,
-            ENDPOINT: {name: each.result for name, each in self._endpoints.items()},
+            ENDPOINT: self._all_endpoints,
             LISTENER: {**self._listeners, **snapshot.of(LISTENER)},
         }
         return XdsSnapshot(position=snapshot.position, resources=resources)

@@ -166,7 +166,7 @@ class UpdatedResources(dict[str, Resource]):
     def __init__(self, before: Mapping[str, Resource], changed: dict[str, Resource]) -> None:
         super().__init__(before)
         self.update(changed)
-        self.changed = changed
+        self.changed = changed_resources(before, changed)
         self.token = object()
         self._origin: object = before.token if isinstance(before, UpdatedResources) else None
 

@@ -470,6 +470,19 @@ async def run(services: int, rounds: int, crowd: Crowd | None, twins: bool) -> S
             return await measure(lab, speaker, services, rounds)
 
 
+def ratios() -> dict[str, float]:
+    """Compare the time to the first rerouted request beside 1,000 services in 100 clusters and without."""
+    configure_logging("warning", json=False)
+    found = []
+    for crowd in (None, Crowd.parse("1000x97")):
+        samples = asyncio.run(run(10, 10, crowd, twins=False))
+        report(samples, machine(), 10, 10)
+        found.append(samples.ms["out", "request"])
+    small, large = found
+    shares = {"reroute_p50": 0.5, "reroute_p99": 0.99}
+    return {name: quantile(large, share) / quantile(small, share) for name, share in shares.items()}
+
+
 def main() -> int:
     """Entry of the script."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")

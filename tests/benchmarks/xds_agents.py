@@ -26,7 +26,6 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
-import uvloop
 from prometheus_client import CollectorRegistry, ProcessCollector
 
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
@@ -133,9 +132,12 @@ class Fleet:
 
     async def has_dropped_guests(self) -> bool:
         """Whether the managers build only their own and their standby assignments."""
-        built = [len((await self.stage.ask(each))["digests"]["assignments"]) for each in self.managers]
+        statuses = [await self.stage.ask(each) for each in self.managers]
         standby = sum(each.settings.xds.standby_assignments for each in self.managers)
-        return sum(built) <= len(self.agents.held) + standby
+        return (
+            sum(len(each["digests"]["assignments"]) for each in statuses)
+            <= len(statuses[0]["clusters"]) + standby
+        )
 
     async def astray(self, managers: list[Node]) -> list[str]:
         """Return the agents whose assignments differ from the managers'."""
@@ -235,12 +237,12 @@ async def run(
 
 
 def _run_and_print(**options) -> dict[str, float]:
-    # uvloop forks to start the manager, and gRPC's handler for that can abort the child among 500 channels.
-    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
     configure_logging("error", json=False)
     tune_interpreter_for_latency()
-    print(f"{options}, load {os.getloadavg()[0]:.1f}")
-    found = uvloop.run(run(**options))
+    release = options.get("release", CURRENT).name
+    print(f"release {release}, managers: {options.get('managers', 1)}, load {os.getloadavg()[0]:.1f}")
+    # uvloop would fork to start a manager, and gRPC can abort that child among 500 channels.
+    found = asyncio.run(run(**options))
     for name, value in found.items():
         print(f"{name:>34} {value:10.2f}", flush=True)
     return found

@@ -15,7 +15,16 @@ from google.protobuf.message import DecodeError
 from gtm.model.errors import WireError
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.multicluster_service import Import
-from gtm.xds.resource import ASSIGNMENT, IMPORT, SIDECAR, Resource, XdsSnapshot, digest_of, make_resource
+from gtm.xds.resource import (
+    ASSIGNMENT,
+    IMPORT,
+    SIDECAR,
+    Resource,
+    UpdatedResources,
+    XdsSnapshot,
+    digest_of,
+    make_resource,
+)
 from gtm.xds.resources.names import MARKER
 
 
@@ -105,10 +114,10 @@ class PartialAssignment:
     def apply(
         self, type_url: str, updates: Iterable[Resource], removed: Iterable[str]
     ) -> "PartialAssignment":
-        named = dict(self.resources.get(type_url, {}))
-        for name in removed:
-            named.pop(name, None)
-        named.update((resource.name, resource) for resource in updates)
+        old = self.resources.get(type_url, {})
+        if gone := set(removed):
+            old = {name: resource for name, resource in old.items() if name not in gone}
+        named = UpdatedResources(old, {resource.name: resource for resource in updates})
         return replace(self, resources={**self.resources, type_url: named})
 
     def complete(self) -> XdsSnapshot | None:

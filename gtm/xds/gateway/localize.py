@@ -16,7 +16,19 @@ from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
-from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Resource, XdsSnapshot, make_resource
+from gtm.xds.resource import (
+    CLUSTER,
+    ENDPOINT,
+    LISTENER,
+    ROUTE,
+    SECRET,
+    Resource,
+    UpdatedResources,
+    XdsSnapshot,
+    changed_resources,
+    make_resource,
+    removed_names,
+)
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import EndpointSelector, endpoint_selector_of
 from gtm.xds.resources.cluster.endpoints import (
@@ -130,6 +142,11 @@ def add_local_endpoints(
     selected = before.selections if before else {}
     same = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
     selections = selected if same else _selections(assignment)
+    if same and not changed and not removed_names(old, assignment.of(ENDPOINT)):
+        updates = changed_resources(old, assignment.of(ENDPOINT)).items()
+        filled = {name: _fill(each, _matching(name, services, selections)) for name, each in updates}
+        updated = UpdatedResources(known, filled) if filled else known
+        return LocalizedAssignment(assignment=assignment, endpoints=updated, selections=selections)
 
     def stands(name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
@@ -287,23 +304,33 @@ def ports_taken(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ..
     return tuple(port for port, _ in _ports(assignment, gateway) if port in sides)
 
 
-def _ports(assignment: XdsSnapshot, gateway: LocalGateway) -> Iterator[tuple[int, listener_pb2.Listener]]:
+def _ports(assignment: XdsSnapshot, gateway: LocalGateway) -> Iterator[tuple[int, Resource]]:
     """Yield the per-port service listeners whose callers this gateway serves (egress or public)."""
     for name, resource in assignment.of(LISTENER).items():
         port = names.port_of(name)
-        if port:
-            listener = listener_pb2.Listener.FromString(resource.body)
-            if gateway.egress or (gateway.public and listener.traffic_direction == base_pb2.INBOUND):
-                yield port, listener
+        if port and (gateway.egress or (gateway.public and _is_inbound(resource))):
+            yield port, resource
+
+
+@lru_cache(maxsize=1 << 12)
+def _is_inbound(listener: Resource) -> bool:
+    return bool(listener_pb2.Listener.FromString(listener.body).traffic_direction == base_pb2.INBOUND)
 
 
 def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
-    taken, found = ports_taken(assignment, gateway), {}
-    for port, listener in _ports(assignment, gateway):
-        if port not in taken:
-            listener.address.CopyFrom(socket_address(gateway.address, port))
-            found[listener.name] = make_resource(LISTENER, listener.name, listener)
-    return found
+    taken = ports_taken(assignment, gateway)
+    return {
+        listener.name: _bind_port(listener, gateway.address, port)
+        for port, listener in _ports(assignment, gateway)
+        if port not in taken
+    }
+
+
+@lru_cache(maxsize=1 << 12)
+def _bind_port(resource: Resource, address: str, port: int) -> Resource:
+    listener = listener_pb2.Listener.FromString(resource.body)
+    listener.address.CopyFrom(socket_address(address, port))
+    return make_resource(LISTENER, resource.name, listener)
 
 
 def _zones(found: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:

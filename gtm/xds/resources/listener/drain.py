@@ -44,6 +44,8 @@ def reuse_chain_names(listener: Resource, held: Resource, *, begins: bool) -> Re
     """Reuse the filter chain names of `held`, the gateway's current listener. Change them if a drain
     `begins`.
     """
+    if listener is held and not begins:
+        return listener
     wanted, there = _names(listener), _names(held)
     names = {plain: there.get(plain, name) for plain, name in wanted.items()}
     if begins:
@@ -75,7 +77,5 @@ def undrained_name(name: str) -> str:
     return name.removeprefix(_with_drain_prefix(""))
 
 
-@lru_cache(maxsize=64)
 def is_drained_listener(listener: Resource) -> bool:
-    chains = listener_pb2.Listener.FromString(listener.body).filter_chains
-    return any(chain.name.startswith(_DRAIN_PREFIX) for chain in chains)
+    return any(name.startswith(_DRAIN_PREFIX) for name in _names(listener).values())
