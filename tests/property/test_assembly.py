@@ -11,13 +11,16 @@ from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalServiceSpec, Routing, ServicePortPart
+from gtm.model.multicluster_service import Export
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.xds.resource import CLUSTER, ENDPOINT, ROUTE, XdsSnapshot
-from gtm.xds.snapshot import AssembledAssignment, assemble_assignment, prepare_translation
+from gtm.xds.snapshot import AssembledAssignment, assemble_assignment, build_snapshot, prepare_translation
 from gtm.xds.translator.priorities import serialised_localities
 from gtm.xds.translator.shared_resources import Catalog
 from gtm.xds.validation import check_snapshot
@@ -242,3 +245,32 @@ def test_policies_among_many_documents_are_as_from_nothing(
     for change in first:
         world = change(world)
     _follow(world, changes)
+
+
+def export(service: int, cluster: int, exported: bool, world: World) -> World:
+    key = _pick(world.services, service)
+    reports = world.services[key]
+    if not reports:
+        return world
+    name = _pick(reports, cluster)
+    changed = reports.set(name, replace(reports[name], export=Export() if exported else UNSET))
+    return world.evolve(services=world.services.set(key, changed))
+
+
+REPORT_CHANGES = st.one_of(
+    st.builds(partial, st.just(health), _INDEX, _INDEX, st.sampled_from([0, 3, 10])),
+    st.builds(partial, st.just(export), _INDEX, _INDEX, st.booleans()),
+    st.builds(partial, st.just(withdraw), _INDEX, _INDEX),
+)
+
+
+@settings(max_examples=tries(30), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(steps=st.lists(st.tuples(REPORT_CHANGES, st.booleans()), min_size=2, max_size=8))
+def test_incremental_plans_and_skipped_builds_give_the_same_assignment(world, steps) -> None:
+    cycle, edition, built, cluster = Cycle(), None, None, min(world.clusters())
+    for change, is_skipped in steps:
+        cycle = next_cycle(cycle, world := change(world))
+        edition = prepare_translation(cycle.world, cycle.plan, edition)
+        if not is_skipped:
+            built = assemble_assignment(edition, cluster, built)
+            assert built.snapshot.resources == build_snapshot(cycle.world, cycle.plan, cluster).resources

@@ -9,6 +9,7 @@ from enum import StrEnum
 
 import msgspec
 
+from gtm.model.changes import changed_keys
 from gtm.model.override import Override
 from gtm.model.plan import ClusterVerdict, Exclusion, Fallback, Route, RoutingPlan, ServicePlan, Target
 from gtm.model.world import World
@@ -46,14 +47,13 @@ def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, Rou
     """Return all differences: overrides first, then health, then traffic splits."""
     (old_world, old), (new_world, new) = before, after
     found = list(_intent(old_world.overrides, new_world.overrides))
-    for name in sorted(old.clusters.keys() | new.clusters.keys()):
+    for name in sorted(changed_keys(new.clusters, old.clusters)):
         found += _liveness(name, old.clusters.get(name), new.clusters.get(name))
     shares: list[Decision] = []
-    for name in sorted(old.services.keys() | new.services.keys()):
+    for name in sorted(changed_keys(new.services, old.services)):
         was, now = old.services.get(name), new.services.get(name)
-        if was is not now:
-            found += _health(name, was, now)
-            shares += _shares(name, was, now)
+        found += _health(name, was, now)
+        shares += _shares(name, was, now)
     return found + shares
 
 

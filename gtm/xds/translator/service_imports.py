@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from immutables import Map
 
+from gtm.model.changes import changed_keys
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.multicluster_service import DirectEndpoints, Export, Import, ImportedPort, PublicGatewayPort
 from gtm.model.report import ClusterProfile, EndpointShard, ServiceReport
@@ -44,6 +45,9 @@ class Imports:
     declared: frozenset[ClusterName] = frozenset()
     lost: frozenset[ClusterName] = frozenset()
     bases: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
+    policies: Mapping[ServiceKey, ServicePolicy] = field(default_factory=dict)
+    reports: Mapping[ServiceKey, object] = field(default_factory=dict)
+    endpoints: Mapping[ServiceKey, object] = field(default_factory=dict)
 
 
 def next_imports(
@@ -61,7 +65,13 @@ def next_imports(
     same = (declared, lost) == (before.declared, before.lost) and profiles is before.profiles
     bases: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
-    for key, reports in world.services.items():
+    keys: Iterable[ServiceKey] = world.services
+    if same and policies is before.policies and world.endpoints is before.endpoints:
+        changed = changed_keys(world.services, before.reports)
+        if all(key in world.services for key in changed):
+            keys, bases, resources = changed, dict(before.bases), dict(before.resources)
+    for key in keys:
+        reports = world.services[key]
         shards, policy = world.endpoints.get(key, _NO_SHARDS), policies.get(key)
         basis = before.bases.get(key)
         known = before.resources.get(basis.name) if basis else None
@@ -76,6 +86,8 @@ def next_imports(
         bases[key] = basis
         if known is not None:
             resources[known.name] = known
+        else:
+            resources.pop(basis.name, None)
     unchanged = resources == before.resources
     return Imports(
         resources=before.resources if unchanged else resources,
@@ -83,6 +95,9 @@ def next_imports(
         declared=declared,
         lost=lost,
         bases=bases,
+        policies=policies,
+        reports=world.services,
+        endpoints=world.endpoints,
     )
 
 

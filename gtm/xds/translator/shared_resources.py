@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from immutables import Map
 
 from gtm.federation.bundles.record import strip_fetch_metadata
+from gtm.model.changes import changed_keys
 from gtm.model.document import Cluster, Document, WorkloadIdentity
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.locality import Locality
@@ -297,11 +298,9 @@ def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: froz
 
 def _services_with_changed_exports(before: Catalog, seen: Reports, now: Reports) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
-    for key, parts in before.services.items() if now is not seen else ():
-        reports = now.get(key)
-        if reports is not None and reports is seen.get(key):
-            continue
-        if (
+    for key in changed_keys(now, seen) if seen else before.services:
+        parts, reports = before.services.get(key), now.get(key)
+        if parts is not None and (
             parts.exporters != frozenset(reports or ())
             or any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower)
             or parts.policy.numbered != _has_several_ports(parts.policy, reports or {})

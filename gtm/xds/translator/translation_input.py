@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prepares the input that all clusters' assignments share for one plan, and compares two of them. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from gtm.model.changes import changed_keys
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Liveness, RoutingPlan, SourceKind
 from gtm.model.world import World
@@ -50,9 +51,7 @@ class TranslationInput:
         """
         if before.token not in self._replanned:
             self._replanned[before.token] = (
-                [key for key, found in self.ways.items() if before.ways[key] is not found]
-                if _same_config(before, self)
-                else None
+                sorted(changed_keys(self.ways, before.ways)) if _same_config(before, self) else None
             )
         return self._replanned[before.token]
 
@@ -66,8 +65,10 @@ def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
         and before.drained == after.drained
         and before.imports.resources is after.imports.resources
         # A scoped cluster gets the imports of the services that it reports, even if they are hidden from it.
-        and old.keys() == new.keys()
-        and all(one is old[key] or set(one.reports) == set(old[key].reports) for key, one in new.items())
+        and all(
+            key in old and key in new and set(new[key].reports) == set(old[key].reports)
+            for key in changed_keys(new, old)
+        )
     )
 
 
@@ -101,7 +102,9 @@ def prepare_translation(
         scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
         imports=next_imports(
             world,
-            {key: parts.policy for key, parts in catalog.services.items()},
+            before.imports.policies
+            if before and before.catalog is catalog
+            else {key: parts.policy for key, parts in catalog.services.items()},
             frozenset(catalog.places),
             frozenset(name for name, one in plan.clusters.items() if one.liveness is Liveness.LOST),
             before.imports if before else Imports(),
@@ -119,8 +122,12 @@ def _resolve_peers(
     if same is not None and same.doors is not doors:
         moved = {name for name in {*same.doors, *doors} if same.doors.get(name) != doors.get(name)}
     found, behind = {}, make_peer_lookup(catalog.places, doors)
-    for key, parts in catalog.services.items():
-        if parts.policy.outside is not None:
+    keys: Iterable[ServiceKey] = catalog.services
+    if same is not None and same.catalog is catalog and not moved:
+        found, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, same.plan.services))
+    for key in keys:
+        parts = catalog.services.get(key)
+        if parts is None or parts.policy.outside is not None:
             continue
         planned, was = plan.services.get(parts.name), old.get(key)
         if (
@@ -137,9 +144,9 @@ def _resolve_peers(
 def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInput) -> frozenset[ClusterName]:
     """Return the clusters whose routes lost a target. They get their new assignments first."""
     found = set()
-    for key, ways in after.ways.items():
-        old = before.ways.get(key)
-        if old is None or old is ways or old.planned is None or ways.planned is None:
+    for key in changed_keys(after.ways, before.ways):
+        old, ways = before.ways.get(key), after.ways.get(key)
+        if old is None or ways is None or old.planned is None or ways.planned is None:
             continue
         for was, now in zip(old.planned.routes, ways.planned.routes, strict=False):
             if was.targets is now.targets or was.source != now.source:
