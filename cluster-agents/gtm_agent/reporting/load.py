@@ -89,6 +89,24 @@ def rates_changed(said: Rates, now: Rates) -> bool:
     )
 
 
+def with_changed_shards(said: Rates, now: Rates) -> Rates:
+    """Update the shards of `said` that have a changed rate. The others need not be written again."""
+    found, rows = dict(said), list(said)
+    for at in range(0, len(rows), SHARD_SIZE):
+        old = {row: said[row] for row in rows[at : at + SHARD_SIZE]}
+        new = {row: now.get(row, rate) for row, rate in old.items()}
+        if rates_changed(old, new):
+            found |= new
+    return found
+
+
+def _unshared(said: Rates, now: Rates) -> tuple[Rates, Rates]:
+    """Return the rows that have left and those that are new. Either shifts the rows of all later shards."""
+    return {row: said[row] for row in said.keys() - now.keys()}, {
+        row: now[row] for row in now.keys() - said.keys()
+    }
+
+
 def shard_load_reports(rates: Rates) -> dict[str, LoadReport]:
     """Split the rates into ordered load reports of 100 rows, keyed by shard name."""
     loads = [
@@ -149,9 +167,15 @@ class LoadTracker:
         rates = self.rates()
         if self._publisher is None:
             return
-        if rates_changed(self._said, rates) or now_s - self._said_at_s >= EVERY_S:
-            self._write(self._publisher, rates)
-            self._said, self._said_at_s = rates, now_s
+        is_due = now_s - self._said_at_s >= EVERY_S
+        if not is_due and not rates_changed(self._said, rates):
+            return
+        if is_due or rates_changed(*_unshared(self._said, rates)):
+            self._said_at_s = now_s
+        else:
+            rates = with_changed_shards(self._said, rates)
+        self._write(self._publisher, rates)
+        self._said = rates
 
     def _write(self, publisher: ReportPublisher, rates: Rates) -> None:
         wanted = shard_load_reports(rates)

@@ -199,3 +199,19 @@ async def test_a_restarted_agent_says_no_less_until_every_gateway_is_heard() -> 
     async with speaking(store, LoadTracker("eu", [])):
         await says(store, {})
     await store.close()
+
+
+def test_a_changed_rate_rewrites_only_its_own_shard_until_the_periodic_write() -> None:
+    class Publisher(dict):
+        want, drop, stored = dict.__setitem__, dict.pop, dict.copy
+
+    stored, book = Publisher(), LoadTracker("eu", ["gw"])
+    names = [f"s{number:03}" for number in range(250)]
+    book.open(stored, 0.0)
+    book.take("gw", load(**dict.fromkeys(names, 10.0)), 1.0)
+    before = dict(stored)
+    drifted = load(300.0, **dict.fromkeys(names, 10.5) | {"s150": 50.0})
+    book.take("gw", drifted, 2.0)
+    assert [key for key in stored if stored[key] != before[key]] == [keys.load("eu", "1")]
+    book.take("gw", drifted, 1.0 + EVERY_S)
+    assert all(stored[key] != before[key] for key in stored)

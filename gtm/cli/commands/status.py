@@ -150,7 +150,10 @@ def gateways_table(rows: list[Row]) -> Any:
         refused = "; ".join(
             f"{', '.join(nack['documents']) or nack['type']}: {nack['message']}" for nack in row["nacks"]
         )
-        table.add_row(row["gateway"], row["cluster"], row["state"], behind, refused or row.get("why") or "-")
+        reason = refused or row.get("why") or "-"
+        if reason == "-" and row["state"] == "SYNCED" and row.get("assignment") == "":
+            reason = "as its agent reports; this process does not build its assignment"
+        table.add_row(row["gateway"], row["cluster"], row["state"], behind, reason)
     return table
 
 

@@ -198,8 +198,10 @@ class AssignmentClient:
         if searching.cancelled():
             following.result()
             return None
+        better = searching.result()
         self._attempts.labels("moved").inc()
-        return searching.result()
+        _log.info("moving to a better-ranked manager", previous=connection.target, target=better.target)
+        return better
 
     async def _follow(
         self,

@@ -339,6 +339,8 @@ class _Metrics:
         self.streams = Gauge(
             "gtm_xds_server_streams", "Open discovery streams.", ["variant"], registry=registry
         )
+        for variant in Variant:
+            self.streams.labels(variant.value)
         self.responses = Counter("gtm_xds_server_responses", "Responses sent.", ["type"], registry=registry)
         self.nacks = Counter(
             "gtm_xds_server_nacks", "Responses that a client rejected (NACKs).", ["type"], registry=registry
