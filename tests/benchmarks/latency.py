@@ -337,6 +337,10 @@ class Caller:
         headers = dict(line.split(b": ", 1) for line in head.split(b"\r\n")[1:] if line)
         await reader.readexactly(int(headers[b"content-length"]))
         self.failed += b" 200 " not in head.partition(b"\r\n")[0] + b" "
+        if headers.get(b"connection") == b"close":
+            print("  the gateway asked the caller to reconnect", file=sys.stderr)
+            self.close()
+            self._streams = None
         return headers.get(b"x-gtm-cluster") == cluster.encode()
 
     def close(self) -> None:
@@ -467,7 +471,12 @@ async def run(services: int, rounds: int, crowd: Crowd | None, twins: bool) -> S
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     with tempfile.TemporaryDirectory(prefix="gtm-latency-") as folder:
         async with world(Path(folder) / "lab", services, crowd, twins) as (lab, speaker):
-            return await measure(lab, speaker, services, rounds)
+            try:
+                return await measure(lab, speaker, services, rounds)
+            except Exception as error:
+                gateway = lab.topology.cluster("ap").gateways[0].name
+                error.add_note(f"not running: {lab.processes.dead()}\n{lab.processes.tail(gateway, 40)}")
+                raise
 
 
 def ratios() -> dict[str, float]:
