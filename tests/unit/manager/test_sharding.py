@@ -11,7 +11,9 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
+from rich.console import Console
 
+from gtm.cli.commands.status import gateways_table
 from gtm.manager.outputs.sharding import Shard, withheld_elsewhere
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
@@ -191,3 +193,11 @@ def test_a_failover_changes_a_scoped_cluster_only_if_it_imports_the_service(name
         world.evolve(services=reports, documents=world.documents.set(scoped.key, scoped))
     )
     assert (after.resources is not before.resources) is is_affected
+
+
+@pytest.mark.parametrize("assignment", ["", "abc"])
+def test_the_status_table_marks_a_gateway_whose_assignment_was_not_compared(assignment):
+    row = {"gateway": "gw", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": [], "why": ""}
+    console = Console(record=True, width=200)
+    console.print(gateways_table([row | {"assignment": assignment}]))
+    assert ("as its agent reports" in console.export_text()) is not bool(assignment)
