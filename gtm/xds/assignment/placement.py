@@ -26,7 +26,7 @@ PREPARE = "Prepare"
 CHECK_INTERVAL_S = 20.0
 """The longest time between two checks. It doubles after each search, up to 16 times, and shrinks again while
 the agent stays with its first choice. This damps moves to a manager that keeps failing."""
-_MAX_DOUBLINGS = 4
+_MAX_DOUBLINGS, _MAX_SLOWDOWN = 4, 16
 _CONNECTIONS_PER_ADDRESS = 3
 _CALL_TIMEOUT_S = 5.0
 
@@ -54,7 +54,7 @@ class Rebalancer:
     ) -> None:
         self._targets = targets
         self._connect = connect
-        self._pauses = Backoff(interval_s, interval_s * 2**_MAX_DOUBLINGS)
+        self._pauses = Backoff(interval_s, interval_s * _MAX_SLOWDOWN)
         self._searches = 0
         self._has_searched = False
         self._ranking: tuple[str, ...] = ()
