@@ -10,6 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = {"gtm": ROOT / "gtm", "gtm_agent": ROOT / "cluster-agents" / "gtm_agent"}
 NOT_OURS = {".git", ".venv", ".cache", ".hypothesis", "__pycache__", "build", "dist", "node_modules"}
+NOT_OURS |= {".coverage"}  # `make test` leaves it
 
 
 @dataclass(frozen=True)
