@@ -32,6 +32,7 @@ from gtm.api.handlers.traffic import TrafficReads
 from gtm.api.http.conditional import conditional_middleware
 from gtm.api.http.responses import errors
 from gtm.api.http.route import MAX_BODY_BYTES, add_routes
+from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
 from gtm.api.views.decision_buffer import DecisionBuffer
 from gtm.api.views.service_metrics import ExportsServices
@@ -60,6 +61,7 @@ def api_application(
     `publisher` publishes to external DNS and `federator` fetches trust bundles, if this process does so.
     """
     application = _base_application([gate.admit])
+    application.middlewares.append(readiness_middleware(manager))
     journal, history = DecisionBuffer(manager), ShareHistory(manager)
     local_drills = LocalDrills(manager)
     application.cleanup_ctx.extend((journal.run, history.run, BulkRecovery(manager).run, local_drills.run))

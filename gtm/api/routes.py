@@ -78,7 +78,7 @@ async def _describe(_request: web.Request) -> web.Response:
 
 # fmt: off
 ROUTES: tuple[ApiRoute, ...] = (
-    ApiRoute("GET", "status", FleetHandlers.status, VIEWER, rows.Status),
+    ApiRoute("GET", "status", FleetHandlers.status, VIEWER, rows.Status, needs_state=False),
     ApiRoute("GET", "clusters", FleetHandlers.clusters, VIEWER, list[rows.ClusterRow]),
     ApiRoute("GET", "witnesses", FleetHandlers.witnesses, VIEWER, list[rows.WitnessRow]),
     ApiRoute("GET", "gateways", FleetHandlers.gateways, VIEWER, list[rows.GatewayRow], queries=_PAGE),
@@ -100,7 +100,7 @@ ROUTES: tuple[ApiRoute, ...] = (
              queries=("service", "find", *_PAGE)),
     ApiRoute("GET", "dns/rates", TrafficReads.dns_rates, VIEWER, DnsRates, queries=("range_s",)),
     ApiRoute("GET", "decisions", Events.decisions, VIEWER, list[Entry], queries=("kind", "subject", *_PAGE)),
-    ApiRoute("GET", "events", Events.events, VIEWER, None),
+    ApiRoute("GET", "events", Events.events, VIEWER, None, needs_state=False),
 
     ApiRoute("GET", "documents", FleetHandlers.documents, VIEWER, list[dict[str, object]],
              queries=_SELECTION, max_body_bytes=MAX_MANIFEST_BYTES),
@@ -130,7 +130,8 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.seed, OPERATOR, SeedResult, Seed),
     ApiRoute("GET", "forecast/drain", ForecastHandlers.drain, VIEWER, DrainAdvice,
              queries=("cluster", "for_s", "service")),
-    ApiRoute("GET", "audit", rollback.AuditLog.audit, VIEWER, list[out.AuditRow], queries=_PAGE),
+    ApiRoute("GET", "audit", rollback.AuditLog.audit, VIEWER, list[out.AuditRow], queries=_PAGE,
+             needs_state=False),
     ApiRoute("GET", "backup", backup.Backups.take, VIEWER, backup.Backup),
     ApiRoute("POST", "restore", backup.Restores.restore, ADMIN, out.Written,
              backup.Restore, (_REASON_IF_FORCED,), max_body_bytes=MAX_BACKUP_BYTES,
@@ -139,7 +140,7 @@ ROUTES: tuple[ApiRoute, ...] = (
              rollback.Rollback, (_REASON_IF_FORCED,)),
     ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,
              max_body_bytes=MAX_MANIFEST_BYTES),
-    ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),
+    ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination, needs_state=False),
 
     ApiRoute("GET", "publications", publications.PublicationReads.publications, VIEWER,
              list[publications.PublicationView]),
@@ -153,9 +154,9 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", _LOG, LogLevelHandlers.override, OPERATOR, GatewayLogLevels, NewLogLevels),
     ApiRoute("DELETE", _LOG, LogLevelHandlers.reset, OPERATOR, GatewayLogLevels, ReasonedRequest),
 
-    ApiRoute("GET", "session", Sessions.show, VIEWER, out.SessionState),
-    ApiRoute("POST", "session", Sessions.open, VIEWER, out.SessionState),
-    ApiRoute("DELETE", "session", Sessions.close, VIEWER, _Ack),
+    ApiRoute("GET", "session", Sessions.show, VIEWER, out.SessionState, needs_state=False),
+    ApiRoute("POST", "session", Sessions.open, VIEWER, out.SessionState, needs_state=False),
+    ApiRoute("DELETE", "session", Sessions.close, VIEWER, _Ack, needs_state=False),
 
     ApiRoute("GET", "drills", DrillReads.overview, VIEWER, out.Drills, queries=_PAGE),
     ApiRoute("GET", "drills/{id}", DrillReads.one, VIEWER, out.DrillWhole),
@@ -186,6 +187,6 @@ ROUTES: tuple[ApiRoute, ...] = (
              RolloutPromotion, (_REASON_IF_FORCED,)),
     ApiRoute("POST", f"{_ROLLOUT}/abort", RolloutHandlers.abort, OPERATOR, RolloutRow, RolloutCommand),
 
-    ApiRoute("GET", "openapi.json", _describe, VIEWER, dict[str, object]),
+    ApiRoute("GET", "openapi.json", _describe, VIEWER, dict[str, object], needs_state=False),
 )
 # fmt: on

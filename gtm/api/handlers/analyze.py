@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from gtm.api.backend import Manager
 from gtm.api.checks import reported_state
-from gtm.api.http.responses import failure, json_response, read_body
+from gtm.api.http.responses import json_response, read_body
 from gtm.api.writes.findings import findings_of
 from gtm.api.writes.plan_change import with_changes_applied
 from gtm.dns.zones.size_limits import check_zone_sizes
@@ -67,12 +67,6 @@ class AnalyzeHandler:
     async def analyze(self, request: web.Request) -> web.Response:
         """Analyze the stored resources and optional manifests, including checks against cluster reports."""
         body, manager = await read_body(request, Analyze), self._manager
-        if not manager.ready:
-            return failure(
-                503,
-                "unavailable",
-                [("no state has been loaded yet, so nothing can be analyzed. Restore etcd")],
-            )
         found = await asyncio.to_thread(analysis_of, manager.world, body.text, connected=manager.connected)
         return json_response(found)
 

@@ -127,7 +127,8 @@ async def errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         return failure(502, "other-side", [str(error)])
     except StoreUnavailable as error:
         text = f"{error}. The change may or may not have been made; check `gtm status` once etcd is reachable"
-        return failure(503, "unavailable", [str(error) if isinstance(error, NotSaved) else text])
+        is_certain = isinstance(error, NotSaved) or request.method == "GET"
+        return failure(503, "unavailable", [str(error) if is_certain else text])
     except Exception:
         _log.exception("request_failed", method=request.method, path=request.path)
         return failure(500, "internal", ["internal error; see the manager's log"])

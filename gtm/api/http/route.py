@@ -38,6 +38,8 @@ class ApiRoute:
     conditional: bool = False
     """Whether this write honours `If-Match`. Other writes reject the header."""
     max_body_bytes: int = MAX_BODY_BYTES
+    needs_state: bool = True
+    """Whether the response would be wrong before the process has loaded any state."""
     action: str = "changing anything"
     """Names the operation in the error for a caller who lacks `role`."""
 

@@ -64,7 +64,11 @@ class RolloutRepository:
             for service, record in self._manager.world.rollouts.items()
             if service.namespace == self._key.namespace
         ]
-        return replace(self._row(self._latest(known)), stale=True)
+        try:
+            return replace(self._row(self._latest(known)), stale=True)
+        except NotFound as error:  # it may have been applied since
+            text = f"{self._name}: etcd is unreachable, and the last known state has no such Rollout"
+            raise StoreUnavailable(text) from error
 
     async def start(self, actor: Actor, trigger: str) -> RolloutRow:
         """Start a run. If the latest run has this `trigger`, return it and change nothing."""

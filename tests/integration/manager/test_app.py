@@ -12,7 +12,7 @@ import dns.rcode
 import pytest
 
 from gtm.manager.app import ManagerApp
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.ids import Position
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
@@ -129,6 +129,33 @@ async def test_without_etcd_and_disk_everybody_waits_and_then_is_served(stage: S
         await stage.until_resolved(node)
         await line.first()
         assert app.ready
+
+
+async def test_a_manager_without_state_reports_nothing_as_missing(stage: Stage) -> None:
+    node = stage.node("m1", dns=None)
+    await stage.etcd.members[0].kill()
+    async with running(node), stage.client(node) as client:
+        reads = ("services", "services/shop/web", "documents", "backup", "rollouts", "rollouts/shop/web-v2")
+        errors = await asyncio.gather(*map(client.get, reads), return_exceptions=True)
+        assert [type(error) for error in errors] == [StoreUnavailable] * len(reads)
+        assert all("m1 has not loaded any state" in str(error) for error in errors)
+        with pytest.raises(StoreUnavailable):
+            await client.post("overrides", {"action": "drain", "cluster": "eu", "reason": "test"})
+        await stage.etcd.members[0].start()
+        await stage.settled(node)
+        assert {row["service"] for row in await client.get("services")} == {"shop/web"}
+        with pytest.raises(ConfigError, match="no such Rollout"):
+            await client.get("rollouts/shop/web-v2")
+
+
+async def test_a_saved_state_does_not_prove_that_a_rollout_is_missing(stage: Stage) -> None:
+    node = stage.node("m1")
+    await _run_once(stage, "m1")
+    await stage.etcd.members[0].kill()
+    async with running(node) as app:
+        await until(lambda: app.ready)
+        with pytest.raises(StoreUnavailable, match="last known state has no such Rollout"):
+            await stage.ask(node, "rollouts/shop/web-v2")
 
 
 async def test_a_corrupt_state_is_set_aside_and_dns_answers_from_its_own_table(stage: Stage) -> None:
