@@ -15,7 +15,6 @@ import dns.asyncquery
 import dns.edns
 import dns.message
 import dns.query
-import dns.quic
 import dns.rcode
 import httpx
 import pytest
@@ -199,12 +198,20 @@ async def quic_port(pki: WebPki, tmp_path: Path) -> AsyncIterator[int]:
 
 async def test_a_query_a_stream_rfc9250_4_2(pki: WebPki, quic_port: int) -> None:
     """RFC 9250 section 4.2: several at once over one connection, each on a stream of its own, under ID 0."""
-    async with dns.quic.AsyncioQuicManager(verify_mode=pki.anchor, server_name=HOST) as manager:
-        connection = manager.connect("127.0.0.1", quic_port)
+    # dnspython's asyncio QUIC client can miss the arrival of a response's second packet, and time out.
+    settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.anchor), server_name=HOST)
+    async with connect("127.0.0.1", quic_port, configuration=settings) as client:
 
         async def ask(name: str, rtype: str) -> dns.message.Message:
-            query = dns.message.make_query(name, rtype, use_edns=0, pad=128)
-            return await dns.asyncquery.quic(query, "127.0.0.1", 30, connection=connection)
+            query = dns.message.make_query(name, rtype, id=0, use_edns=0, pad=128)
+            reader, writer = await client.create_stream()
+            writer.write(query.to_wire(prepend_length=True))
+            writer.write_eof()
+            wire = await reader.read()
+            assert int.from_bytes(wire[:2], "big") == len(wire) - 2
+            reply = dns.message.from_wire(wire[2:])
+            assert query.is_response(reply)
+            return reply
 
         replies = await asyncio.gather(*(ask("www.example.com", "A") for _ in range(20)))
         assert all(sorted(addresses(reply)) == ["192.0.2.80", "192.0.2.81"] for reply in replies)
