@@ -9,6 +9,7 @@ import asyncio
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -27,12 +28,14 @@ from gtm.model.ids import DocumentKey
 from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_wait, override_restore_records
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
 
 FORMAT = 1
+_ATTEMPTS = 8
 BATCH_CHANGES = 60
 """The maximum number of changes in one transaction. etcd's default limit is 128."""
 BATCH_BYTES = 400_000
@@ -184,6 +187,10 @@ class Backups:
         return json_response(await asyncio.to_thread(take, self._manager.world, time.time()))
 
 
+class _ConflictBeforeWriting(GuardRefused):
+    """The first transaction of a restore conflicted, so the restore can be planned again."""
+
+
 class Restores:
     """The handler for `POST restore`."""
 
@@ -194,6 +201,13 @@ class Restores:
         """Restore a backup. With `dry_run`, only report the changes."""
         body = await read_body(request, Restore)
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
+        # Managers publish their trust bundle to an empty etcd, which is just when a restore runs.
+        result = await Backoff(0.05, 1.0).call(
+            partial(self._restore, body, actor), retry_on=_ConflictBeforeWriting, attempts=_ATTEMPTS
+        )
+        return json_response(result)
+
+    async def _restore(self, body: Restore, actor: transactions.Actor | None) -> dict[str, object]:
         world = self._manager.world
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
         refused = [
@@ -205,7 +219,7 @@ class Restores:
         if actor is not None:
             transactions.raise_unless_forced(refused, actor)
             result["written"] = await self._write(world, plan, actor, body.backup)
-        return json_response(result)
+        return result
 
     async def _write(
         self, world: World, plan: RestorePlan, actor: transactions.Actor, backup: Backup
@@ -257,7 +271,8 @@ def _interrupted(error: StoreUnavailable | StaleWrite, done: int, count: int) ->
     """Return an error that also says how far the restore got."""
     text = f"{done} of {count} records are restored, {count - done} aren't; repeat the restore to continue"
     if isinstance(error, StaleWrite):
-        return GuardRefused(f"{text}\none of them was changed concurrently")
+        kind = GuardRefused if done else _ConflictBeforeWriting
+        return kind(f"{text}\none of them was changed concurrently")
     return StoreUnavailable(f"{text}: {error}")
 
 
