@@ -39,7 +39,7 @@ class ApiRoute:
     """Whether this write honours `If-Match`. Other writes reject the header."""
     max_body_bytes: int = MAX_BODY_BYTES
     needs_state: bool = True
-    """Whether the response would be wrong before the process has loaded any state."""
+    """Whether to reject the request until the process has state. Aborts need only etcd, so they do not."""
     action: str = "changing anything"
     """Names the operation in the error for a caller who lacks `role`."""
 

@@ -31,6 +31,7 @@ from tests.integration.manager.stage import (
 )
 from tests.support.gateway_world import cluster_document
 from tests.support.records import report
+from tests.support.rollout_guide import MANIFEST
 from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until, until_answered
 
@@ -135,12 +136,18 @@ async def test_a_manager_without_state_reports_nothing_as_missing(stage: Stage) 
     node = stage.node("m1", dns=None)
     await stage.etcd.members[0].kill()
     async with running(node), stage.client(node) as client:
-        reads = ("services", "services/shop/web", "documents", "backup", "rollouts", "rollouts/shop/web-v2")
+        reads = ("services", "services/shop/web", "doctor", "backup", "rollouts", "rollouts/shop/web-v2")
         errors = await asyncio.gather(*map(client.get, reads), return_exceptions=True)
         assert [type(error) for error in errors] == [StoreUnavailable] * len(reads)
         assert all("m1 has not loaded any state" in str(error) for error in errors)
-        with pytest.raises(StoreUnavailable):
-            await client.post("overrides", {"action": "drain", "cluster": "eu", "reason": "test"})
+        backup = {"format": 1, "position": "1.1", "taken_at": 0, "plan_time": 0, "records": {}}
+        errors = await asyncio.gather(
+            client.post("overrides", {"action": "drain", "cluster": "eu", "reason": "test"}),
+            client.post("documents", {"text": MANIFEST, "dry_run": True}),
+            client.post("restore", {"backup": backup, "dry_run": True}),
+            return_exceptions=True,
+        )
+        assert ["m1 has not loaded any state" in str(error) for error in errors] == [True] * 3
         await stage.etcd.members[0].start()
         await stage.settled(node)
         assert {row["service"] for row in await client.get("services")} == {"shop/web"}
