@@ -36,11 +36,11 @@ from gtm.xds.resources.service_policy import ServicePolicy
 from gtm.xds.service_policies import read_policies
 from gtm.xds.translator.shared_resources import missing_subset_or_port
 
-_NAMED = 3
+_MAX_NAMES = 3
 """The maximum number of routes, clusters or gateways that one finding names."""
 _ENVOY_CLUSTER = re.compile(r"(?<!\S)(\S+\|(?:egress|local)): ")
 """Matches the names in Envoy's `Error adding/updating cluster(s) shop/web|egress: why, ...`."""
-_IN_FORCE = "the previous settings stay in effect, but a restarted gateway has none"
+_PREVIOUS_SETTINGS_HINT = "the previous settings stay in effect, but a restarted gateway has none"
 RouteDestination = tuple[str, Destination]
 """A route's display name and one of its destinations."""
 
@@ -68,12 +68,15 @@ class ReportedState:
 
 def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[Finding]:
     """Check the resources of `wanted` against the reports in `stored`. `connected`: etcd is reachable."""
-    documents, (policies, _) = wanted.global_services(), read_policies(wanted)
+    documents = wanted.global_services()
+    policies, _ = read_policies(wanted)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
-    ways: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
+    routes_by_service: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
     for policy in policies:
-        for route, to in _route_destinations(policy) if policy.service not in observed else ():
-            ways[to.service].append((route, to))
+        if policy.service in observed:
+            continue
+        for route, destination in _route_destinations(policy):
+            routes_by_service[destination.service].append((route, destination))
     rules = index_rules_by_host(wanted.destination_rules())
     services = [
         ReportedService(
@@ -81,7 +84,7 @@ def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[
             rules=rules.of(documents[policy.service]),
             subsets=policy.treatment.subsets,
             reports=stored.services.get(policy.service, {}),
-            ways=ways[policy.service],
+            ways=routes_by_service[policy.service],
         )
         for policy in policies
         if policy.service in documents  # no cluster reports on external hosts
@@ -95,20 +98,29 @@ def _route_destinations(policy: ServicePolicy) -> Iterator[RouteDestination]:
     ports = (policy, *policy.others)
     for port in ports:
         route = f"a route for connections to {policy.service}:{port.port}"
-        yield from ((route, to) for rule in port.ways for to in rule.destinations if to.weight)
-    for group in policy.traffic if any(port.speaks == "http" for port in ports) else ():
+        yield from (
+            (route, destination)
+            for rule in port.ways
+            for destination in rule.destinations
+            if destination.weight
+        )
+    if not any(port.speaks == "http" for port in ports):
+        return
+    for group in policy.traffic:
         seen = MatchIndex()
         for rule in group.rules:
             if not all(map(seen.covers, rule.matches)):
                 route = f"route {rule.name} of {policy.service}"
-                yield from ((route, to) for to in rule.destinations if to.weight)
+                yield from ((route, destination) for destination in rule.destinations if destination.weight)
             for match in rule.matches:
                 seen.add(match, rule.name)
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:
-    each = list(dict.fromkeys(names))
-    return ", ".join(each[:_NAMED]) + (f" and {len(each) - _NAMED} more" if len(each) > _NAMED else "")
+    unique_names = list(dict.fromkeys(names))
+    return ", ".join(unique_names[:_MAX_NAMES]) + (
+        f" and {len(unique_names) - _MAX_NAMES} more" if len(unique_names) > _MAX_NAMES else ""
+    )
 
 
 def _missing_destination(document: str, path: str, message: str, hint: str, routes: Sequence[str]) -> Finding:
@@ -137,48 +149,54 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
     """Each subset has a healthy endpoint in some cluster. It is an error if a route sends traffic to one that
     does not. Agents count a subset only after it is applied, so a new or relabelled subset is unknown.
     """
-    stored, rules = fleet.stored.global_services(), index_rules_by_host(fleet.stored.destination_rules())
+    stored = fleet.stored.global_services()
+    rules = index_rules_by_host(fleet.stored.destination_rules())
     for service in fleet.services:
         if not (service.reports and service.subsets):
             continue
         before = stored.get(service.document.service)
         subsets = merge_traffic_policies(before, rules.of(before)).subsets if before else ()
-        applied = {part.name: part.labels for part in subsets}
+        applied_labels = {subset.name: subset.labels for subset in subsets}
         for subset in service.subsets:
-            yield from _subset(service, subset, applied=applied.get(subset.name) == subset.labels)
+            yield from _subset_findings(
+                service, subset, applied=applied_labels.get(subset.name) == subset.labels
+            )
 
 
-def _subset(service: ReportedService, subset: MergedSubsetPolicy, *, applied: bool) -> Iterator[Finding]:
-    counts = {
-        cluster: [part for part in report.localities if part.subset == subset.name]
+def _subset_findings(
+    service: ReportedService, subset: MergedSubsetPolicy, *, applied: bool
+) -> Iterator[Finding]:
+    localities_by_cluster = {
+        cluster: [locality for locality in report.localities if locality.subset == subset.name]
         for cluster, report in sorted(service.reports.items())
     }
-    if applied and any(part.healthy for parts in counts.values() for part in parts):
+    if applied and any(
+        locality.healthy for localities in localities_by_cluster.values() for locality in localities
+    ):
         return
-    key, (document, path) = service.document.service, _subset_path(service, subset.name)
-    if applied and (lack := missing_subset_or_port(subset.name, 0, service.reports)):
+    key = service.document.service
+    document, path = _subset_path(service, subset.name)
+    if applied and (problem := missing_subset_or_port(subset.name, 0, service.reports)):
         labels = ", ".join(f"{name}={value}" for name, value in subset.labels)
-        total = sum(part.total for parts in counts.values() for part in parts)
-        absent = (
+        total = sum(
+            locality.total for localities in localities_by_cluster.values() for locality in localities
+        )
+        no_endpoints_hint = (
             f"start endpoints with the labels {labels}, or correct the labels"
             if labels
             else "start endpoints"
         )
-        hint = f"0 of {total} are healthy: check their readiness" if total else absent
-        routes = [route for route, to in service.ways if to.subset == subset.name]
-        yield _missing_destination(document, path, f"{key}: {lack}", hint, routes)
+        hint = f"0 of {total} are healthy: check their readiness" if total else no_endpoints_hint
+        routes = [route for route, destination in service.ways if destination.subset == subset.name]
+        yield _missing_destination(document, path, f"{key}: {problem}", hint, routes)
         return
-    why, hint = (
-        "agents do not count endpoints with these labels yet",
-        ("apply the subset before the routes to it, then analyze again"),
-    )
+    reason = "agents do not count endpoints with these labels yet"
+    hint = "apply the subset before the routes to it, then analyze again"
     if applied:
-        why = (
-            "it isn't counted in "
-            f"{_abbreviate_names([cluster for cluster, parts in counts.items() if not parts])}"
-        )
+        uncounted = [cluster for cluster, localities in localities_by_cluster.items() if not localities]
+        reason = f"it isn't counted in {_abbreviate_names(uncounted)}"
         hint = "try again in a moment; subsets of a service in observe mode are never counted"
-    message = f"{key}: the endpoints of subset {subset.name} are unknown: {why}"
+    message = f"{key}: the endpoints of subset {subset.name} are unknown: {reason}"
     yield Finding(severity=Severity.INFO, document=document, path=path, message=message, hint=hint)
 
 
@@ -187,8 +205,8 @@ def _subset_path(service: ReportedService, subset: str) -> tuple[str, str]:
     return next(
         (str(rule.key), f"spec.subsets[{index}]")
         for rule in rules_for(service.document, service.rules)
-        for index, part in enumerate(rule.spec.subsets or ())
-        if part.name == subset
+        for index, candidate in enumerate(rule.spec.subsets or ())
+        if candidate.name == subset
     )
 
 
@@ -199,39 +217,45 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
     for service in fleet.services:
         document = str(service.document.key)
         for index, port in enumerate(service.document.spec.ports):
-            lack = missing_subset_or_port("", port.port, service.reports)
-            if not lack:
+            problem = missing_subset_or_port("", port.port, service.reports)
+            if not problem:
                 continue
-            served = sorted({each.port for report in service.reports.values() for each in report.ports})
-            path, hint = f"spec.ports[{index}].port", f"they have {', '.join(map(str, served))}"
+            served_ports = sorted(
+                {reported_port.port for report in service.reports.values() for reported_port in report.ports}
+            )
+            path = f"spec.ports[{index}].port"
+            hint = f"they have {', '.join(map(str, served_ports))}"
             if index:
-                routes = [route for route, to in service.ways if to.port.number == port.port]
+                routes = [
+                    route for route, destination in service.ways if destination.port.number == port.port
+                ]
                 yield _missing_destination(
-                    document, path, lack, f"{hint}: export it, or remove it here", routes
+                    document, path, problem, f"{hint}: export it, or remove it here", routes
                 )
             else:
-                message = f"{lack}, so their first one is used"
+                message = f"{problem}, so their first one is used"
                 yield Finding(
                     severity=Severity.INFO, document=document, path=path, message=message, hint=hint
                 )
 
 
-def _rejected_policy_paths(world: World, words: str) -> list[tuple[str, str]]:
+def _rejected_policy_paths(world: World, nack_message: str) -> list[tuple[str, str]]:
     """Return the resource and field path of the traffic policy of each Envoy cluster that a NACK names."""
-    own, rules = world.global_services(), index_rules_by_host(world.destination_rules())
-    entries = [each for each in world.documents.values() if isinstance(each, ServiceEntry)]
+    global_services = world.global_services()
+    rules = index_rules_by_host(world.destination_rules())
+    entries = [document for document in world.documents.values() if isinstance(document, ServiceEntry)]
     entries.sort(key=lambda entry: (world.created.get(entry.key, 0), entry.key))
-    services = {**own, **translate_service_entries(entries, own.values())}
-    refused: dict[ServiceKey, set[str]] = defaultdict(set)
-    for name in _ENVOY_CLUSTER.findall(words):
+    services = {**global_services, **translate_service_entries(entries, global_services.values())}
+    rejected_subsets: dict[ServiceKey, set[str]] = defaultdict(set)
+    for name in _ENVOY_CLUSTER.findall(nack_message):
         with suppress(ValueError):  # not a name that gtm generates
-            refused[service_of(name)].add(subset_of(name))
+            rejected_subsets[service_of(name)].add(subset_of(name))
     return [
-        place
-        for key in sorted(refused.keys() & services.keys())
+        location
+        for key in sorted(rejected_subsets.keys() & services.keys())
         # Subsets inherit a rejected service-level policy.
-        for subset in ([""] if "" in refused[key] else sorted(refused[key]))
-        if (place := _policy_at(rules_for(services[key], rules.of(services[key])), subset))
+        for subset in ([""] if "" in rejected_subsets[key] else sorted(rejected_subsets[key]))
+        if (location := _policy_at(rules_for(services[key], rules.of(services[key])), subset))
     ]
 
 
@@ -243,8 +267,8 @@ def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str]
         for index, part in enumerate(rule.spec.subsets or ())
         if part.name == subset
     ]
-    for rule, index, part in defined[:1]:
-        if part.traffic_policy is not None:
+    for rule, index, definition in defined[:1]:
+        if definition.traffic_policy is not None:
             return str(rule.key), f"spec.subsets[{index}].trafficPolicy"
     return next(((str(rule.key), "spec.trafficPolicy") for rule in rules if has_endpoint_policy(rule)), None)
 
@@ -263,32 +287,37 @@ def gateways_refuse(fleet: ReportedState) -> Iterator[Finding]:
     """No gateway rejects its configuration. A NACK is reported on the resource that caused it, or else on the
     rejected Envoy cluster's DestinationRule. It is not an error if the manifests change that resource.
     """
-    refusing: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    gateways_by_nack: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for cluster, nodes in sorted(fleet.stored.gateways.items()):
         for node, status in sorted(nodes.items()):
-            for nack in status.nacks if status.connected else ():
+            if not status.connected:
+                continue
+            for nack in status.nacks:
                 for name, path in _nack_causes(fleet.stored, nack):
-                    refusing[name, path, nack.message].append(f"{node} of {cluster}")
+                    gateways_by_nack[name, path, nack.message].append(f"{node} of {cluster}")
     changed = {
-        str(key) for key, each in fleet.wanted.documents.items() if fleet.stored.documents.get(key) != each
+        str(key)
+        for key, document in fleet.wanted.documents.items()
+        if fleet.stored.documents.get(key) != document
     }
-    for (name, path, words), gateways in refusing.items():
-        severity, what, hint = Severity.ERROR, "is", "fix or delete the resource"
+    for (name, path, nack_message), gateways in gateways_by_nack.items():
+        severity = Severity.ERROR
+        subject = "is"
+        hint = "fix or delete the resource"
         if not name:
-            what, hint = "configuration is", "see `gtm xds config NODE --diff`"
+            subject = "configuration is"
+            hint = "see `gtm xds config NODE --diff`"
         elif name in changed:
-            severity, what, hint = (
-                Severity.INFO,
-                "the stored version is",
-                "no gateway has tried the new version yet",
-            )
+            severity = Severity.INFO
+            subject = "the stored version is"
+            hint = "no gateway has tried the new version yet"
         elif path.endswith("trafficPolicy"):
-            hint = f"{_IN_FORCE}: {hint}"
+            hint = f"{_PREVIOUS_SETTINGS_HINT}: {hint}"
         yield Finding(
             severity=severity,
             document=name,
             path=path,
-            message=f"{what} rejected by {_abbreviate_names(gateways)}: {words}",
+            message=f"{subject} rejected by {_abbreviate_names(gateways)}: {nack_message}",
             hint=hint,
         )
 
@@ -298,12 +327,12 @@ def reports_old(fleet: ReportedState) -> Iterator[Finding]:
     exporters = {cluster for service in fleet.services for cluster in service.reports}
     silent = [name for name in sorted(exporters) if liveness(fleet.stored, name) is not Liveness.FRESH]
     if silent or not fleet.connected:
-        why = (
+        reason = (
             f"the agent is silent in {_abbreviate_names(silent)}"
             if fleet.connected
             else "this manager can't reach etcd"
         )
-        message = f"{why}: the analysis uses the last known state"
+        message = f"{reason}: the analysis uses the last known state"
         yield Finding(
             severity=Severity.WARNING, document="", path="", message=message, hint="see `gtm status`"
         )
