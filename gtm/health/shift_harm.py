@@ -31,14 +31,23 @@ CLEARLY_FASTER = 1.5
 
 
 def client_error_outliers(
-    detector: GrayFailureDetector, signals: Mapping[str, Signal]
+    detector: GrayFailureDetector, signals: Mapping[str, Signal], known: Collection[str] = ()
 ) -> Iterator[tuple[str, Signal]]:
-    """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample."""
+    """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
+
+    A `known` outlier needs no new proof, because any change of the traffic briefly shortens the samples.
+    """
     for name, own in signals.items():
-        if own.client_error_ratio > FAR_MORE and own.attempts >= detector.settings.min_requests:
-            peers = pool(signal for other, signal in signals.items() if other != name and signal.by_outcome)
-            if _has_far_more_client_errors(detector, own, peers):
-                yield name, peers
+        if own.client_error_ratio <= FAR_MORE:
+            continue
+        peers = pool(signal for other, signal in signals.items() if other != name and signal.by_outcome)
+        if name in known:
+            is_outlier = own.client_error_ratio > peers.client_error_ratio + FAR_MORE / 2
+        else:
+            has_sample = own.attempts >= detector.settings.min_requests
+            is_outlier = has_sample and _has_far_more_client_errors(detector, own, peers)
+        if is_outlier:
+            yield name, peers
 
 
 def with_all_failures(detector: GrayFailureDetector, own: Signal, other: Signal) -> Signal:

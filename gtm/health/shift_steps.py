@@ -64,12 +64,14 @@ _State = ImpairmentState
 def next_impairments(context: ShiftContext, records: Mapping[str, Impairment]) -> dict[str, Impairment]:
     """Return a service's records after at most one step for each cluster."""
     names = {*records, *context.outliers}
-    if context.detector.settings.action == "shift":
+    keeps_baselines = context.detector.settings.action == "shift"
+    if keeps_baselines:
         names.update(context.signals)
     result = {name: record for name, record in records.items() if name in context.clusters}
     for name, record in records.items():
         # A cluster that leaves the rotation keeps only its usual latency.
-        if name not in result and name in context.members and record.usual_latency_ms is not None:
+        has_baseline = keeps_baselines and record.usual_latency_ms is not None
+        if name not in result and name in context.members and has_baseline:
             is_healthy = record.state is _State.BASELINE
             result[name] = record if is_healthy else baseline(record.usual_latency_ms, context.now)
     for name in sorted(names.intersection(context.clusters)):
@@ -129,6 +131,8 @@ class _ClusterSteps:
         if self._keeps_baseline and is_healthy and self._own is not None:
             self._record = next_baseline(context.detector, self._record, self._own, self._now)
         past_ms = self._record.usual_latency_ms if self._record else None
+        if past_ms is None and self._own is not None:
+            past_ms = self._own.usual_latency_ms
         self._detector = dataclasses.replace(context.detector, past_latency_ms=past_ms)
         self._others = {other: record for other, record in records.items() if other != name}
 
@@ -190,7 +194,8 @@ class _ClusterSteps:
         is_outlier = own is not None and self._name in self._context.outliers
         symptom = self._detector.compare(own, self._peers) if own is not None and is_outlier else None
         if own is not None and symptom is not None:
-            record = record or Impairment(state=_State.BASELINE)
+            usual_ms = self._detector.past_latency_ms
+            record = record or Impairment(state=_State.BASELINE, usual_latency_ms=usual_ms)
             evidence = evidence_of(own, self._peers, symptom)
             if record.state is not _State.SUSPECT:
                 return replace(self._enter(record, _State.SUSPECT), evidence=evidence)
@@ -352,12 +357,21 @@ class _ClusterSteps:
         if not self._has_waited(record, record.unsure_since, UNSURE_S):
             return record
         if record.percent >= 100:
-            return self._finish(record)
+            return record if self._may_be_masked(record) else self._finish(record)
         if not self._context.may_return(record):
             return record
         percent = min(100, 2 * record.percent)
         trickle = max(record.trickle, min(MAX_TRICKLE, percent))
         return replace(record, percent=percent, trickle=trickle, stepped_at=self._now, unsure_since=self._now)
+
+    def _may_be_masked(self, record: Impairment) -> bool:
+        """Return whether a cluster that waits for a retry looks normal only because its peers got worse."""
+        if record.retry_at is None or self._now >= record.retry_at:
+            return False
+        own, before = self._own or NO_TRAFFIC, record.evidence
+        return (
+            self._detector.exceeds(own, before.peer_error_ratio, before.peer_latency_ms, STRICT_Z) is not None
+        )
 
     def _healthy_since(self) -> float:
         """Return when the wait for the ramp begins. A trickle can take long to give a clear sample."""

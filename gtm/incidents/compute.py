@@ -99,7 +99,7 @@ def _traffic_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts) -> 
         for cluster in incident.clusters
     }
     errors = error_incidents(world, explained, facts.previous)
-    return [*merge_by_cause(incidents), *errors, *client_error_incidents(world)]
+    return [*merge_by_cause(incidents), *errors, *client_error_incidents(world, facts.previous)]
 
 
 def _urgency(incident: Incident) -> tuple[bool, bool, float]:

@@ -118,8 +118,9 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         )
 
 
-def client_error_incidents(world: World) -> Iterator[Incident]:
+def client_error_incidents(world: World, previous: Collection[Incident] = ()) -> Iterator[Incident]:
     """Yield an incident for each service and cluster that answers far more 4xx than the other clusters."""
+    ongoing = {incident.id for incident in previous}
     for key, service in world.global_services().items():
         samples = world.signals.get(key, {}).values()
         if not any(sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples):
@@ -128,7 +129,8 @@ def client_error_incidents(world: World) -> Iterator[Incident]:
         if detector.settings.action == "ignore":
             continue
         signals = world.current_signals(key)
-        for cluster, peers in client_error_outliers(detector, signals):
+        known = [cluster for cluster in signals if f"client-errors/{key}/{cluster}" in ongoing]
+        for cluster, peers in client_error_outliers(detector, signals, known):
             own = signals[cluster]
             yield Incident(
                 id=f"client-errors/{key}/{cluster}",

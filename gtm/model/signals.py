@@ -53,6 +53,8 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     With `by_outcome`, `statuses` counts the responses by status from 400 on, and `latency` omits attempts
     that failed or got a 4xx, unless they were `unanswered` first. `answered_late` counts the unanswered
     attempts that then succeeded. Prometheus and agents of 0.2.0 lack `by_outcome`.
+
+    `usual_latency_ms` is the 90th percentile that the agent has seen over a longer time, if it is known.
     """
 
     attempts: int
@@ -66,6 +68,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     by_outcome: bool = False
     statuses: dict[int, int] = {}
     answered_late: int = 0
+    usual_latency_ms: float | None = None
 
     @property
     def requests_per_second(self) -> float:

@@ -86,14 +86,22 @@ def _standby_trials(run):
 
 
 def _capacity_trials(run):
-    """Yield the seconds in which gtm learns an undeclared capacity, from a shift's first overload on."""
+    """Yield the seconds in which gtm learns an undeclared capacity, from a shift's first overload on.
+
+    An overload that ends before its queue is full looks like a brief slowdown, and shows no capacity.
+    """
     scenario = run.scenario
     if scenario.declares_capacity or not scenario.can_overload:
         return
     for fault in scenario.incidents_of(GRAY_FAILURES):
+        since_s = None
         for now_s, tick in enumerate(run.ticks[fault.start_s : fault.end_s], start=fault.start_s):
-            if any(tick.gtm.load[site.name] > site.capacity * scenario.rate for site in scenario.sites):
-                yield from range(now_s, now_s + limits.overload_reaction_s(scenario))
+            if not any(tick.gtm.load[site.name] > site.capacity * scenario.rate for site in scenario.sites):
+                since_s = None
+                continue
+            since_s = since_s or now_s
+            if tick.gtm.failed > tick.frozen.failed + 1e-6:
+                yield from range(since_s, since_s + limits.overload_reaction_s(scenario))
                 break
 
 

@@ -160,6 +160,25 @@ SCENARIOS = {
     "the capacity is declared": with_incidents(
         Incident("5xx", 40, 120, "c1"), declares_capacity=True, public_share=1.0
     ),
+    "a shared slowdown hides a cluster whose shift overloaded the other": Scenario(
+        (Site("c1", "eu", latency_ms=400, capacity=0.8), Site("c2", "us", latency_ms=400, capacity=0.8)),
+        (Incident("slow", 85, 300, "c1", slowdown=6), Incident("slow-dependency", 122, 180)),
+        strategy="weighted",
+        rate=19.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        request_timeout_s=15,
+        seed=730010,
+    ),
+    "the peer of a cluster that answers 404 becomes slow": with_incidents(
+        Incident("fast-4xx", 97, 180, "c1"), Incident("slow", 258, 20, "c2"), rate=15.0, seed=740425
+    ),
+    "a cluster that is slower by nature raises no alert": with_incidents(
+        Incident("drain", 86, 60, "c1"),
+        sites=(Site("c1", "eu", latency_ms=10), Site("c2", "us", latency_ms=200)),
+        gray_action="alert",
+    ),
     "a lucky stretch of the trickle looks like a recovery": Scenario(
         (Site("c1", "eu", weight=4), Site("c2", "us", weight=2), Site("c3", "ap", weight=2)),
         (Incident("fast-5xx", 78, 180, "c3", fraction=0.5), Incident("rollout", 200, 1)),

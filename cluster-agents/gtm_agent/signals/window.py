@@ -16,6 +16,7 @@ from operator import add, sub
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET, CallerClass, Signal, latency_quantile_ms
 from gtm.xds.server.load_reports import AttemptCounts
 from gtm_agent.signals.significance import latency_change, rate_change, ratio_change
+from gtm_agent.signals.usual_latency import UsualLatency
 
 WINDOW_S, MAX_WINDOW_S = 60, 300
 ENOUGH_ATTEMPTS = 200
@@ -81,7 +82,7 @@ class Sample:
 class SignalWindow:
     """Keeps running totals, so that the counts of any span are one subtraction."""
 
-    __slots__ = ("_after_recovery", "_reference", "_starts_in_failure", "_statuses", "_totals")
+    __slots__ = ("_after_recovery", "_reference", "_starts_in_failure", "_statuses", "_totals", "_usual")
 
     def __init__(self) -> None:
         self._totals = [array("q", [0] * _SIZE)]
@@ -91,6 +92,7 @@ class SignalWindow:
         self._after_recovery = False
         self._starts_in_failure = False
         """Whether the first interval has the end of a failure. It is dropped when the next one arrives."""
+        self._usual = UsualLatency()
 
     def add(self, sample: Sample, interval_s: float) -> None:
         """Append one interval, and drop those that are too old or that precede a change."""
@@ -118,6 +120,7 @@ class SignalWindow:
         self._restart_at_change()
         if self._after_recovery and (split := self._end_of_recovery(0)):
             self._restart_after_change(split, has_improved=True)
+        self._usual.update(_latency_between(totals[0], totals[-1]), interval_s)
 
     def _restart_at_change(self) -> None:
         totals = self._totals
@@ -191,6 +194,7 @@ class SignalWindow:
             after_recovery=self._after_recovery,
             by_outcome=True,
             answered_late=counts[_ANSWERED_LATE],
+            usual_latency_ms=self._usual.latency_ms,
             statuses={
                 status: min(attempts, count)
                 for status, count in sorted(zip(self._statuses, counts[_SIZE:], strict=True))
