@@ -39,7 +39,7 @@ _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 @dataclass(frozen=True, slots=True)
 class _Hops:
-    """How one cluster's endpoints are redirected. An empty `limiter` leaves local endpoints alone."""
+    """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
     limiter: str
     hashed: bool
@@ -59,28 +59,31 @@ class _Rewritten:
 class InternalHops:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
-    _source: Named | None = None
+    _source_clusters: Named | None = None
     _clusters: dict[str, _Rewritten] = field(default_factory=dict)
     _endpoints: dict[str, _Rewritten] = field(default_factory=dict)
     _all_clusters: Named = field(default_factory=dict)
-    _given_endpoints: Named = field(default_factory=dict)
+    _source_endpoints: Named = field(default_factory=dict)
     _all_endpoints: Named = field(default_factory=dict)
     _listeners: Named = field(default_factory=dict)
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
         """Return the snapshot with its endpoints redirected and the internal listeners that they need."""
-        old, new, same = self._given_endpoints, snapshot.of(ENDPOINT), snapshot.of(CLUSTER) is self._source
-        if not same:
-            self._take_clusters(snapshot.of(CLUSTER))
-        if same and not removed_names(old, new):
-            changed = {name: self._assignment(each) for name, each in changed_resources(old, new).items()}
+        old, new = self._source_endpoints, snapshot.of(ENDPOINT)
+        same_clusters = snapshot.of(CLUSTER) is self._source_clusters
+        if not same_clusters:
+            self._update_clusters(snapshot.of(CLUSTER))
+        if same_clusters and not removed_names(old, new):
+            changed = {
+                name: self._assignment(resource) for name, resource in changed_resources(old, new).items()
+            }
             self._endpoints |= changed
-            results = {name: each.result for name, each in changed.items()}
+            results = {name: rewritten.result for name, rewritten in changed.items()}
             self._all_endpoints = UpdatedResources(self._all_endpoints, results)
         else:
-            self._endpoints = {name: self._assignment(each) for name, each in new.items()}
-            self._all_endpoints = {name: each.result for name, each in self._endpoints.items()}
-        self._given_endpoints = new
+            self._endpoints = {name: self._assignment(resource) for name, resource in new.items()}
+            self._all_endpoints = {name: rewritten.result for name, rewritten in self._endpoints.items()}
+        self._source_endpoints = new
         resources = {
             **snapshot.resources,
             CLUSTER: self._all_clusters,
@@ -89,24 +92,33 @@ class InternalHops:
         }
         return XdsSnapshot(position=snapshot.position, resources=resources)
 
-    def _take_clusters(self, clusters: Named) -> None:
-        known, self._source = self._clusters, clusters
+    def _update_clusters(self, clusters: Named) -> None:
+        previous = self._clusters
+        self._source_clusters = clusters
         self._clusters = {}
         for name, resource in clusters.items():
-            limited = (
+            is_limited = (
                 names.local_cluster_for(name) in clusters
                 and names.CONCURRENCY_METADATA.encode() in resource.body
             )
-            before = known.get(name)
-            same = (
-                before and before.source == resource and bool(before.hops and before.hops.limiter) == limited
+            before = previous.get(name)
+            is_unchanged = (
+                before
+                and before.source == resource
+                and bool(before.hops and before.hops.limiter) == is_limited
             )
-            self._clusters[name] = before if before and same else _rewrite_cluster(resource, limited=limited)
-        needed = {id(each): each for cluster in self._clusters.values() for each in cluster.needs}.values()
-        self._listeners = {each.name: each for each in needed if each.type_url == LISTENER}
-        self._all_clusters = {each.name: each for each in needed if each.type_url == CLUSTER} | {
-            name: each.result for name, each in self._clusters.items()
+            self._clusters[name] = (
+                before if before and is_unchanged else _rewrite_cluster(resource, limited=is_limited)
+            )
+        needed = {
+            id(dependency): dependency for cluster in self._clusters.values() for dependency in cluster.needs
+        }.values()
+        self._listeners = {
+            dependency.name: dependency for dependency in needed if dependency.type_url == LISTENER
         }
+        self._all_clusters = {
+            dependency.name: dependency for dependency in needed if dependency.type_url == CLUSTER
+        } | {name: rewritten.result for name, rewritten in self._clusters.items()}
 
     def _assignment(self, resource: Resource) -> _Rewritten:
         cluster, before = self._clusters.get(resource.name), self._endpoints.get(resource.name)
@@ -120,28 +132,28 @@ def _rewrite_cluster(resource: Resource, *, limited: bool) -> _Rewritten:
     """Replace the transport sockets of an HTTP service's peers by the one for internal listeners."""
     cluster = cluster_pb2.Cluster.FromString(resource.body)
     is_local = names.is_local_cluster(cluster.name)
-    speaks_http = HTTP_OPTIONS in cluster.typed_extension_protocol_options
-    if not (speaks_http and cluster.HasField("eds_cluster_config")) or (is_local and not limited):
+    is_http = HTTP_OPTIONS in cluster.typed_extension_protocol_options
+    if not (is_http and cluster.HasField("eds_cluster_config")) or (is_local and not limited):
         return _Rewritten(resource, resource)
     timeout_s = max(CONNECT_TIMEOUT_S, cluster.connect_timeout.ToMilliseconds() / 1000)
-    needs = list(limiter_resources(cluster)) if is_local else []
+    dependencies = list(limiter_resources(cluster)) if is_local else []
     matches = cluster.transport_socket_matches
     for index in reversed(range(len(matches))):
         peer = matches[index].match.fields[PEER_LABEL].string_value
         if peer != names.LOCAL_ZONE:
-            needs += pool_resources(PeerPool(peer, timeout_s))
+            dependencies += pool_resources(PeerPool(peer, timeout_s))
             del matches[index]
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_variant(timeout_s))
     limiter = names.limiter_listener(cluster.name) if limited else ""
     hops = _Hops(limiter, hashed=cluster.lb_policy in _HASHING)
-    return _Rewritten(resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(needs))
+    return _Rewritten(resource, make_resource(CLUSTER, cluster.name, cluster), hops, tuple(dependencies))
 
 
 def _rewrite_assignment(resource: Resource, hops: _Hops) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     groups = [
-        _rewrite_group(each.SerializeToString(deterministic=True), hops) for each in message.endpoints[:]
+        _rewrite_group(group.SerializeToString(deterministic=True), hops) for group in message.endpoints[:]
     ]
     message.ClearField("endpoints")
     return resource_from_bytes(

@@ -29,7 +29,7 @@ _SERVICE_KINDS = frozenset({"GlobalService", "ServiceEntry"})
 
 
 def drain_warnings(stored: World, wanted: World) -> list[Finding]:
-    """Warn if the change from `stored` to `wanted` closes the connections of all services."""
+    """Warn if the change to `new_world` closes the connections of all services."""
     old, new = stored.documents, wanted.documents
     changed = sorted(
         key for key in {*old, *new} if old.get(key) is not new.get(key) and old.get(key) != new.get(key)

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 Result = TypeVar("Result")
 _MAX_TOTAL_BYTES = 32 << 20
-_LARGEST_BYTES = 1 << 18
+_MAX_MESSAGE_BYTES = 1 << 18
 """Larger messages are not cached, because a few of them would evict everything else."""
 _ENTRY_BYTES = 512
 """The approximate overhead of one entry, excluding its message."""
@@ -20,14 +20,15 @@ class SizeBoundedMemo(dict[bytes, Result]):
     """
 
     def __init__(self, function: Callable[[bytes], Result]) -> None:
-        self._function, self._bytes = function, 0
+        self._function = function
+        self._total_bytes = 0
 
     def __missing__(self, body: bytes) -> Result:
-        if len(body) > _LARGEST_BYTES:
+        if len(body) > _MAX_MESSAGE_BYTES:
             return self._function(body)
-        if self._bytes > _MAX_TOTAL_BYTES:
+        if self._total_bytes > _MAX_TOTAL_BYTES:
             self.clear()
-            self._bytes = 0
-        self._bytes += len(body) + _ENTRY_BYTES
-        found = self[body] = self._function(body)
-        return found
+            self._total_bytes = 0
+        self._total_bytes += len(body) + _ENTRY_BYTES
+        result = self[body] = self._function(body)
+        return result

@@ -9,10 +9,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionRate:
-    """Admits `burst` streams at once, then `per_s` evenly spaced streams per second.
+    """Admits `burst` streams at once, and then evenly spaced streams at a fixed rate.
 
-    A stream that would wait over `longest_wait_s` is rejected. The client retries with its own random
-    backoff.
+    A stream that would wait over `max_wait_s` is rejected. The client retries with its own random backoff.
     """
 
     per_s: float = 200.0
@@ -24,9 +23,9 @@ class AdmissionRate:
 
         If the stream is rejected, the wait is None and nothing is reserved.
         """
-        step = 1.0 / self.per_s
-        place = max(booked_until_s, now_s)
-        wait_s = max(0.0, place - now_s - (self.burst - 1) * step)
+        interval_s = 1.0 / self.per_s
+        slot_s = max(booked_until_s, now_s)
+        wait_s = max(0.0, slot_s - now_s - (self.burst - 1) * interval_s)
         if wait_s > self.longest_wait_s:
             return booked_until_s, None
-        return place + step, wait_s
+        return slot_s + interval_s, wait_s

@@ -140,18 +140,18 @@ class XdsSnapshot:
 
     @cached_property
     def _digest(self) -> str:
-        needed = (named for url, named in self.resources.items() if url not in _FOR_AGENTS)
-        return digest_of(chain.from_iterable(named.values() for named in needed))
+        needed = (by_name for url, by_name in self.resources.items() if url not in _FOR_AGENTS)
+        return digest_of(chain.from_iterable(by_name.values() for by_name in needed))
 
 
 def make_snapshot(position: Position, resources: Iterable[Resource]) -> XdsSnapshot:
     """Build a snapshot. Raises ValueError if two resources have the same type and name."""
     by_type: dict[str, dict[str, Resource]] = {}
     for resource in resources:
-        named = by_type.setdefault(resource.type_url, {})
-        if resource.name in named:
+        by_name = by_type.setdefault(resource.type_url, {})
+        if resource.name in by_name:
             raise ValueError(f"two resources of {resource.type_url} are named {resource.name!r}")
-        named[resource.name] = resource
+        by_name[resource.name] = resource
     return XdsSnapshot(position=position, resources=by_type)
 
 
@@ -180,9 +180,9 @@ def changed_resources(before: Mapping[str, Resource], now: Mapping[str, Resource
     if type(now) is UpdatedResources and now.follows(before):
         return now.changed
     return {
-        name: one
-        for name, one in now.items()
-        if (was := before.get(name)) is not one and (was is None or was.version != one.version)
+        name: resource
+        for name, resource in now.items()
+        if (old := before.get(name)) is not resource and (old is None or old.version != resource.version)
     }
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from gtm.model.ids import ClusterName, Position, ServiceKey
 from gtm.model.plan import RoutingPlan
+from gtm.model.security import ServiceSecurity
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.assignment.receiver import Marker, marker_of, write_marker
@@ -94,21 +95,23 @@ def assemble_assignment(
     """Build one cluster's assignment and findings, reusing the unchanged parts of `before`."""
     if before is not None and (updated := _with_new_shares(edition, cluster, before)):
         return updated
-    unscoped, (edition, scoped) = edition, _narrow(edition, cluster, before)
-    catalog, is_drained = edition.catalog, cluster in edition.drained
-    stands = before is not None and is_drained is (cluster in before.edition.drained)
-    split = _split_hosts(edition, cluster)
-    stands = stands and before is not None and split == _split_hosts(before.edition, cluster)
-    if before is not None and stands and before.edition.catalog is catalog:
+    unscoped = edition
+    edition, scoped = _narrow(edition, cluster, before)
+    catalog = edition.catalog
+    is_drained = cluster in edition.drained
+    is_reusable = before is not None and is_drained is (cluster in before.edition.drained)
+    split_hosts = _split_hosts(edition, cluster)
+    is_reusable = is_reusable and before is not None and split_hosts == _split_hosts(before.edition, cluster)
+    if before is not None and is_reusable and before.edition.catalog is catalog:
         parts, findings, memo = before.snapshot.resources, before.findings, before.memo
     else:
         memo = before.memo.following() if before else Memo()
-        parts = _resources_without_endpoints(catalog, cluster, split, memo)
+        parts = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
         findings = _findings(catalog, cluster)
         if is_drained:
             parts = {
                 **parts,
-                LISTENER: {name: drained_listener(one) for name, one in parts[LISTENER].items()},
+                LISTENER: {name: drained_listener(listener) for name, listener in parts[LISTENER].items()},
             }
     old = before.snapshot.of(ENDPOINT) if before else {}
     resources = {
@@ -116,7 +119,7 @@ def assemble_assignment(
         ENDPOINT: load_assignments(edition, cluster, before.edition if before else None, old),
         IMPORT: edition.imports.resources,
     }
-    snapshot, marker = _close(edition.plan.position, resources, before)
+    snapshot, marker = _finish_snapshot(edition.plan.position, resources, before)
     return AssembledAssignment(
         snapshot=snapshot,
         findings=findings,
@@ -129,22 +132,24 @@ def assemble_assignment(
 
 
 def _with_new_shares(
-    edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment
+    edition: TranslationInput, cluster: ClusterName, previous: AssembledAssignment
 ) -> AssembledAssignment | None:
     """Update only the load assignments of the replanned services. Return None if more than shares changed.
 
     This is the path of a failover. It does not visit the other services.
     """
-    replanned = edition.replanned_since(before.unscoped) if before.unscoped else None
-    if replanned is None or before.marker is None:
+    replanned = edition.replanned_since(previous.unscoped) if previous.unscoped else None
+    if replanned is None or previous.marker is None:
         return None
     narrowed = edition
-    if before.scoped is not None:
-        replanned = [key for key in replanned if key in before.edition.ways]
-        ways = before.edition.ways
+    if previous.scoped is not None:
+        replanned = [key for key in replanned if key in previous.edition.ways]
+        ways = previous.edition.ways
         ways = {**ways, **{key: edition.ways[key] for key in replanned}} if replanned else ways
-        narrowed = replace(before.edition, plan=edition.plan, reports=edition.reports, ways=ways)
-    position, resources, marker = edition.plan.position, before.snapshot.resources, before.marker
+        narrowed = replace(previous.edition, plan=edition.plan, reports=edition.reports, ways=ways)
+    position = edition.plan.position
+    resources = previous.snapshot.resources
+    marker = previous.marker
     old = resources[ENDPOINT]
     if changed := changed_load_assignments(narrowed, cluster, replanned, old):
         digest = updated_digest(marker.digest, old, changed)
@@ -154,25 +159,26 @@ def _with_new_shares(
         snapshot = XdsSnapshot(position=position, resources=resources)
     return AssembledAssignment(
         snapshot=snapshot,
-        findings=before.findings,
+        findings=previous.findings,
         edition=narrowed,
-        memo=before.memo,
-        scoped=before.scoped,
+        memo=previous.memo,
+        scoped=previous.scoped,
         unscoped=edition,
         marker=marker,
     )
 
 
 def _narrow(
-    edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment | None
+    edition: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None
 ) -> tuple[TranslationInput, ScopedCatalog | None]:
     """Return the input with only the services that the cluster needs."""
-    old, scopes = before.scoped if before else None, edition.scopes
+    old = previous.scoped if previous else None
+    scopes = edition.scopes
     scoped = scope_catalog(scopes, cluster, edition.plan, edition.splits, old) if scopes else None
     if scoped is None:
         return edition, None
     ways = {key: edition.ways[key] for key in scoped.catalog.services if key in edition.ways}
-    imports = scoped.imports(edition.imports, before.edition.imports if before else None)
+    imports = scoped.imports(edition.imports, previous.edition.imports if previous else None)
     return replace(edition, catalog=scoped.catalog, ways=ways, imports=imports, splits=None), scoped
 
 
@@ -182,20 +188,20 @@ def add_marker(position: Position, resources: Mapping[str, Named]) -> XdsSnapsho
 
 
 def _with_marker(marker: Marker, resources: Mapping[str, Named]) -> XdsSnapshot:
-    closed = {**resources, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
-    return XdsSnapshot(position=marker.position, resources=closed)
+    with_marker = {**resources, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
+    return XdsSnapshot(position=marker.position, resources=with_marker)
 
 
-def _close(
-    position: Position, resources: Mapping[str, Named], before: AssembledAssignment | None
+def _finish_snapshot(
+    position: Position, resources: Mapping[str, Named], previous: AssembledAssignment | None
 ) -> tuple[XdsSnapshot, Marker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
-        before is not None
-        and before.snapshot.resources.keys() <= {*resources, ASSIGNMENT}
-        and all(named is before.snapshot.of(type_url) for type_url, named in resources.items())
+        previous is not None
+        and previous.snapshot.resources.keys() <= {*resources, ASSIGNMENT}
+        and all(by_name is previous.snapshot.of(type_url) for type_url, by_name in resources.items())
     ):
-        return XdsSnapshot(position=position, resources=before.snapshot.resources), before.marker
+        return XdsSnapshot(position=position, resources=previous.snapshot.resources), previous.marker
     marker = marker_of(XdsSnapshot(position=position, resources=resources))
     return _with_marker(marker, resources), marker
 
@@ -214,75 +220,88 @@ def _served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceParts]:
 
 
 def _resources_without_endpoints(
-    catalog: Catalog, cluster: ClusterName, split: Mapping[ServiceKey, VirtualHosts], memo: Memo
+    catalog: Catalog, cluster: ClusterName, split_hosts: Mapping[ServiceKey, VirtualHosts], memo: Memo
 ) -> dict[str, Named]:
     services = catalog.services.values()
     exported = _served_by(catalog, cluster)
-    hosts = [split.get(key, parts.hosts) for key, parts in catalog.services.items()]
-    secured = [held for parts in services for held in parts.secured]
-    entered = [held for parts in services for held in parts.entered]
-    told = catalog.telemetry
-    envoy_clusters = [
-        *jwt_authn_rbac.build_jwks_clusters([*secured, *entered]),
-        *access_logs_metrics.collector_clusters(told),
-        *(parts.egress for parts in services),
-        *(parts.local for parts in exported),
-        *(one.egress for parts in services for one in parts.narrower),
-        *(one.local for parts in exported for one in parts.narrower),
-        *(one for parts in services for one in parts.pinned),
-        *catalog.shared.clusters,
-        *federation.egress_clusters(catalog.partners, cluster, catalog.anchors.domains.get(cluster, "")),
-    ]
-    taken = frozenset(host for parts in services if catalog.partners for host in parts.policy.domains)
-    theirs = list(federation.egress_hosts(catalog.partners, cluster, taken))
-    doors = [one for parts in services for one in parts.entrances]
-    inside = memo.call("", listeners.build_egress_listener, cluster, secured, told)
+    hosts = [split_hosts.get(key, parts.hosts) for key, parts in catalog.services.items()]
+    service_security = [security for parts in services for security in parts.secured]
+    public_security = [security for parts in services for security in parts.entered]
+    telemetry = catalog.telemetry
+    envoy_clusters = _envoy_clusters(catalog, cluster, exported, [*service_security, *public_security])
+    local_domains = frozenset(host for parts in services if catalog.partners for host in parts.policy.domains)
+    partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
+    tcp_ports = [port for parts in services for port in parts.entrances]
+    egress_listener = memo.call("", listeners.build_egress_listener, cluster, service_security, telemetry)
     # These filters are idle without a wildcard host, and adding them later would drain the listener.
-    inside = memo.call("", wildcard_hosts.with_target_filters, inside)
-    outside = memo.call("", listeners.build_public_listener, cluster, catalog.clients, entered, told)
-    listening = [
-        tcp_proxy.with_filter_chains(inside, [one.egress for one in doors]),
-        tcp_proxy.with_filter_chains(outside, [one.public for one in doors]),
-        *(one.listener for one in doors if one.listener is not None),
+    egress_listener = memo.call("", wildcard_hosts.with_target_filters, egress_listener)
+    public_listener = memo.call(
+        "", listeners.build_public_listener, cluster, catalog.clients, public_security, telemetry
+    )
+    all_listeners = [
+        tcp_proxy.with_filter_chains(egress_listener, [port.egress for port in tcp_ports]),
+        tcp_proxy.with_filter_chains(public_listener, [port.public for port in tcp_ports]),
+        *(port.listener for port in tcp_ports if port.listener is not None),
     ]
-    routing = [
-        memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, theirs),
+    route_configs = [
+        memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, partner_hosts),
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
     if catalog.anchors.pem:
         plaintext = any(parts.policy.takes_plaintext for parts in exported)
-        arriving = listeners.build_ingress_listener(
-            cluster, catalog.callers, secured, told, catalog.partners, plaintext=plaintext
+        ingress_listener = listeners.build_ingress_listener(
+            cluster, catalog.callers, service_security, telemetry, catalog.partners, plaintext=plaintext
         )
-        own = [one.ingress for parts in exported for one in parts.entrances]
-        listening.append(
-            tcp_proxy.with_filter_chains(arriving, [tcp_proxy.wildcard_ingress_chain(catalog.callers), *own])
+        ingress_chains = [port.ingress for parts in exported for port in parts.entrances]
+        all_listeners.append(
+            tcp_proxy.with_filter_chains(
+                ingress_listener, [tcp_proxy.wildcard_ingress_chain(catalog.callers), *ingress_chains]
+            )
         )
-        routing.append(
+        route_configs.append(
             virtual_hosts.build_ingress_routes([parts.hosts for parts in exported], cluster, catalog.callers)
         )
-    trusted = catalog.secrets
+    secrets = catalog.secrets
     if catalog.identity is not None:
         domain = catalog.anchors.domains.get(cluster)
-        trusted = {
-            **trusted,
+        secrets = {
+            **secrets,
             names.WORKLOAD_TRUST: workload_validator(catalog.identity, catalog.anchors, cluster),
         }
-        routing = [workload_identity.forward_caller(each, cluster) for each in routing]
-        listening = [workload_identity.identify_callers(each, cluster, domain) for each in listening]
+        route_configs = [workload_identity.forward_caller(routes, cluster) for routes in route_configs]
+        all_listeners = [
+            workload_identity.identify_callers(listener, cluster, domain) for listener in all_listeners
+        ]
+    sidecar_resources = _sidecar_resources(catalog, cluster, memo)
+    patched_listeners = [
+        catalog.plugins.listener(catalog.shared.listener(listener, memo), memo) for listener in all_listeners
+    ]
     return {
-        **_sidecar_resources(catalog, cluster, memo),
-        SECRET: trusted,
+        **sidecar_resources,
+        SECRET: secrets,
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
-        LISTENER: {
-            resource.name: resource
-            for resource in (
-                *(catalog.plugins.listener(catalog.shared.listener(each, memo), memo) for each in listening),
-                *catalog.shared.listeners,
-            )
+        LISTENER: {resource.name: resource for resource in (*patched_listeners, *catalog.shared.listeners)},
+        ROUTE: {
+            routes.name: catalog.plugins.routing(catalog.shared.routing(routes)) for routes in route_configs
         },
-        ROUTE: {each.name: catalog.plugins.routing(catalog.shared.routing(each)) for each in routing},
     }
+
+
+def _envoy_clusters(
+    catalog: Catalog, cluster: ClusterName, exported: list[ServiceParts], security: list[ServiceSecurity]
+) -> list[Resource]:
+    services = catalog.services.values()
+    return [
+        *jwt_authn_rbac.build_jwks_clusters(security),
+        *access_logs_metrics.collector_clusters(catalog.telemetry),
+        *(parts.egress for parts in services),
+        *(parts.local for parts in exported),
+        *(subset.egress for parts in services for subset in parts.narrower),
+        *(subset.local for parts in exported for subset in parts.narrower),
+        *(pinned_cluster for parts in services for pinned_cluster in parts.pinned),
+        *catalog.shared.clusters,
+        *federation.egress_clusters(catalog.partners, cluster, catalog.anchors.domains.get(cluster, "")),
+    ]
 
 
 def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, Named]:
@@ -295,7 +314,7 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
-    found = (*catalog.findings, *catalog.idle, *map(str, catalog.outcomes))
+    findings = (*catalog.findings, *catalog.idle, *map(str, catalog.outcomes))
     if catalog.anchors.pem or cluster in catalog.sources.dns_only:
-        return found
-    return (*found, f"{cluster}: no ingress listener, because no trust bundle is available")
+        return findings
+    return (*findings, f"{cluster}: no ingress listener, because no trust bundle is available")

@@ -77,10 +77,10 @@ class AssignmentClient:
     """Subscribes to a cluster's assignment. Each client tries the `targets` in a different order.
 
     `credentials` may be a function, which is called for each connection to pick up a renewed identity. None
-    means plaintext, for trusted sockets only. `server_name` is the expected DNS SAN. `initial` is the
-    assignment read from disk, so that the manager sends only differences. A lagging manager keeps the stream
-    waiting, and the client then tries the next one. That timeout grows each round, up to `accept_timeout_s`.
-    While it is served, the client checks at least every `rebalance_s` whether it belongs to another manager.
+    means plaintext, for trusted sockets only. `server_name` is the expected DNS SAN. `initial_assignment` is
+    read from disk, so that the manager sends only differences. A lagging manager keeps the stream waiting,
+    and the client then tries the next one. That timeout grows each round, up to `accept_timeout_s`. While it
+    is served, the client checks at least every `rebalance_interval_s` whether it belongs to another manager.
     """
 
     def __init__(
@@ -97,23 +97,23 @@ class AssignmentClient:
     ) -> None:
         if not targets:
             raise ValueError("an assignment client needs at least one manager to connect to")
-        draw = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
-        self._targets = draw.sample(list(targets), len(targets))
+        rng = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
+        self._targets = rng.sample(list(targets), len(targets))
         self._connect = partial(_channel, credentials=credentials, server_name=server_name)
         self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_s)
         self._node_id = node_id
-        self._held = initial
+        self._assignment = initial
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
         self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_LAST_S, jitter=0.75)
         self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, accept_timeout_s, jitter=0)
         self._status = ConnectionStatus(connected=False, since_s=time.time())
-        self._connected = Gauge(
+        self._connected_gauge = Gauge(
             "gtm_xds_client_connected", "Whether a manager is serving this client.", registry=registry
         )
-        self._attempts = Counter(
+        self._ended_streams = Counter(
             "gtm_xds_client_streams", "Streams that ended, by reason.", ["ended"], registry=registry
         )
-        self._assignments = Counter(
+        self._assignment_results = Counter(
             "gtm_xds_client_assignments",
             "Complete assignments received, by result.",
             ["result"],
@@ -127,7 +127,7 @@ class AssignmentClient:
     async def run(
         self, on_assignment: Callable[[XdsSnapshot], None], held: Callable[[], Position | None]
     ) -> None:
-        """Receive assignments until cancelled. `held` returns the oldest acceptable position.
+        """Receive assignments until cancelled. `oldest_acceptable` returns the oldest position to accept.
 
         `on_assignment` can reject an assignment by raising GtmError. The client then sends the message to the
         manager in a NACK and keeps the previous assignment.
@@ -135,27 +135,29 @@ class AssignmentClient:
         failures = 0
         targets = deque(self._targets)
         while True:
-            target, ended = await self._try(targets[0], on_assignment, held, self._patience_s(failures))
-            served = self._status.connected and ended not in _BACKOFF_ENDINGS
-            failures = 0 if served else failures + 1
-            self._attempts.labels(ended).inc()
+            target, end_label = await self._try_target(
+                targets[0], on_assignment, held, self._accept_timeout_s(failures)
+            )
+            was_served = self._status.connected and end_label not in _BACKOFF_ENDINGS
+            failures = 0 if was_served else failures + 1
+            self._ended_streams.labels(end_label).inc()
             if self._status.connected:
                 targets = deque(self._rebalancer.takeover_order(target))
             else:
                 targets.rotate(-1)
-            self._note(connected=False)
+            self._set_status(connected=False)
             await asyncio.sleep(self._backoff.delay_s(failures // len(self._targets)))
 
-    def _patience_s(self, failures: int) -> float:
+    def _accept_timeout_s(self, failures: int) -> float:
         # It quadruples, because each attempt that times out wastes a handshake on a busy manager.
         return self._accept_timeouts.delay_s(2 * (failures // len(self._targets)))
 
-    async def _try(
+    async def _try_target(
         self,
         target: str,
         on_assignment: Callable[[XdsSnapshot], None],
-        held: Callable[[], Position | None],
-        patience_s: float,
+        oldest_acceptable: Callable[[], Position | None],
+        accept_timeout_s: float,
     ) -> tuple[str, str]:
         """Follow a manager and any better ones. Return the last target and the label for why it ended."""
         reason: object
@@ -163,43 +165,47 @@ class AssignmentClient:
             connection: Connection | None = Connection(target, self._connect(target))
             while connection is not None:
                 target = connection.target
-                connection = await self._follow_until_moved(connection, on_assignment, held, patience_s)
-            ended, reason = "closed", "the manager closed the stream"
+                connection = await self._follow_until_moved(
+                    connection, on_assignment, oldest_acceptable, accept_timeout_s
+                )
+            end_label, reason = "closed", "the manager closed the stream"
         except grpc.aio.AioRpcError as error:
-            ended, reason = error.code().name.lower(), error.details()
+            end_label, reason = error.code().name.lower(), error.details()
         except TimeoutError:
-            ended, reason = "not_accepted", f"not served within {patience_s:g} s"
+            end_label, reason = "not_accepted", f"not served within {accept_timeout_s:g} s"
         except _Stale as error:
-            ended, reason = "stale", error
+            end_label, reason = "stale", error
         except ConfigError as error:
-            ended, reason = "bad_identity", error
+            end_label, reason = "bad_identity", error
         except (_DigestMismatch, WireError) as error:
             # The accumulated resources may differ from the manager's record of them, so resync in full.
-            self._held = None
-            ended, reason = "torn", error
-        _log.warning("manager lost", target=target, ended=ended, reason=str(reason))
-        return target, ended
+            self._assignment = None
+            end_label, reason = "torn", error
+        _log.warning("manager lost", target=target, ended=end_label, reason=str(reason))
+        return target, end_label
 
     async def _follow_until_moved(
         self,
         connection: Connection,
         on_assignment: Callable[[XdsSnapshot], None],
-        held: Callable[[], Position | None],
-        patience_s: float,
+        oldest_acceptable: Callable[[], Position | None],
+        accept_timeout_s: float,
     ) -> Connection | None:
         """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
-        following = asyncio.create_task(self._follow(connection, on_assignment, held, patience_s))
-        searching = asyncio.create_task(self._rebalancer.find_better(connection, held))
+        follow_task = asyncio.create_task(
+            self._follow(connection, on_assignment, oldest_acceptable, accept_timeout_s)
+        )
+        search_task = asyncio.create_task(self._rebalancer.find_better(connection, oldest_acceptable))
         try:
-            await asyncio.wait((following, searching), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((follow_task, search_task), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            await cancel_and_wait(following, searching)
+            await cancel_and_wait(follow_task, search_task)
             await connection.channel.close()
-        if searching.cancelled():
-            following.result()
+        if search_task.cancelled():
+            follow_task.result()
             return None
-        better = searching.result()
-        self._attempts.labels("moved").inc()
+        better = search_task.result()
+        self._ended_streams.labels("moved").inc()
         _log.info("moving to a better-ranked manager", previous=connection.target, target=better.target)
         return better
 
@@ -207,40 +213,42 @@ class AssignmentClient:
         self,
         connection: Connection,
         on_assignment: Callable[[XdsSnapshot], None],
-        held: Callable[[], Position | None],
-        patience_s: float,
+        oldest_acceptable: Callable[[], Position | None],
+        accept_timeout_s: float,
     ) -> None:
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(connection.channel).DeltaAggregatedResources()
-        answering: asyncio.Future[None] | None = None
+        ack_write: asyncio.Future[None] | None = None
         try:
-            accumulated = PartialAssignment.of(self._held)
-            async with asyncio.timeout(patience_s):
-                await self._subscribe(call, accumulated, held())
-                served = dict(await call.initial_metadata())
-            if SERVING_KEY not in served:
-                raise await _failure(call)
-            serving = _position(served[SERVING_KEY])
-            self._note(connected=True, target=connection.target)
+            accumulated = PartialAssignment.of(self._assignment)
+            async with asyncio.timeout(accept_timeout_s):
+                await self._subscribe(call, accumulated, oldest_acceptable())
+                metadata = dict(await call.initial_metadata())
+            if SERVING_KEY not in metadata:
+                raise await _rpc_error(call)
+            manager_position = _parse_position(metadata[SERVING_KEY])
+            self._set_status(connected=True, target=connection.target)
             while (response := await call.read()) is not grpc.aio.EOF:
                 accumulated = _apply_response(accumulated, response)
-                refusal = None
+                rejection = None
                 if response.type_url == ASSIGNMENT and response.resources:
-                    refusal = self._deliver_assignment(accumulated, serving, on_assignment, held())
-                if not response.nonce and refusal is None:
+                    rejection = self._deliver_assignment(
+                        accumulated, manager_position, on_assignment, oldest_acceptable()
+                    )
+                if not response.nonce and rejection is None:
                     continue
                 # Keep reading while the ACK is written, so that ACKs do not delay the assignment.
-                if answering is not None:
-                    await answering
-                answering = asyncio.ensure_future(call.write(_ack_or_nack(response, refusal)))
+                if ack_write is not None:
+                    await ack_write
+                ack_write = asyncio.ensure_future(call.write(_ack_or_nack(response, rejection)))
             if await call.code() is not grpc.StatusCode.OK:
-                raise await _failure(call)
+                raise await _rpc_error(call)
         except asyncio.InvalidStateError as error:
             # The call ended between a read and a write.
-            raise await _failure(call) from error
+            raise await _rpc_error(call) from error
         finally:
             call.cancel()
-            if answering is not None:
-                await asyncio.gather(answering, return_exceptions=True)
+            if ack_write is not None:
+                await asyncio.gather(ack_write, return_exceptions=True)
 
     async def _subscribe(self, call: Any, accumulated: PartialAssignment, position: Position | None) -> None:
         node = base_pb2.Node(id=self._node_id, client_features=[JOINED_FEATURE, PUSH_FEATURE])
@@ -260,48 +268,50 @@ class AssignmentClient:
     def _deliver_assignment(
         self,
         accumulated: PartialAssignment,
-        serving: Position,
+        manager_position: Position,
         on_assignment: Callable[[XdsSnapshot], None],
-        held: Position | None,
+        oldest_position: Position | None,
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
-        The marker has the position of the last content change. `serving` is the manager's position at the
-        start of the stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
+        The marker has the position of the last content change. `manager_position` dates from the start of the
+        stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
         """
-        whole = accumulated.complete()
-        if whole is None:
-            self._assignments.labels("torn").inc()
+        assignment = accumulated.complete()
+        if assignment is None:
+            self._assignment_results.labels("torn").inc()
             raise _DigestMismatch("the received resources do not match the marker's digest")
-        snapshot = replace(whole, position=max(whole.position, serving))
-        if held is not None and snapshot.position < held:
-            self._assignments.labels("stale").inc()
-            raise _Stale(f"assignment {snapshot.position} is older than the current assignment {held}")
+        snapshot = replace(assignment, position=max(assignment.position, manager_position))
+        if oldest_position is not None and snapshot.position < oldest_position:
+            self._assignment_results.labels("stale").inc()
+            raise _Stale(
+                f"assignment {snapshot.position} is older than the current assignment {oldest_position}"
+            )
         try:
             on_assignment(snapshot)
         except GtmError as error:
-            self._assignments.labels("refused").inc()
+            self._assignment_results.labels("refused").inc()
             _log.warning("assignment refused", position=str(snapshot.position), reason=str(error))
             return error
-        self._held = snapshot
-        self._assignments.labels("taken").inc()
-        _log.info("assignment taken", position=str(snapshot.position), digest=whole.digest())
+        self._assignment = snapshot
+        self._assignment_results.labels("taken").inc()
+        _log.info("assignment taken", position=str(snapshot.position), digest=assignment.digest())
         return None
 
-    def _note(self, *, connected: bool, target: str = "") -> None:
+    def _set_status(self, *, connected: bool, target: str = "") -> None:
         if (connected, target) != (self._status.connected, self._status.target):
             self._status = ConnectionStatus(connected=connected, target=target, since_s=time.time())
-            self._connected.set(int(connected))
+            self._connected_gauge.set(int(connected))
             if connected:
                 _log.info("manager serves", target=target)
 
 
 def _channel(target: str, credentials: Credentials, server_name: str) -> Any:
-    made = credentials() if callable(credentials) else credentials
-    if made is None:
+    channel_credentials = credentials() if callable(credentials) else credentials
+    if channel_credentials is None:
         return grpc.aio.insecure_channel(target, options=_OPTIONS)
     options = (*_OPTIONS, ("grpc.ssl_target_name_override", server_name))
-    return grpc.aio.secure_channel(target, made, options=options)
+    return grpc.aio.secure_channel(target, channel_credentials, options=options)
 
 
 def _apply_response(accumulated: PartialAssignment, response: Any) -> PartialAssignment:
@@ -312,27 +322,29 @@ def _apply_response(accumulated: PartialAssignment, response: Any) -> PartialAss
         by_type.setdefault(type_url, []).append(
             Resource(type_url, item.name, item.version, item.resource.value)
         )
-    own = by_type.pop(response.type_url, [])
+    of_response_type = by_type.pop(response.type_url, [])
     for type_url, resources in by_type.items():
         accumulated = accumulated.apply(type_url, resources, ())
-    return accumulated.apply(response.type_url, own, response.removed_resources)
+    return accumulated.apply(response.type_url, of_response_type, response.removed_resources)
 
 
-def _position(text: str | bytes) -> Position:
+def _parse_position(text: str | bytes) -> Position:
     try:
         return Position.parse(text if isinstance(text, str) else text.decode())
     except ValueError as error:
         raise WireError(f"{SERVING_KEY} is {text!r}, not epoch.revision") from error
 
 
-def _ack_or_nack(response: Any, refusal: GtmError | None) -> Any:
-    answer = discovery_pb2.DeltaDiscoveryRequest(type_url=response.type_url, response_nonce=response.nonce)
-    if refusal is not None:
-        answer.error_detail.CopyFrom(status_pb2.Status(code=code_pb2.INVALID_ARGUMENT, message=str(refusal)))
-    return answer
+def _ack_or_nack(response: Any, rejection: GtmError | None) -> Any:
+    request = discovery_pb2.DeltaDiscoveryRequest(type_url=response.type_url, response_nonce=response.nonce)
+    if rejection is not None:
+        request.error_detail.CopyFrom(
+            status_pb2.Status(code=code_pb2.INVALID_ARGUMENT, message=str(rejection))
+        )
+    return request
 
 
-async def _failure(call: Any) -> grpc.aio.AioRpcError:
+async def _rpc_error(call: Any) -> grpc.aio.AioRpcError:
     return grpc.aio.AioRpcError(
         await call.code(), await call.initial_metadata(), await call.trailing_metadata(), await call.details()
     )

@@ -2,8 +2,8 @@
 """Moves an agent to the best-ranked manager that it can reach. IO.
 
 Managers rank themselves for each cluster. An address may be a load balancer in front of several managers, so
-the agent finds a manager by asking each new connection who answers. It leaves its current manager only after
-a better one has its assignment ready. Managers that lack these calls keep their agents.
+the agent asks each new connection for the manager's name. It leaves its current manager only after a better
+one has its assignment ready. Managers that lack these calls keep their agents.
 """
 
 import asyncio
@@ -26,7 +26,8 @@ PREPARE = "Prepare"
 CHECK_INTERVAL_S = 20.0
 """The longest time between two checks. It doubles after each search, up to 16 times, and shrinks again while
 the agent stays with its first choice. This damps moves to a manager that keeps failing."""
-_MAX_DOUBLINGS, _MAX_SLOWDOWN = 4, 16
+_MAX_DOUBLINGS = 4
+_MAX_SLOWDOWN = 16
 _CONNECTIONS_PER_ADDRESS = 3
 _CALL_TIMEOUT_S = 5.0
 
@@ -54,67 +55,69 @@ class Rebalancer:
     ) -> None:
         self._targets = targets
         self._connect = connect
-        self._pauses = Backoff(interval_s, interval_s * _MAX_SLOWDOWN)
-        self._searches = 0
+        self._check_intervals = Backoff(interval_s, interval_s * _MAX_SLOWDOWN)
+        self._search_count = 0
         self._has_searched = False
         self._ranking: tuple[str, ...] = ()
-        self._managers: dict[str, str] = {}
+        self._manager_by_target: dict[str, str] = {}
 
     def takeover_order(self, lost: str) -> list[str]:
         """Return the targets to try after losing one. The next-ranked manager keeps a standby assignment."""
         return sorted(
-            self._targets, key=lambda each: (each == lost, self._rank(self._managers.get(each, "")))
+            self._targets,
+            key=lambda target: (target == lost, self._rank(self._manager_by_target.get(target, ""))),
         )
 
     async def find_better(self, current: Connection, held: Callable[[], Position | None]) -> Connection:
         """Wait until a better manager is ready, and return the connection to it. The caller closes it."""
         while True:
-            await asyncio.sleep(self._pauses.delay_s(self._searches))
-            here = await self._locate(current)
-            if here is None or here.manager not in here.ranking:
+            await asyncio.sleep(self._check_intervals.delay_s(self._search_count))
+            placement = await self._locate(current)
+            if placement is None or placement.manager not in placement.ranking:
                 continue
-            self._ranking = here.ranking
-            rank = self._rank(here.manager)
+            self._ranking = placement.ranking
+            rank = self._rank(placement.manager)
             # One search also tells a well-placed agent where its next-ranked manager is.
             if rank == 0 and (self._has_searched or not self._ranking[2:]):
-                self._searches = max(0, self._searches - 1)
+                self._search_count = max(0, self._search_count - 1)
                 continue
-            self._searches, self._has_searched = min(self._searches + 1, _MAX_DOUBLINGS), True
+            self._search_count = min(self._search_count + 1, _MAX_DOUBLINGS)
+            self._has_searched = True
             if better := await self._search(rank, held):
                 return better
 
-    async def _search(self, rank: int, held: Callable[[], Position | None]) -> Connection | None:
+    async def _search(self, rank: int, oldest_acceptable: Callable[[], Position | None]) -> Connection | None:
         """Return a connection to the best manager that ranks before `rank` and is ready, if there is one."""
         opened: list[Connection] = []
-        better: dict[int, Connection] = {}
+        better_by_rank: dict[int, Connection] = {}
         chosen = None
         try:
-            for turn, target in enumerate([*self._targets] * _CONNECTIONS_PER_ADDRESS):
-                if turn >= len(self._targets) and (rank == 0 or 0 in better):
+            for attempt, target in enumerate([*self._targets] * _CONNECTIONS_PER_ADDRESS):
+                if attempt >= len(self._targets) and (rank == 0 or 0 in better_by_rank):
                     break
                 opened.append(connection := Connection(target, self._connect(target)))
-                found = await self._locate(connection)
-                if found is not None and self._rank(found.manager) < rank:
-                    better[self._rank(found.manager)] = connection
-            for _, connection in sorted(better.items()):
-                if await _call(connection, PREPARE, str(held() or "").encode()) is not None:
+                placement = await self._locate(connection)
+                if placement is not None and self._rank(placement.manager) < rank:
+                    better_by_rank[self._rank(placement.manager)] = connection
+            for _, connection in sorted(better_by_rank.items()):
+                if await _call(connection, PREPARE, str(oldest_acceptable() or "").encode()) is not None:
                     chosen = connection
                     break
         except ConfigError:
             pass  # the identity files are unreadable; the current connection still works
         finally:
-            for each in opened:
-                if each is not chosen:
-                    await each.channel.close()
+            for opened_connection in opened:
+                if opened_connection is not chosen:
+                    await opened_connection.channel.close()
         return chosen
 
     async def _locate(self, connection: Connection) -> Placement | None:
         try:
-            found = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
+            placement = msgspec.json.decode(await _call(connection, LOCATE, b"") or b"", type=Placement)
         except msgspec.MsgspecError:
             return None
-        self._managers[connection.target] = found.manager
-        return found
+        self._manager_by_target[connection.target] = placement.manager
+        return placement
 
     def _rank(self, manager: str) -> int:
         return self._ranking.index(manager) if manager in self._ranking else len(self._ranking)

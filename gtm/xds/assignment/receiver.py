@@ -28,7 +28,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources.names import MARKER
 
 
-class _Body(msgspec.Struct, frozen=True, omit_defaults=True):
+class _MarkerBody(msgspec.Struct, frozen=True, omit_defaults=True):
     position: str
     digest: str
     imports: str = ""
@@ -37,25 +37,25 @@ class _Body(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Marker:
-    """Ends an assignment, and gives its position and the digest of its resources.
-
-    `imports` is the digest of the service imports. It is empty if the manager is too old to send them.
-    `sidecars` is the digest of the sidecars' inbound resources, or empty if there are none.
-    """
+    """Ends an assignment, and gives its position and the digest of its resources."""
 
     position: Position
     digest: str
     imports: str = ""
+    """The digest of the service imports. It is empty if the manager is too old to send them."""
     sidecars: str = ""
+    """The digest of the sidecars' inbound resources, or empty if there are none."""
 
 
 _EMPTY_DIGEST = digest_of(())
 
 
 def marker_of(snapshot: XdsSnapshot) -> Marker:
-    sidecars = digest_of(snapshot.of(SIDECAR).values()) if snapshot.of(SIDECAR) else ""
-    imports = digest_of(snapshot.of(IMPORT).values())
-    return Marker(position=snapshot.position, digest=snapshot.digest(), imports=imports, sidecars=sidecars)
+    sidecars_digest = digest_of(snapshot.of(SIDECAR).values()) if snapshot.of(SIDECAR) else ""
+    imports_digest = digest_of(snapshot.of(IMPORT).values())
+    return Marker(
+        position=snapshot.position, digest=snapshot.digest(), imports=imports_digest, sidecars=sidecars_digest
+    )
 
 
 def write_marker(marker: Marker) -> Resource:
@@ -63,14 +63,16 @@ def write_marker(marker: Marker) -> Resource:
     version = marker.digest if marker.imports == _EMPTY_DIGEST else f"{marker.digest}-{marker.imports}"
     if marker.sidecars:
         version += f"+{marker.sidecars}"
-    text = msgspec.json.encode(_Body(str(marker.position), marker.digest, marker.imports, marker.sidecars))
+    text = msgspec.json.encode(
+        _MarkerBody(str(marker.position), marker.digest, marker.imports, marker.sidecars)
+    )
     return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
 
 def read_marker(resource: Resource) -> Marker:
     """Parse a marker. Raises WireError if the resource is not a marker."""
     try:
-        body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_Body)
+        body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerBody)
         position = Position.parse(body.position)
         return Marker(position=position, digest=body.digest, imports=body.imports, sidecars=body.sidecars)
     except (DecodeError, msgspec.MsgspecError, ValueError) as error:
@@ -115,10 +117,10 @@ class PartialAssignment:
         self, type_url: str, updates: Iterable[Resource], removed: Iterable[str]
     ) -> "PartialAssignment":
         old = self.resources.get(type_url, {})
-        if gone := set(removed):
-            old = {name: resource for name, resource in old.items() if name not in gone}
-        named = UpdatedResources(old, {resource.name: resource for resource in updates})
-        return replace(self, resources={**self.resources, type_url: named})
+        if names_to_drop := set(removed):
+            old = {name: resource for name, resource in old.items() if name not in names_to_drop}
+        by_name = UpdatedResources(old, {resource.name: resource for resource in updates})
+        return replace(self, resources={**self.resources, type_url: by_name})
 
     def complete(self) -> XdsSnapshot | None:
         """Return the complete assignment, or None if the resources do not match the marker's digests.
@@ -130,11 +132,13 @@ class PartialAssignment:
             raise WireError(f"the assignment has no marker named {MARKER!r}")
         marker = read_marker(marker_resource)
         # Unchanged types keep the same mapping object, so consumers can skip them.
-        held = {type_url: named for type_url, named in self.resources.items() if named}
-        snapshot = XdsSnapshot(position=marker.position, resources=held)
+        non_empty = {type_url: by_name for type_url, by_name in self.resources.items() if by_name}
+        snapshot = XdsSnapshot(position=marker.position, resources=non_empty)
         if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars or _EMPTY_DIGEST):
             return None
-        imports = digest_of(snapshot.of(IMPORT).values())
-        return (
-            snapshot if (snapshot.digest(), marker.imports or imports) == (marker.digest, imports) else None
-        )
+        imports_digest = digest_of(snapshot.of(IMPORT).values())
+        if snapshot.digest() != marker.digest:
+            return None
+        if marker.imports and marker.imports != imports_digest:
+            return None
+        return snapshot

@@ -30,7 +30,7 @@ KINDS = {
     ROUTE: route_pb2.RouteConfiguration,
     EXTENSION_CONFIG: extension_pb2.TypedExtensionConfig,
 }
-_TRIALS = 256
+_MAX_COMBINED_TRIALS = 256
 """How many combinations of documents to try, after each single document, before reverting all of them."""
 Unit = tuple[str, str, str]
 """(type URL, resource name, part). A part is a virtual host, JWT issuer, log file or document; '' = all."""
@@ -38,15 +38,13 @@ Unit = tuple[str, str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Blame:
-    """Rejected content, the NACK message, and the documents that changed in that content.
-
-    If `sure` is false, other parts changed too, and this part is retried with the rest of its `half`.
-    """
+    """Rejected content, the NACK message, and the documents that changed in that content."""
 
     content: bytes
     message: str
     documents: tuple[str, ...]
     sure: bool = True
+    """False if other parts changed too. This part is then retried with the rest of its bisection group."""
     half: frozenset[Unit] = frozenset()
 
 
@@ -55,8 +53,8 @@ Blames = Mapping[Unit, Blame]
 
 def error_for_resource(resource: Resource, message: str) -> str:
     """Extract one listener's error from a NACK, in which Envoy gives each rejected listener a line."""
-    found = re.search(rf"(?:listener\(s\) |\n){re.escape(resource.name)}: (.*)", message)
-    return found[1] if found and resource.type_url == LISTENER else message
+    match = re.search(rf"(?:listener\(s\) |\n){re.escape(resource.name)}: (.*)", message)
+    return match[1] if match and resource.type_url == LISTENER else message
 
 
 def bisect_suspects(suspects: Blames) -> dict[Unit, Blame]:
@@ -74,15 +72,16 @@ def blame_named(listener: Resource, before: Resource | None, message: str) -> It
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
     if listener.type_url != LISTENER and not is_jwt_config(listener):
         return
-    named, message = message, error_for_resource(listener, message)
-    for file in sorted(revert_access_logs.log_files_in_nack(named)):
-        if content := content_of(listener, unit := (LISTENER, listener.name, file)):
+    listener_error = error_for_resource(listener, message)
+    for file in sorted(revert_access_logs.log_files_in_nack(message)):
+        unit = (LISTENER, listener.name, file)
+        if content := content_of(listener, unit):
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(listener, "access_log")))
-            yield unit, Blame(content=content, message=message, documents=documents)
-    for issuer in sorted(revert_jwt.issuers_in_nack(named)):
+            yield unit, Blame(content=content, message=listener_error, documents=documents)
+    for issuer in sorted(revert_jwt.issuers_in_nack(message)):
         content = revert_jwt.issuer_config(listener, issuer)
         if content and not (before and content == revert_jwt.issuer_config(before, issuer)):
-            blame = Blame(content=content, message=message, documents=(issuer.rpartition("/")[0],))
+            blame = Blame(content=content, message=listener_error, documents=(issuer.rpartition("/")[0],))
             yield (listener.type_url, listener.name, issuer), blame
 
 
@@ -90,26 +89,37 @@ def blame_parts(resource: Resource, before: Resource | None, message: str) -> di
     """Blame the patched parts that differ from the last ACKed version."""
     if resource.type_url == CLUSTER:
         return {}
-    return dict((_blame_hosts if resource.type_url == ROUTE else _blame_patches)(resource, before, message))
+    if resource.type_url == ROUTE:
+        return dict(_blame_hosts(resource, before, message))
+    return dict(_blame_patches(resource, before, message))
 
 
-def _blame_patches(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
-    now, old = _marks(LISTENER, listener.body), _marks(LISTENER, before.body) if before else {}
+def _blame_patches(
+    listener: Resource, last_acked: Resource | None, message: str
+) -> Iterator[tuple[Unit, Blame]]:
+    hashes = _patch_hashes(LISTENER, listener.body)
+    acked_hashes = _patch_hashes(LISTENER, last_acked.body) if last_acked else {}
     # Patches that apply to all services can be reverted only if an earlier listener is known.
-    shared = footprints.envoy_filters_with_footprint(listener) if before else ()
+    fleet_wide = footprints.envoy_filters_with_footprint(listener) if last_acked else ()
     for document in sorted(
-        scoped_filters.envoy_filters_in_listener(listener).union(shared).intersection(now)
+        scoped_filters.envoy_filters_in_listener(listener).union(fleet_wide).intersection(hashes)
     ):
-        if now[document] != old.get(document):
-            blame = Blame(content=now[document].encode(), message=message, documents=(document,))
+        if hashes[document] != acked_hashes.get(document):
+            blame = Blame(content=hashes[document].encode(), message=message, documents=(document,))
             yield (LISTENER, listener.name, document), blame
 
 
-def _blame_hosts(resource: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
-    known = read_table(before).hosts if before is not None else {}
+def _blame_hosts(
+    resource: Resource, last_acked: Resource | None, message: str
+) -> Iterator[tuple[Unit, Blame]]:
+    acked_hosts = read_table(last_acked).hosts if last_acked is not None else {}
     for name, host in read_table(resource).hosts.items():
-        old = known.get(name)
-        if host != old and (documents := _new_marks(_host_marks(host), _host_marks(old) if old else {})):
+        acked_host = acked_hosts.get(name)
+        if host == acked_host:
+            continue
+        hashes = _host_patch_hashes(host)
+        acked_hashes = _host_patch_hashes(acked_host) if acked_host else {}
+        if documents := _changed_documents(hashes, acked_hashes):
             yield (ROUTE, resource.name, name), Blame(content=host.body, message=message, documents=documents)
 
 
@@ -121,8 +131,8 @@ def blame_services(resource: Resource, before: Resource | None, message: str) ->
         or _without_virtual_hosts(resource) != _without_virtual_hosts(before)
     ):
         return {}
-    known = read_table(before).hosts
-    changed = [host for name, host in read_table(resource).hosts.items() if host != known.get(name)]
+    acked_hosts = read_table(before).hosts
+    changed = [host for name, host in read_table(resource).hosts.items() if host != acked_hosts.get(name)]
     return {
         (ROUTE, resource.name, host.name): Blame(
             content=host.body,
@@ -134,13 +144,16 @@ def blame_services(resource: Resource, before: Resource | None, message: str) ->
 
 
 def blame_whole(resource: Resource, before: Resource | None, message: str, parts: Blames) -> Blames:
-    """Blame the whole resource because reverting `parts` did not help. Empty if no document is involved."""
-    kind, unit = resource.type_url, (resource.type_url, resource.name, "")
-    documents = _new_marks(_marks(kind, resource.body), _marks(kind, before.body) if before else {})
-    if kind == LISTENER and (
-        shared := footprints.envoy_filters_with_footprint(resource).intersection(documents)
+    """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
+    type_url = resource.type_url
+    unit = (type_url, resource.name, "")
+    hashes = _patch_hashes(type_url, resource.body)
+    acked_hashes = _patch_hashes(type_url, before.body) if before else {}
+    documents = _changed_documents(hashes, acked_hashes)
+    if type_url == LISTENER and (
+        fleet_wide := footprints.envoy_filters_with_footprint(resource).intersection(documents)
     ):
-        documents = tuple(sorted(shared))  # reverting the other documents' filters did not help
+        documents = tuple(sorted(fleet_wide))  # reverting the other documents' filters did not help
     documents = documents or tuple(sorted({name for blame in parts.values() for name in blame.documents}))
     blame = Blame(content=content_of(resource, unit) or b"", message=message, documents=documents)
     return {unit: blame} if documents else {}
@@ -148,14 +161,17 @@ def blame_whole(resource: Resource, before: Resource | None, message: str, parts
 
 def revert_trials(suspects: Blames, spared: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
-    parts: dict[str, set[Unit]] = {}
+    units_by_document: dict[str, set[Unit]] = {}
     for unit, blame in suspects.items():
         for document in sorted(set(blame.documents) - spared):
-            parts.setdefault(document, set()).add(unit)
-    groups = sorted(parts.values(), key=len)
-    some = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))
-    tried = dict.fromkeys(frozenset().union(*each) for each in (*islice(some, len(groups) + _TRIALS), groups))
-    return [{unit: replace(suspects[unit], sure=False) for unit in sorted(each)} for each in tried if each]
+            units_by_document.setdefault(document, set()).add(unit)
+    groups = sorted(units_by_document.values(), key=len)
+    partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))
+    choices = (*islice(partial_choices, len(groups) + _MAX_COMBINED_TRIALS), groups)
+    trials = dict.fromkeys(frozenset().union(*choice) for choice in choices)
+    return [
+        {unit: replace(suspects[unit], sure=False) for unit in sorted(trial)} for trial in trials if trial
+    ]
 
 
 def widely_applied_filters(published: XdsSnapshot) -> set[str]:
@@ -163,47 +179,50 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
 
     Failing closed for one of these would cause an outage.
     """
-    found = set[str]()
+    documents = set[str]()
     for table in map(read_table, published.of(ROUTE).values()):
         counts = Counter[str]()
         for host in table.hosts.values():
-            counts.update(scoped_filters.envoy_filters_in_host(host.body).union(_host_marks(host)))
-        found |= {document for document, count in counts.items() if count * 2 > len(table.hosts)}
-    return {document for document in found if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
+            counts.update(scoped_filters.envoy_filters_in_host(host.body).union(_host_patch_hashes(host)))
+        documents |= {document for document, count in counts.items() if count * 2 > len(table.hosts)}
+    return {document for document in documents if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 
 
 def content_of(resource: Resource, unit: Unit) -> bytes | None:
     """Return the content of `unit` in this version of the resource. None or empty means that it is absent."""
-    kind, _, part = unit
-    if kind != ROUTE and part.startswith(revert_jwt.KIND):
+    type_url, _, part = unit
+    if type_url != ROUTE and part.startswith(revert_jwt.KIND):
         return revert_jwt.issuer_config(resource, part)
-    if kind == LISTENER and part.startswith(revert_access_logs.KIND):
+    if type_url == LISTENER and part.startswith(revert_access_logs.KIND):
         return part.encode() if revert_access_logs.remove_log_file(resource, part) != resource else None
-    if kind != ROUTE:
-        return _marks(kind, resource.body).get(part, "").encode() if part else resource.body
+    if type_url != ROUTE:
+        return _patch_hashes(type_url, resource.body).get(part, "").encode() if part else resource.body
     if not part:
         return _without_virtual_hosts(resource)
-    found = read_table(resource).hosts.get(part)
-    return found.body if found is not None else None
+    host = read_table(resource).hosts.get(part)
+    return host.body if host is not None else None
 
 
 def all_patch_hashes(resource: Resource) -> frozenset[tuple[str, str]]:
     """Return (document, patch hash) for every document that patched any part of the resource."""
     hosts = read_table(resource).hosts.values() if resource.type_url == ROUTE else ()
-    found = (_marks(resource.type_url, resource.body), *map(_host_marks, hosts))
-    return frozenset(mark for each in found for mark in each.items())
+    hash_maps = (_patch_hashes(resource.type_url, resource.body), *map(_host_patch_hashes, hosts))
+    return frozenset(entry for hashes in hash_maps for entry in hashes.items())
 
 
-def _new_marks(now: Mapping[str, str], before: Mapping[str, str]) -> tuple[str, ...]:
+def _changed_documents(hashes: Mapping[str, str], acked_hashes: Mapping[str, str]) -> tuple[str, ...]:
     """Return the new or changed documents, or all documents if none changed."""
-    return tuple(sorted(name for name, mark in now.items() if before.get(name) != mark) or sorted(now))
+    return tuple(
+        sorted(name for name, patch_hash in hashes.items() if acked_hashes.get(name) != patch_hash)
+        or sorted(hashes)
+    )
 
 
-def _marks(kind: str, body: bytes) -> Mapping[str, str]:
-    return read_patch_hashes(KINDS[kind].FromString(body).metadata)
+def _patch_hashes(type_url: str, body: bytes) -> Mapping[str, str]:
+    return read_patch_hashes(KINDS[type_url].FromString(body).metadata)
 
 
-def _host_marks(host: ParsedVirtualHost) -> Mapping[str, str]:
+def _host_patch_hashes(host: ParsedVirtualHost) -> Mapping[str, str]:
     return read_patch_hashes(route_components_pb2.VirtualHost.FromString(host.body).metadata)
 
 

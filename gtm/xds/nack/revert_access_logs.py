@@ -20,30 +20,33 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.proto import pack
 
 KIND = "file:"
-_NAMED = re.compile(r"(?:\(s\) |\n)[^:\n]+(?::\d+)?: unable to open file '(.+?)': ")
+_FILE_IN_NACK = re.compile(r"(?:\(s\) |\n)[^:\n]+(?::\d+)?: unable to open file '(.+?)': ")
 
 
 def log_files_in_nack(message: str) -> set[str]:
     """Return the files that an Envoy NACK names, each as `file:path`."""
-    return {KIND + path for path in _NAMED.findall(message)}
+    return {KIND + path for path in _FILE_IN_NACK.findall(message)}
 
 
 @lru_cache(maxsize=64)
 def remove_log_file(listener: Resource, file: str) -> Resource:
-    """Return the listener without the access logs for `file`, or the same object if it has none."""
-    message, config, found = Listener.FromString(listener.body), FileAccessLog(), False
-    for logs in _logs(message):
+    """Return the listener without the access logs for the file, or the same object if it has none."""
+    message = Listener.FromString(listener.body)
+    config = FileAccessLog()
+    was_removed = False
+    for logs in _access_log_lists(message):
         for index in reversed(range(len(logs))):
             if logs[index].typed_config.Unpack(config) and KIND + config.path == file:
                 del logs[index]
-                found = True
-    return make_resource(LISTENER, listener.name, message) if found else listener
+                was_removed = True
+    return make_resource(LISTENER, listener.name, message) if was_removed else listener
 
 
-def _logs(listener: Listener) -> Iterator[MutableSequence[AccessLog]]:
+def _access_log_lists(listener: Listener) -> Iterator[MutableSequence[AccessLog]]:
     """Yield each filter's list of access logs. The caller's changes are written back to the listener."""
-    for carrier in (each for chain in listener.filter_chains for each in chain.filters):
-        for config in (HttpConnectionManager(), TcpProxy()):
-            if carrier.typed_config.Unpack(config):
-                yield config.access_log
-                carrier.typed_config.CopyFrom(pack(config))
+    for chain in listener.filter_chains:
+        for network_filter in chain.filters:
+            for config in (HttpConnectionManager(), TcpProxy()):
+                if network_filter.typed_config.Unpack(config):
+                    yield config.access_log
+                    network_filter.typed_config.CopyFrom(pack(config))

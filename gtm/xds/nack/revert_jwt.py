@@ -20,42 +20,44 @@ from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config, read_con
 from gtm.xds.resources.proto import pack
 
 KIND = "RequestAuthentication/"
-_NAMED = re.compile(r"Provider '([^'/ ]+/[^'/ ]+/\d+)[' ]")
-_POINT = urlsafe_b64encode(sha256(b"nobody's key").digest()).decode().rstrip("=")
-_REJECT_ALL_JWKS = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": _POINT}]})
+_ISSUER_IN_NACK = re.compile(r"Provider '([^'/ ]+/[^'/ ]+/\d+)[' ]")
+_UNUSABLE_PUBLIC_KEY = urlsafe_b64encode(sha256(b"nobody's key").digest()).decode().rstrip("=")
+_REJECT_ALL_JWKS = json.dumps(
+    {"keys": [{"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": _UNUSABLE_PUBLIC_KEY}]}
+)
 """A JWKS that verifies no token. Its public key is a hash, so nobody has the private key."""
 
 
 def issuers_in_nack(message: str) -> set[str]:
     """Return the issuers that an Envoy NACK names, each as `RequestAuthentication/namespace/name/index`."""
-    return {KIND + name for name in _NAMED.findall(message)}
+    return {KIND + name for name in _ISSUER_IN_NACK.findall(message)}
 
 
 def issuer_config(listener: Resource, issuer: str) -> bytes:
     """Return an issuer's serialised JwtProvider, or empty bytes if the resource has none."""
-    found = _providers(_parse(listener), issuer)
-    return next((bytes(each.SerializeToString(deterministic=True)) for each in found), b"")
+    providers = _providers(_parse(listener), issuer)
+    return next((bytes(provider.SerializeToString(deterministic=True)) for provider in providers), b"")
 
 
 @lru_cache(maxsize=64)
 def revert_issuer_keys(listener: Resource, issuer: str, before: Resource | None) -> Resource:
     """Restore the issuer's keys from `before`. If it had no keys, all of its tokens are rejected."""
-    former = JwtProvider.FromString(issuer_config(before, issuer) if before else b"")
+    acked_provider = JwtProvider.FromString(issuer_config(before, issuer) if before else b"")
     message = _parse(listener)
     for provider in _providers(message, issuer):
-        keys = former.local_jwks.inline_string if former.issuer == provider.issuer else ""
+        keys = acked_provider.local_jwks.inline_string if acked_provider.issuer == provider.issuer else ""
         provider.local_jwks.inline_string = keys or _REJECT_ALL_JWKS
     if isinstance(message, JwtAuthentication):
-        return _resend(write_config(listener.name, message), listener)
+        return _with_new_version(write_config(listener.name, message), listener)
     return make_resource(LISTENER, listener.name, message)
 
 
 def revert_config(rejected: Resource, before: Resource | None) -> Resource:
     """Return the last ACKed extension config. Without one, every route that needs a token is rejected."""
-    return _resend(before or write_config(rejected.name, JwtAuthentication()), rejected)
+    return _with_new_version(before or write_config(rejected.name, JwtAuthentication()), rejected)
 
 
-def _resend(config: Resource, rejected: Resource) -> Resource:
+def _with_new_version(config: Resource, rejected: Resource) -> Resource:
     """Give a config a new version. Envoy remembers a rejected one, and would reject later listeners."""
     return config.under(f"{rejected.version}.reverted")
 
@@ -72,10 +74,10 @@ def _providers(message: JwtAuthentication | listener_pb2.Listener, issuer: str) 
     if isinstance(message, JwtAuthentication):
         yield from (message.providers[key] for key in sorted(message.providers) if key.startswith(f"{name} "))
         return
-    for carrier, manager in connection_managers(message):
-        for part in manager.http_filters:
+    for network_filter, manager in connection_managers(message):
+        for http_filter in manager.http_filters:
             config = JwtAuthentication()
-            if part.typed_config.Unpack(config) and name in config.providers:
+            if http_filter.typed_config.Unpack(config) and name in config.providers:
                 yield config.providers[name]
-                part.typed_config.CopyFrom(pack(config))
-        carrier.typed_config.CopyFrom(pack(manager))
+                http_filter.typed_config.CopyFrom(pack(config))
+        network_filter.typed_config.CopyFrom(pack(manager))

@@ -31,35 +31,35 @@ def try_patch(
 ) -> PatchedMessage:
     """Return the patched message, or the original object if the patch does not apply.
 
-    `change` returns '' on success, None if nothing matches, or an error. `fault` returns an error if a
-    protected field changed.
+    `apply_change` returns '' on success, None if nothing matches, or an error. `check_change` returns an
+    error if a protected field changed.
     """
-    after = type(message)()
-    after.CopyFrom(message)
-    outcome = change(after)
+    patched = type(message)()
+    patched.CopyFrom(message)
+    outcome = change(patched)
     if outcome is None:
         return message
-    reason = outcome or fault(after)
+    reason = outcome or fault(patched)
     if reason:
         tally.refuse(patch, where, reason)
         return message
     tally.act(patch)
-    return after
+    return patched
 
 
 def merge_patch_value(into: Message, patch: Patch) -> str:
     """Merge the patch's value. Return the first validation error in the patched fields, or ''."""
     assert patch.value is not None
     merge(into, patch.value, replace_lists=patch.operation == "MERGE_AND_REPLACE_LIST")
-    touched = frozenset(field.name for field, _ in patch.value.ListFields())
-    for path, reason in violations(into, only=touched):
+    patched_fields = frozenset(field.name for field, _ in patch.value.ListFields())
+    for path, reason in violations(into, only=patched_fields):
         return f"{render_path(path)} {reason}"
     return ""
 
 
 def record_applied_patches(metadata: base_pb2.Metadata, patches: Iterable[Patch]) -> None:
     """Record each applied patch's EnvoyFilter and hash. Editing its other patches changes nothing here."""
-    known = metadata.filter_metadata[PATCHES_METADATA]
+    patch_hashes = metadata.filter_metadata[PATCHES_METADATA]
     for patch in patches:
-        field = known.fields[str(patch.document)]
+        field = patch_hashes.fields[str(patch.document)]
         field.string_value = f"{field.string_value} {patch.edition}".strip()

@@ -21,84 +21,86 @@ ISTIO_NAME = re.compile(r"(outbound|inbound)_?\|(\d*)\|([^|]*)\|([A-Za-z0-9.-]*)
 def patch_cluster(
     resource: Resource, subject: PatchTarget, patches: Iterable[Patch], tally: PatchResults
 ) -> Resource:
-    found = [patch for patch in patches if _matches_cluster(patch, resource.name, subject)]
-    if not found:
+    matching = [patch for patch in patches if _matches_cluster(patch, resource.name, subject)]
+    if not matching:
         return resource
     message = before = cluster_pb2.Cluster.FromString(resource.body)
-    acting, where = [], f"EnvoyCluster {resource.name}"
-    for patch in found:
+    applied = []
+    location = f"EnvoyCluster {resource.name}"
+    for patch in matching:
         if patch.operation == "REMOVE":
             reason = "a service's cluster cannot be removed; delete the GlobalService or the subset instead"
-            tally.refuse(patch, where, reason)
+            tally.refuse(patch, location, reason)
             continue
         change = partial(_merge, patch=patch)
         changed = try_patch(
-            message, patch, where, tally, change=change, fault=partial(cluster_change_error, before)
+            message, patch, location, tally, change=change, fault=partial(cluster_change_error, before)
         )
         if changed is not message:
-            acting.append(patch)
+            applied.append(patch)
         message = changed
     if message is before:
         return resource
-    record_applied_patches(message.metadata, acting)
+    record_applied_patches(message.metadata, applied)
     return make_resource(CLUSTER, resource.name, message)
 
 
-def _merge(into: cluster_pb2.Cluster, patch: Patch) -> str:
+def _merge(cluster: cluster_pb2.Cluster, patch: Patch) -> str:
     # Protobuf drops a plain `false`, and `dns_refresh_rate` has no effect while `respect_dns_ttl` is true.
-    written = patch.config.patch.value or {}
-    if any(written.get(name) is False for name in ("respect_dns_ttl", "respectDnsTtl")):
-        into.respect_dns_ttl = False
-    return merge_patch_value(into, patch)
+    raw_value = patch.config.patch.value or {}
+    if any(raw_value.get(name) is False for name in ("respect_dns_ttl", "respectDnsTtl")):
+        cluster.respect_dns_ttl = False
+    return merge_patch_value(cluster, patch)
 
 
-def _matches_cluster(patch: Patch, name: str, subject: PatchTarget) -> bool:
+def _matches_cluster(patch: Patch, name: str, target: PatchTarget) -> bool:
     """Return whether a patch matches an Envoy cluster. Local clusters correspond to Istio's inbound ones."""
     if patch.apply_to != "CLUSTER" or patch.is_addition:
         return False
-    inbound = names.is_local_cluster(name)
-    sides = {ListenerName.INGRESS} if inbound else {ListenerName.EGRESS, ListenerName.PUBLIC}
-    if not sides & patch.sides or not patch.covers(subject):
+    is_inbound = names.is_local_cluster(name)
+    listener_names = {ListenerName.INGRESS} if is_inbound else {ListenerName.EGRESS, ListenerName.PUBLIC}
+    if not listener_names & patch.sides or not patch.covers(target):
         return False
     match = patch.config.match.cluster
     if match is None:
         return True
     if match.name:
-        theirs = ISTIO_NAME.fullmatch(match.name)
-        if theirs is None:
+        istio_name = ISTIO_NAME.fullmatch(match.name)
+        if istio_name is None:
             return match.name == name
-        direction, port, subset, host = theirs.groups()
+        direction, port, subset, host = istio_name.groups()
         return (
-            (direction == "inbound") == inbound
-            and port in {"", str(subject.port)}
+            (direction == "inbound") == is_inbound
+            and port in {"", str(target.port)}
             and subset == names.subset_of(name)
-            and (host in subject.hosts or (inbound and not host))
+            and (host in target.hosts or (is_inbound and not host))
         )
-    return match.subset in {"", names.subset_of(name)} and match.port_number in {0, subject.port}
+    return match.subset in {"", names.subset_of(name)} and match.port_number in {0, target.port}
 
 
 def added_clusters(patches: Sequence[Patch], taken: Iterable[str], tally: PatchResults) -> list[Resource]:
-    """Build the Envoy clusters that patches add. Duplicate names and names in `taken` are rejected."""
-    used, found = set(taken), []
+    """Build the Envoy clusters that patches add. Duplicate names and `taken_names` are rejected."""
+    used_names = set(taken)
+    resources = []
     for patch in patches:
         message = patch.value
         if not (patch.is_addition and isinstance(message, cluster_pb2.Cluster)):
             continue
-        where = f"EnvoyCluster {message.name}"
-        if reason := _added_cluster_error(message, used):
-            tally.refuse(patch, where, reason)
+        location = f"EnvoyCluster {message.name}"
+        if reason := _added_cluster_error(message, used_names):
+            tally.refuse(patch, location, reason)
             continue
-        used.add(message.name)
-        made = cluster_pb2.Cluster()
-        made.CopyFrom(message)
-        record_applied_patches(made.metadata, [patch])
-        found.append(make_resource(CLUSTER, made.name, made))
+        used_names.add(message.name)
+        cluster = cluster_pb2.Cluster()
+        cluster.CopyFrom(message)
+        record_applied_patches(cluster.metadata, [patch])
+        resources.append(make_resource(CLUSTER, cluster.name, cluster))
         tally.act(patch)
-    return found
+    return resources
 
 
-def _added_cluster_error(message: cluster_pb2.Cluster, used: set[str]) -> str:
-    if message.name in used:
+def _added_cluster_error(message: cluster_pb2.Cluster, used_names: set[str]) -> str:
+    if message.name in used_names:
         return "a cluster with this name already exists"
     if "|" in message.name:
         return "names with | are reserved for the clusters that gtm generates; choose another name"

@@ -34,31 +34,31 @@ _GATEWAY_FILTER_NAMES = {"envoy.filters.http.rbac": ACCESS_FILTER, "envoy.filter
 def apply_to_filter_list(
     filters: list[Filter], patch: Patch, name: str, *, end: int
 ) -> tuple[list[Filter], bool]:
-    """Return the patched filters and whether the patch matched. `end` is the last index for an insertion."""
-    found = [
-        i
-        for i, each in enumerate(filters)
-        if name and canonical_filter_name(each.name) == canonical_filter_name(name)
+    """Return the patched filters and whether the patch matched. Nothing is inserted after `max_index`."""
+    matches = [
+        index
+        for index, candidate in enumerate(filters)
+        if name and canonical_filter_name(candidate.name) == canonical_filter_name(name)
     ]
-    if not found and (patch.operation in {"REMOVE", "REPLACE"} or (name and patch.operation != "ADD")):
+    if not matches and (patch.operation in {"REMOVE", "REPLACE"} or (name and patch.operation != "ADD")):
         return filters, False
     if patch.operation == "REMOVE":
-        return [each for index, each in enumerate(filters) if index not in found], True
+        return [candidate for index, candidate in enumerate(filters) if index not in matches], True
     value = cast("Filter", patch.value)
     if patch.operation == "REPLACE":
-        return [*filters[: found[0]], value, *filters[found[0] + 1 :]], True
-    places = {
+        return [*filters[: matches[0]], value, *filters[matches[0] + 1 :]], True
+    index_by_operation = {
         "INSERT_FIRST": 0,
-        "INSERT_BEFORE": found[0] if found else 0,
-        "INSERT_AFTER": found[0] + 1 if found else end,
+        "INSERT_BEFORE": matches[0] if matches else 0,
+        "INSERT_AFTER": matches[0] + 1 if matches else end,
     }
-    index = min(places.get(patch.operation, end), end)
+    index = min(index_by_operation.get(patch.operation, end), end)
     return [*filters[:index], value, *filters[index:]], True
 
 
 def write_filters(message: Message, name: str, parts: Iterable[Message]) -> str:
-    """Replace the repeated field `name` with `parts`, which may be elements of that field."""
-    copies = [type(part).FromString(part.SerializeToString()) for part in parts]
+    """Replace a repeated field's items with `filters`, which may be elements of that field."""
+    copies = [type(item).FromString(item.SerializeToString()) for item in parts]
     message.ClearField(name)
     getattr(message, name).extend(copies)
     return ""
@@ -82,69 +82,98 @@ def patch_http_filters(
     manager: hcm_pb2.HttpConnectionManager, patch: Patch, side: ListenerName
 ) -> str | None:
     """Patch the HTTP filters. Return '' on success, None if nothing matches, or an error."""
-    part = patch.chain_match.filter if patch.chain_match is not None else None
-    wanted = part.sub_filter.name if part is not None and part.sub_filter is not None else ""
+    filter_match = patch.chain_match.filter if patch.chain_match is not None else None
+    matched_name = (
+        filter_match.sub_filter.name
+        if filter_match is not None and filter_match.sub_filter is not None
+        else ""
+    )
     filters = list(manager.http_filters)
     if patch.merges:
-        found = _find_filter_indexes(filters, patch, wanted or getattr(patch.value, "name", ""))
-        reasons = (merge_filter(manager.http_filters[index], patch) for index in found)
-        return next((reason for reason in reasons if reason), "") if found else None
-    found = _find_filter_indexes(filters, patch, wanted)
+        matches = _find_filter_indexes(filters, patch, matched_name or getattr(patch.value, "name", ""))
+        reasons = (merge_filter(manager.http_filters[index], patch) for index in matches)
+        return next((reason for reason in reasons if reason), "") if matches else None
+    matches = _find_filter_indexes(filters, patch, matched_name)
     if patch.operation in {"REMOVE", "REPLACE"}:
-        if not found:
+        if not matches:
             return None
         assert isinstance(patch.value, hcm_pb2.HttpFilter | None)
-        put = [patch.value] if patch.operation == "REPLACE" and patch.value is not None else []
-        return write_filters(manager, "http_filters", [*filters[: found[0]], *put, *filters[found[0] + 1 :]])
-    if not found and canonical_filter_name(wanted) in _ISTIO_DEFAULT_FILTERS:
-        found = _find_filter_indexes(filters, patch, ROUTER)
-    if wanted and not found and patch.operation not in {"ADD", "INSERT_FIRST"}:
+        replacement = [patch.value] if patch.operation == "REPLACE" and patch.value is not None else []
+        return write_filters(
+            manager, "http_filters", [*filters[: matches[0]], *replacement, *filters[matches[0] + 1 :]]
+        )
+    if not matches and canonical_filter_name(matched_name) in _ISTIO_DEFAULT_FILTERS:
+        matches = _find_filter_indexes(filters, patch, ROUTER)
+    if matched_name and not matches and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None
-    index = _insertion_index(filters, patch, found, first_insertion_index(manager, side))
+    index = _insertion_index(filters, patch, matches, first_insertion_index(manager, side))
     manager.http_filters.insert(index, _filter_to_insert(patch))
     return ""
 
 
-def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, wanted: str) -> list[int]:
+def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matched_name: str) -> list[int]:
     """Return the indexes of the filters with an Istio or Envoy name, preferring the patch's own scope.
     Scoped filters of other namespaces never match."""
-    name = canonical_filter_name(wanted)
-    own, home = _GATEWAY_FILTER_NAMES.get(name, name), f"{name} {patch.document.namespace}/"
-    names = [canonical_filter_name(each.name) for each in filters]
-    brought = [index for index, each in enumerate(names) if wanted and each.startswith(f"{name} ")]
-    for_some = [index for index in brought if filters[index].disabled and names[index].startswith(home)]
-    for_all = [index for index in brought if not filters[index].disabled] or [
+    name = canonical_filter_name(matched_name)
+    gateway_name, namespace_prefix = (
+        _GATEWAY_FILTER_NAMES.get(name, name),
+        f"{name} {patch.document.namespace}/",
+    )
+    names = [canonical_filter_name(http_filter.name) for http_filter in filters]
+    added_by_patches = [
         index
-        for index, each in enumerate(names)
-        if each == own or (own in _GATEWAY_FILTER_NAMES.values() and each.startswith(own))
+        for index, filter_name in enumerate(names)
+        if matched_name and filter_name.startswith(f"{name} ")
     ]
-    return (for_all or for_some) if patch.whole else (for_some or for_all)
+    scoped = [
+        index
+        for index in added_by_patches
+        if filters[index].disabled and names[index].startswith(namespace_prefix)
+    ]
+    unscoped = [index for index in added_by_patches if not filters[index].disabled] or [
+        index
+        for index, filter_name in enumerate(names)
+        if filter_name == gateway_name
+        or (gateway_name in _GATEWAY_FILTER_NAMES.values() and filter_name.startswith(gateway_name))
+    ]
+    if patch.whole:
+        return unscoped or scoped
+    return scoped or unscoped
 
 
-def _insertion_index(filters: list[hcm_pb2.HttpFilter], patch: Patch, found: list[int], floor: int) -> int:
-    """Return the insertion index, which is never below `floor` or after the router."""
-    end = next((index for index, each in enumerate(filters) if each.name == ROUTER), len(filters))
-    behind = {"AUTHN": JWT_FILTER, "AUTHZ": ACCESS_FILTER}.get(patch.config.patch.filter_class)
+def _insertion_index(
+    filters: list[hcm_pb2.HttpFilter], patch: Patch, matches: list[int], min_index: int
+) -> int:
+    """Return the insertion index, which is never below `min_index` or after the router."""
+    router_index = next(
+        (index for index, http_filter in enumerate(filters) if http_filter.name == ROUTER), len(filters)
+    )
+    preceding_filter = {"AUTHN": JWT_FILTER, "AUTHZ": ACCESS_FILTER}.get(patch.config.patch.filter_class)
     match patch.operation:
         case "INSERT_FIRST":
-            index = floor
+            index = min_index
         case "INSERT_BEFORE":
-            index = found[0] if found else floor
+            index = matches[0] if matches else min_index
         case "INSERT_AFTER":
-            index = found[-1] + 1 if found else end
-        case _ if behind is not None:
+            index = matches[-1] + 1 if matches else router_index
+        case _ if preceding_filter is not None:
             index = max(
-                [i + 1 for i, each in enumerate(filters) if each.name.startswith(behind)], default=floor
+                [
+                    i + 1
+                    for i, http_filter in enumerate(filters)
+                    if http_filter.name.startswith(preceding_filter)
+                ],
+                default=min_index,
             )
         case _:
-            index = end
-    return min(max(index, floor), end)
+            index = router_index
+    return min(max(index, min_index), router_index)
 
 
 def _filter_to_insert(patch: Patch) -> hcm_pb2.HttpFilter:
     """Build the filter to insert. A scoped filter is disabled until a virtual host enables it."""
-    made = hcm_pb2.HttpFilter()
+    http_filter = hcm_pb2.HttpFilter()
     assert isinstance(patch.value, hcm_pb2.HttpFilter)
-    made.CopyFrom(patch.value)
-    made.name, made.disabled = patch.filter_name, made.disabled or patch.scoped
-    return made
+    http_filter.CopyFrom(patch.value)
+    http_filter.name, http_filter.disabled = patch.filter_name, http_filter.disabled or patch.scoped
+    return http_filter

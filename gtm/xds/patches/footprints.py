@@ -25,37 +25,39 @@ from gtm.xds.resource import Resource
 from gtm.xds.resources.listener.drain import undrained_name
 from gtm.xds.resources.proto import pack
 
-_METADATA = "gtm.footprints"
+_METADATA_KEY = "gtm.footprints"
 
 
 def diff_footprint(before: Listener, after: Listener) -> set[str]:
-    found, olds = set[str](), dict(_walk_listener(before))
-    for where, new in _walk_listener(after):
-        old = olds.get(where, new)
+    footprint: set[str] = set()
+    old_holders = dict(_walk_listener(before))
+    for holder_key, new in _walk_listener(after):
+        old = old_holders.get(holder_key, new)
         for field, is_list in _fields(old, new).items():
             if is_list:
-                was, now = ({_key(one, field, item) for item in getattr(one, field)} for one in (old, new))
-                found |= (now - was) | set(map(_by_name, was - now))
+                old_keys = {_key(old, field, item) for item in getattr(old, field)}
+                new_keys = {_key(new, field, item) for item in getattr(new, field)}
+                footprint |= (new_keys - old_keys) | set(map(_without_hash, old_keys - new_keys))
             elif _value_if_set(old, field) != _value_if_set(new, field):
-                found.add(_key(new, field))
-    return found
+                footprint.add(_key(new, field))
+    return footprint
 
 
 def write_footprint(listener: Listener, document: str, footprint: Iterable[str]) -> None:
     """Store an EnvoyFilter's footprint in the listener, replacing any previous one."""
-    marks = listener.metadata.filter_metadata
+    metadata = listener.metadata.filter_metadata
     if text := "\n".join(sorted(footprint)):
-        marks[_METADATA].fields[document].string_value = text
-    elif _read(listener, document):
-        del marks[_METADATA].fields[document]
-        if not marks[_METADATA].fields:
-            del marks[_METADATA]
+        metadata[_METADATA_KEY].fields[document].string_value = text
+    elif _read_footprint(listener, document):
+        del metadata[_METADATA_KEY].fields[document]
+        if not metadata[_METADATA_KEY].fields:
+            del metadata[_METADATA_KEY]
 
 
 def envoy_filters_with_footprint(listener: Resource, field: str = "") -> set[str]:
     """Return the EnvoyFilters that have a footprint in the listener, or only those that changed `field`."""
-    known = Listener.FromString(listener.body).metadata.filter_metadata[_METADATA].fields
-    return {document for document, text in known.items() if f".{field}" in text.string_value}
+    footprints = Listener.FromString(listener.body).metadata.filter_metadata[_METADATA_KEY].fields
+    return {document for document, text in footprints.items() if f".{field}" in text.string_value}
 
 
 def revert_footprint(listener: Listener, document: str, before: Listener) -> None:
@@ -64,56 +66,58 @@ def revert_footprint(listener: Listener, document: str, before: Listener) -> Non
     A filter chain that `before` lacks gets the items that the EnvoyFilter had added to the first chain.
     """
     footprint = _resolved_footprint(listener, document) | _resolved_footprint(before, document)
-    olds = dict(_walk_listener(before))
-    siblings = {type(each): each for each in reversed(olds.values())}
-    for where, new in _walk_listener(listener, writing=True) if footprint else ():
-        old = olds.get(where, siblings.get(type(new), type(new)()))
-        for field, is_list in _fields(old, new).items():
-            if is_list:
-                _undo_items(new, old, field, footprint)
-            elif _key(new, field) in footprint and (where in olds or not isinstance(new, FilterChain)):
-                _copy(old, new, field)
-    write_footprint(listener, document, _read(before, document))
+    old_holders = dict(_walk_listener(before))
+    first_by_type = {type(holder): holder for holder in reversed(old_holders.values())}
+    if footprint:
+        for holder_key, new in _walk_listener(listener, writing=True):
+            old = old_holders.get(holder_key, first_by_type.get(type(new), type(new)()))
+            is_new_chain = holder_key not in old_holders and isinstance(new, FilterChain)
+            for field, is_list in _fields(old, new).items():
+                if is_list:
+                    _undo_items(new, old, field, footprint)
+                elif _key(new, field) in footprint and not is_new_chain:
+                    _copy_field(old, new, field)
+    write_footprint(listener, document, _read_footprint(before, document))
 
 
 def _undo_items(new: Message, old: Message, field: str, footprint: AbstractSet[str]) -> None:
     items: MutableSequence[Message] = getattr(new, field)
-    former = [(_key(old, field, item), item) for item in getattr(old, field)]
+    old_items = [(_key(old, field, item), item) for item in getattr(old, field)]
     for index in reversed(range(len(items))):
         if _is_within(_key(new, field, items[index]), footprint):
             del items[index]
-    for index, (key, item) in reversed(list(enumerate(former))):
+    for index, (key, item) in reversed(list(enumerate(old_items))):
         if _is_within(key, footprint):
-            there = [_key(new, field, each) for each in items]
-            items.insert(_index_before([behind for behind, _ in former[index + 1 :]], there), item)
+            current_keys = [_key(new, field, current) for current in items]
+            items.insert(
+                _index_before([follower for follower, _ in old_items[index + 1 :]], current_keys), item
+            )
 
 
-def _index_before(followers: list[str], there: list[str]) -> int:
+def _index_before(followers: list[str], current_keys: list[str]) -> int:
     """Return the index of the first of `followers` that is still present, even if it was modified."""
-    named = list(map(_by_name, there))
+    current_names = list(map(_without_hash, current_keys))
     for key in followers:
-        if _by_name(key) in named:
-            return there.index(key) if key in there else named.index(_by_name(key))
-    return 0 if followers else len(there)
+        if _without_hash(key) in current_names:
+            return current_keys.index(key) if key in current_keys else current_names.index(_without_hash(key))
+    return 0 if followers else len(current_keys)
 
 
-def _read(listener: Listener, document: str) -> list[str]:
-    known = listener.metadata.filter_metadata.get(_METADATA)
-    if known is None or document not in known.fields:
+def _read_footprint(listener: Listener, document: str) -> list[str]:
+    footprints = listener.metadata.filter_metadata.get(_METADATA_KEY)
+    if footprints is None or document not in footprints.fields:
         return []
-    return str(known.fields[document].string_value).split("\n")
+    return str(footprints.fields[document].string_value).split("\n")
 
 
 def _resolved_footprint(listener: Listener, document: str) -> set[str]:
     """Return the footprint. Items that a later patch modified are identified by name only."""
-    there = {
-        _key(holder, field, item)
-        for _, holder in _walk_listener(listener)
-        for field, is_list in _fields(holder).items()
-        if is_list
-        for item in getattr(holder, field)
-    }
-    return {key if key in there else _by_name(key) for key in _read(listener, document)}
+    current_keys: set[str] = set()
+    for _, holder in _walk_listener(listener):
+        for field, is_list in _fields(holder).items():
+            if is_list:
+                current_keys.update(_key(holder, field, item) for item in getattr(holder, field))
+    return {key if key in current_keys else _without_hash(key) for key in _read_footprint(listener, document)}
 
 
 def _walk_listener(listener: Listener, *, writing: bool = False) -> Iterator[tuple[str, Message]]:
@@ -123,10 +127,11 @@ def _walk_listener(listener: Listener, *, writing: bool = False) -> Iterator[tup
     """
     yield "", listener
     for chain in listener.filter_chains:
-        where, manager = _name(chain), HttpConnectionManager()
-        yield where, chain
+        chain_key = _item_key(chain)
+        manager = HttpConnectionManager()
+        yield chain_key, chain
         if chain.filters and chain.filters[-1].typed_config.Unpack(manager):
-            yield f"{where} HTTP", manager
+            yield f"{chain_key} HTTP", manager
             if writing:
                 chain.filters[-1].typed_config.CopyFrom(pack(manager))
 
@@ -146,7 +151,7 @@ def _value_if_set(holder: Message, name: str) -> list[object]:
     return [value for field, value in holder.ListFields() if field.name == name]
 
 
-def _copy(old: Message, new: Message, field: str) -> None:
+def _copy_field(old: Message, new: Message, field: str) -> None:
     new.ClearField(field)
     if _value_if_set(old, field):
         FieldMask(paths=[field]).MergeMessage(old, new)
@@ -154,10 +159,10 @@ def _copy(old: Message, new: Message, field: str) -> None:
 
 def _key(holder: Message, field: str, item: Message | None = None) -> str:
     path = f"{type(holder).__name__}.{field}"
-    return path if item is None else f"{path}/{_name(item)}"
+    return path if item is None else f"{path}/{_item_key(item)}"
 
 
-def _name(item: Message) -> str:
+def _item_key(item: Message) -> str:
     """Return an item's key. Filter chains and connection managers keep theirs when they are modified."""
     if isinstance(item, FilterChain):
         return f"{_escape_name(undrained_name(item.name))} {_hash(item.filter_chain_match)}"
@@ -174,9 +179,9 @@ def _hash(message: Message) -> str:
     return sha256(message.SerializeToString(deterministic=True)).hexdigest()[:12]
 
 
-def _by_name(key: str) -> str:
+def _without_hash(key: str) -> str:
     return key.partition("#")[0]
 
 
 def _is_within(key: str, footprint: AbstractSet[str]) -> bool:
-    return key in footprint or _by_name(key) in footprint
+    return key in footprint or _without_hash(key) in footprint

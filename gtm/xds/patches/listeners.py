@@ -28,7 +28,7 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ListenerName
 
-_MANAGER = "envoy.filters.network.http_connection_manager"
+_CONNECTION_MANAGER = "envoy.filters.network.http_connection_manager"
 _RAW_BUFFER = "envoy.transport_sockets.raw_buffer"
 """The implicit transport socket of a filter chain that sets none."""
 _ISTIO_LISTENERS = {"virtualInbound": ListenerName.INGRESS, "virtualOutbound": ListenerName.EGRESS}
@@ -41,36 +41,39 @@ def patch_listener(
     """Return the ingress, public or egress listener with its patches applied. Others are unchanged."""
     if resource.name not in set(ListenerName):
         return resource
-    side, tally = ListenerName(resource.name), tally or PatchResults()
-    found = [patch for patch in patches if _matches_listener(patch, side)]
-    if not found:
+    listener_name = ListenerName(resource.name)
+    tally = tally or PatchResults()
+    matching = [patch for patch in patches if _matches_listener(patch, listener_name)]
+    if not matching:
         return resource
     message = before = listener_pb2.Listener.FromString(resource.body)
-    where, acting, touched = f"listener {side}", [], dict[str, set[str]]()
-    for wanted, step in _steps(side):
-        for patch in filter(wanted, found):
+    location = f"listener {listener_name}"
+    applied = []
+    footprint_by_document: dict[str, set[str]] = {}
+    for selects, step in _steps(listener_name):
+        for patch in filter(selects, matching):
             if not patch.whole and not patch.scoped:
-                tally.refuse(patch, where, _SHARED_LISTENER_ERROR)
+                tally.refuse(patch, location, _SHARED_LISTENER_ERROR)
                 continue
             changed = try_patch(
                 message,
                 patch,
-                where,
+                location,
                 tally,
                 change=partial(_apply, step=step, patch=patch),
-                fault=partial(listener_change_error, before, side=side),
+                fault=partial(listener_change_error, before, side=listener_name),
             )
             if changed is not message:
-                acting.append(patch)
+                applied.append(patch)
             if changed is not message and patch.whole:
-                touched.setdefault(str(patch.document), set()).update(
+                footprint_by_document.setdefault(str(patch.document), set()).update(
                     footprints.diff_footprint(message, changed)
                 )
             message = changed
     if message is before:
         return resource
-    record_applied_patches(message.metadata, acting)
-    for document, footprint in touched.items():
+    record_applied_patches(message.metadata, applied)
+    for document, footprint in footprint_by_document.items():
         footprints.write_footprint(message, document, footprint)
     return make_resource(LISTENER, resource.name, message)
 
@@ -88,33 +91,33 @@ def _apply(message: listener_pb2.Listener, step: _Step, patch: Patch) -> str | N
 
 def added_listeners(patches: Iterable[Patch], tally: PatchResults) -> list[Resource]:
     """Build the listeners that patches add. Each must set its own address."""
-    found: dict[str, Resource] = {}
+    listeners: dict[str, Resource] = {}
     for patch in patches:
         message = patch.value
         if not (patch.is_addition and isinstance(message, listener_pb2.Listener)):
             continue
-        where = f"listener {message.name}"
+        location = f"listener {message.name}"
         if not patch.whole:
             reason = "only an EnvoyFilter in istio-system that selects no service can add a listener"
-            tally.refuse(patch, where, reason)
-        elif message.name in found or message.name in set(ListenerName) or not message.name:
-            tally.refuse(patch, where, "the listener needs a unique name")
+            tally.refuse(patch, location, reason)
+        elif message.name in listeners or message.name in set(ListenerName) or not message.name:
+            tally.refuse(patch, location, "the listener needs a unique name")
         elif not message.address.socket_address.port_value:
-            tally.refuse(patch, where, "the listener needs an address with a port")
+            tally.refuse(patch, location, "the listener needs an address with a port")
         else:
-            made = listener_pb2.Listener()
-            made.CopyFrom(message)
-            record_applied_patches(made.metadata, [patch])
-            found[made.name] = make_resource(LISTENER, made.name, made)
+            listener = listener_pb2.Listener()
+            listener.CopyFrom(message)
+            record_applied_patches(listener.metadata, [patch])
+            listeners[listener.name] = make_resource(LISTENER, listener.name, listener)
             tally.act(patch)
-    return list(found.values())
+    return list(listeners.values())
 
 
 def _matches_listener(patch: Patch, side: ListenerName) -> bool:
     match = patch.config.match.listener
     name = match.name if match is not None else ""
-    named = not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == side
-    if side not in patch.sides or not named:
+    name_matches = not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == side
+    if side not in patch.sides or not name_matches:
         return False
     if patch.apply_to == "FILTER_CHAIN" and patch.is_addition and side is ListenerName.INGRESS:
         # A patch for several listeners skips the ingress listener, which allows no extra filter chain.
@@ -125,17 +128,17 @@ def _matches_listener(patch: Patch, side: ListenerName) -> bool:
 def _steps(side: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
     """Return the (selector, handler) pairs in the order in which patches are applied."""
 
-    def of(apply_to: str, *, merging: bool) -> Callable[[Patch], bool]:
+    def selector(apply_to: str, *, merging: bool) -> Callable[[Patch], bool]:
         return lambda patch: patch.apply_to == apply_to and patch.merges is merging
 
     return [
         (lambda patch: patch.apply_to == "LISTENER" and not patch.is_addition, _patch_listener_fields),
-        (of("LISTENER_FILTER", merging=False), _patch_listener_filters),
+        (selector("LISTENER_FILTER", merging=False), _patch_listener_filters),
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and not patch.is_addition, _patch_filter_chains),
-        (of("NETWORK_FILTER", merging=False), _patch_network_filters),
-        (of("NETWORK_FILTER", merging=True), _patch_network_filters),
-        (of("HTTP_FILTER", merging=False), partial(_patch_connection_managers, side=side)),
-        (of("HTTP_FILTER", merging=True), partial(_patch_connection_managers, side=side)),
+        (selector("NETWORK_FILTER", merging=False), _patch_network_filters),
+        (selector("NETWORK_FILTER", merging=True), _patch_network_filters),
+        (selector("HTTP_FILTER", merging=False), partial(_patch_connection_managers, side=side)),
+        (selector("HTTP_FILTER", merging=True), partial(_patch_connection_managers, side=side)),
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and patch.is_addition, _add_chain),
     ]
 
@@ -150,39 +153,41 @@ def _patch_listener_filters(message: listener_pb2.Listener, patch: Patch) -> str
     match = patch.config.match.listener
     name = match.listener_filter if match is not None else ""
     assert isinstance(patch.value, listener_components_pb2.ListenerFilter | None)
-    filters, done = apply_to_filter_list(
+    filters, has_matched = apply_to_filter_list(
         list(message.listener_filters), patch, name, end=len(message.listener_filters)
     )
-    return write_filters(message, "listener_filters", filters) if done else None
+    return write_filters(message, "listener_filters", filters) if has_matched else None
 
 
 def _matches_chain(chain: listener_components_pb2.FilterChain, patch: Patch) -> bool:
     """Return whether a patch matches a filter chain. SNI and ports select services (see `Patch.covers`)."""
-    wanted, match = patch.chain_match, chain.filter_chain_match
-    if wanted is None:
+    patch_match, chain_match = patch.chain_match, chain.filter_chain_match
+    if patch_match is None:
         return True
     transport = "tls" if chain.HasField("transport_socket") else "raw_buffer"
-    protocols = wanted.application_protocols.split(",") if wanted.application_protocols else []
+    protocols = patch_match.application_protocols.split(",") if patch_match.application_protocols else []
     return (
-        wanted.name in {"", chain.name}
-        and wanted.transport_protocol in {"", match.transport_protocol or transport}
-        and wanted.transport_socket in {"", chain.transport_socket.name or _RAW_BUFFER}
-        and set(protocols) <= set(match.application_protocols)
+        patch_match.name in {"", chain.name}
+        and patch_match.transport_protocol in {"", chain_match.transport_protocol or transport}
+        and patch_match.transport_socket in {"", chain.transport_socket.name or _RAW_BUFFER}
+        and set(protocols) <= set(chain_match.application_protocols)
     )
 
 
 def _patch_filter_chains(message: listener_pb2.Listener, patch: Patch) -> str | None:
-    found = [chain for chain in message.filter_chains if _matches_chain(chain, patch)]
+    matching = [chain for chain in message.filter_chains if _matches_chain(chain, patch)]
     if patch.operation == "REMOVE":
-        return write_filters(message, "filter_chains", [c for c in message.filter_chains if c not in found])
-    for chain in found:
+        return write_filters(
+            message, "filter_chains", [chain for chain in message.filter_chains if chain not in matching]
+        )
+    for chain in matching:
         socket = getattr(patch.value, "transport_socket", None)
         if socket is not None and socket.name and socket.name == chain.transport_socket.name:
             if reason := merge_any(chain.transport_socket.typed_config, socket.typed_config):
                 return reason
         elif reason := merge_patch_value(chain, patch):
             return reason
-    return "" if found else None
+    return "" if matching else None
 
 
 def _add_chain(message: listener_pb2.Listener, patch: Patch) -> str:
@@ -192,47 +197,57 @@ def _add_chain(message: listener_pb2.Listener, patch: Patch) -> str:
 
 
 def _patch_network_filters(message: listener_pb2.Listener, patch: Patch) -> str | None:
-    name, done = matched_network_filter(patch), False
+    name = matched_network_filter(patch)
+    has_matched = False
     for chain in message.filter_chains:
         if not _matches_chain(chain, patch):
             continue
         if patch.merges:
-            for each in chain.filters:
-                if not name or canonical_filter_name(each.name) == canonical_filter_name(name):
-                    if reason := merge_filter(each, patch):
+            for network_filter in chain.filters:
+                if not name or canonical_filter_name(network_filter.name) == canonical_filter_name(name):
+                    if reason := merge_filter(network_filter, patch):
                         return reason
-                    done = True
+                    has_matched = True
             continue
         filters, changed = apply_to_filter_list(
             list(chain.filters), patch, name, end=_last_insertion_index(chain)
         )
         if changed:
             write_filters(chain, "filters", filters)
-            done = True
-    return "" if done else None
+            has_matched = True
+    return "" if has_matched else None
 
 
 def _last_insertion_index(chain: listener_components_pb2.FilterChain) -> int:
     """Return the last insertion index: before the terminal filter, and before gtm's own network filters."""
     last = max(len(chain.filters) - 1, 0)
     return next(
-        (index for index, each in enumerate(chain.filters) if each.name.startswith(GTM_FILTER_PREFIX)), last
+        (
+            index
+            for index, network_filter in enumerate(chain.filters)
+            if network_filter.name.startswith(GTM_FILTER_PREFIX)
+        ),
+        last,
     )
 
 
 def _patch_connection_managers(
     message: listener_pb2.Listener, patch: Patch, side: ListenerName
 ) -> str | None:
-    done = False
+    has_matched = False
     for chain in message.filter_chains:
-        for each in chain.filters if _matches_chain(chain, patch) else ():
+        if not _matches_chain(chain, patch):
+            continue
+        for network_filter in chain.filters:
             manager = hcm_pb2.HttpConnectionManager()
-            if canonical_filter_name(each.name) != _MANAGER or not each.typed_config.Unpack(manager):
+            if canonical_filter_name(
+                network_filter.name
+            ) != _CONNECTION_MANAGER or not network_filter.typed_config.Unpack(manager):
                 continue
             outcome = patch_http_filters(manager, patch, side)
             if outcome:
                 return outcome
             if outcome is not None:
-                each.typed_config.Pack(manager, deterministic=True)
-                done = True
-    return "" if done else None
+                network_filter.typed_config.Pack(manager, deterministic=True)
+                has_matched = True
+    return "" if has_matched else None

@@ -40,14 +40,16 @@ from gtm.xds.service_policies import services_of
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Patches:
-    """All patches in order. `own` holds those for each service's resources, `on_listeners` those for shared
-    listeners. `ranks` decides which EnvoyFilter gets a name that several use."""
+    """All parsed patches, in the order in which they are applied."""
 
     ordered: tuple[Patch, ...] = ()
     subjects: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
     own: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
+    """The patches that modify each service's own resources."""
     ranks: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
+    """Decides which EnvoyFilter gets a name that several use. The lowest value wins."""
     on_listeners: tuple[Patch, ...] = ()
+    """The patches that modify the shared listeners."""
     tally: PatchResults = field(default_factory=PatchResults)
 
     def of(self, service: ServiceKey) -> tuple[Patch, ...]:
@@ -56,67 +58,75 @@ class Patches:
 
 
 NO_PATCHES = Patches()
-_IN_LISTENERS = frozenset({"LISTENER", "LISTENER_FILTER", "FILTER_CHAIN", "NETWORK_FILTER", "HTTP_FILTER"})
+_LISTENER_PATCH_TYPES = frozenset(
+    {"LISTENER", "LISTENER_FILTER", "FILTER_CHAIN", "NETWORK_FILTER", "HTTP_FILTER"}
+)
 
 
 def read_patches(world: World, memo: Memo) -> Patches:
     """Parse all EnvoyFilters. The order is lowest priority first, then istio-system, then age, then name."""
     if not world.documents_of(EnvoyFilter):
         return NO_PATCHES
-    shelf = DocumentsByKind(world, memo)
-    services = services_of(shelf, memo)
-    subjects = memo.each(patch_target_of, services)
-    asked = frozenset().union(*memo.each(_hosts_named, shelf.by_age(EnvoyFilter)).values())
+    documents = DocumentsByKind(world, memo)
+    services = services_of(documents, memo)
+    targets = memo.each(patch_target_of, services)
+    named_hosts = frozenset().union(*memo.each(_hosts_named, documents.by_age(EnvoyFilter)).values())
     # If several services have the same host, the oldest wins.
-    keys = reversed(list(services)) if asked else ()
-    hosts = {host: subjects[key] for key in keys for host in subjects[key].hosts & asked}
-    written = memo.within(_read_all, shelf.of(EnvoyFilter), hosts)
-    near = memo.each(_matching_patches, subjects, memo.call("", index_patches, written.ordered))
-    covering = frozenset().union(*memo.each(_scoped_patch_ids, near).values())
+    keys = reversed(list(services)) if named_hosts else ()
+    hosts = {host: targets[key] for key in keys for host in targets[key].hosts & named_hosts}
+    parsed = memo.within(_read_all, documents.of(EnvoyFilter), hosts)
+    matching = memo.each(_matching_patches, targets, memo.call("", index_patches, parsed.ordered))
+    matched_ids = frozenset().union(*memo.each(_scoped_patch_ids, matching).values())
     return replace(
-        written,
-        subjects=subjects,
-        own=memo.each(_per_service_patches, near),
-        on_listeners=memo.call("", _on_listeners, written.ordered, covering),
+        parsed,
+        subjects=targets,
+        own=memo.each(_per_service_patches, matching),
+        on_listeners=memo.call("", _listener_patches, parsed.ordered, matched_ids),
     )
 
 
 def _hosts_named(document: EnvoyFilter) -> frozenset[str]:
-    return frozenset(found[4] for found in ISTIO_NAME.finditer(document.spec.model_dump_json()))
+    return frozenset(match[4] for match in ISTIO_NAME.finditer(document.spec.model_dump_json()))
 
 
-def _matching_patches(subject: PatchTarget, index: Index[PatchTarget, Patch]) -> tuple[Patch, ...] | None:
-    return index.of(subject) or None
+def _matching_patches(target: PatchTarget, index: Index[PatchTarget, Patch]) -> tuple[Patch, ...] | None:
+    return index.of(target) or None
 
 
-def _per_service_patches(near: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
-    return tuple(patch for patch in near if patch.own) or None
+def _per_service_patches(matching: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
+    return tuple(patch for patch in matching if patch.own) or None
 
 
-def _scoped_patch_ids(near: tuple[Patch, ...]) -> frozenset[PatchId] | None:
-    return frozenset((patch.document, patch.index) for patch in near if not patch.whole) or None
+def _scoped_patch_ids(matching: tuple[Patch, ...]) -> frozenset[PatchId] | None:
+    return frozenset((patch.document, patch.index) for patch in matching if not patch.whole) or None
 
 
-def _on_listeners(ordered: Iterable[Patch], covering: frozenset[PatchId]) -> tuple[Patch, ...]:
-    found = (patch for patch in ordered if patch.apply_to in _IN_LISTENERS)
-    return tuple(patch for patch in found if patch.whole or (patch.document, patch.index) in covering)
+def _listener_patches(ordered: Iterable[Patch], matched_ids: frozenset[PatchId]) -> tuple[Patch, ...]:
+    candidates = (patch for patch in ordered if patch.apply_to in _LISTENER_PATCH_TYPES)
+    return tuple(patch for patch in candidates if patch.whole or (patch.document, patch.index) in matched_ids)
 
 
 def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, PatchTarget]) -> Patches:
     """Parse and order the patches, without matching them to services."""
-    ranks = {each.key: (each.key.namespace != ROOT_NAMESPACE, age) for age, each in enumerate(documents)}
-    found, tally = sorted(documents, key=lambda each: (each.spec.priority, ranks[each.key])), PatchResults()
-    patches = [patch for document in found for patch in _read(document, hosts, tally, memo)]
-    return Patches(ordered=tuple(_inline_extension_configs(patches, tally)), ranks=ranks, tally=tally)
+    ranks = {
+        document.key: (document.key.namespace != ROOT_NAMESPACE, age)
+        for age, document in enumerate(documents)
+    }
+    ordered = sorted(documents, key=lambda document: (document.spec.priority, ranks[document.key]))
+    results = PatchResults()
+    patches = [patch for document in ordered for patch in _read_envoy_filter(document, hosts, results, memo)]
+    return Patches(ordered=tuple(_inline_extension_configs(patches, results)), ranks=ranks, tally=results)
 
 
-def _read(
+def _read_envoy_filter(
     document: EnvoyFilter, hosts: Mapping[str, PatchTarget], tally: PatchResults, memo: Memo
 ) -> Iterator[Patch]:
-    for index, written in enumerate(document.spec.config_patches):
-        missing: list[str] = []
-        config = _translate_cluster_names(written, hosts, missing)
-        patch, reason = memo.call((document.key, index), _parse_patch, document, index, config, missing)
+    for index, raw_config in enumerate(document.spec.config_patches):
+        missing_host_errors: list[str] = []
+        config = _translate_cluster_names(raw_config, hosts, missing_host_errors)
+        patch, reason = memo.call(
+            (document.key, index), _parse_patch, document, index, config, missing_host_errors
+        )
         if reason:
             tally.refuse(patch, "all gateways", reason)
         elif patch_has_effect(config):
@@ -124,39 +134,42 @@ def _read(
 
 
 def _parse_patch(
-    document: EnvoyFilter, index: int, config: ConfigPatchPart, missing: Sequence[str]
+    document: EnvoyFilter, index: int, config: ConfigPatchPart, missing_host_errors: Sequence[str]
 ) -> tuple[Patch, str]:
     """Return the parsed patch and the reason for rejecting it, or ''."""
-    edition = blake2b(
+    content_hash = blake2b(
         document.spec.config_patches[index].model_dump_json().encode(), digest_size=8
     ).hexdigest()
-    scope, (value, faults) = scope_of(document), parse_patch_value(config)
+    scope = scope_of(document)
+    value, errors = parse_patch_value(config)
     patch = Patch(
-        document=document.key, edition=edition, index=index, scope=scope, config=config, value=value
+        document=document.key, edition=content_hash, index=index, scope=scope, config=config, value=value
     )
-    reasons = [*map(str, faults), *missing]
-    return patch, reasons[0] if reasons else patch_value_error(value) if value is not None else ""
+    reasons = [*map(str, errors), *missing_host_errors]
+    if reasons:
+        return patch, reasons[0]
+    return patch, patch_value_error(value) if value is not None else ""
 
 
 def _translate_cluster_names(
-    config: ConfigPatchPart, hosts: Mapping[str, PatchTarget], missing: list[str]
+    config: ConfigPatchPart, hosts: Mapping[str, PatchTarget], missing_host_errors: list[str]
 ) -> ConfigPatchPart:
     """Replace Istio cluster names such as `outbound|80||web.shop.svc.cluster.local` with gtm's names."""
 
-    def name(found: re.Match[str]) -> str:
-        _, port, subset, host = found.groups()
+    def translate_name(match: re.Match[str]) -> str:
+        _, port, subset, host = match.groups()
         if host in hosts:
-            further = int(port or 0) if int(port or 0) in hosts[host].further else 0
-            return names.egress_cluster(hosts[host].key, subset, further)
-        missing.append(f"routes to {found[0]}, but there is no GlobalService {host}")
-        return found[0]
+            extra_port = int(port or 0) if int(port or 0) in hosts[host].further else 0
+            return names.egress_cluster(hosts[host].key, subset, extra_port)
+        missing_host_errors.append(f"routes to {match[0]}, but there is no GlobalService {host}")
+        return match[0]
 
     def walk(value: JsonValue) -> JsonValue:
         if isinstance(value, str):
-            return ISTIO_NAME.sub(name, value) if "bound" in value else value
+            return ISTIO_NAME.sub(translate_name, value) if "bound" in value else value
         if isinstance(value, list):
-            return [walk(each) for each in value]
-        return {key: walk(each) for key, each in value.items()} if isinstance(value, dict) else value
+            return [walk(item) for item in value]
+        return {key: walk(item) for key, item in value.items()} if isinstance(value, dict) else value
 
     if config.patch.value is None:
         return config
@@ -168,17 +181,17 @@ def _translate_cluster_names(
 
 def _inline_extension_configs(patches: Sequence[Patch], tally: PatchResults) -> Iterator[Patch]:
     """Replace `config_discovery` in HTTP filters with the config of the matching EXTENSION_CONFIG patch."""
-    apart: dict[str, Patch] = {}
+    extension_patches: dict[str, Patch] = {}
     for patch in patches:
         if isinstance(patch.value, extension_pb2.TypedExtensionConfig):
-            apart.setdefault(patch.value.name, patch)
+            extension_patches.setdefault(patch.value.name, patch)
     for patch in patches:
         if patch.apply_to == "EXTENSION_CONFIG":
             continue
         if not isinstance(patch.value, hcm_pb2.HttpFilter) or not patch.value.HasField("config_discovery"):
             yield patch
             continue
-        source = apart.get(patch.value.name)
+        source = extension_patches.get(patch.value.name)
         if source is None or source.document.namespace not in {ROOT_NAMESPACE, patch.document.namespace}:
             reason = (
                 f"no extension config is named {patch.value.name}; set typed_config or add an "
@@ -194,7 +207,7 @@ def _inline_extension_configs(patches: Sequence[Patch], tally: PatchResults) -> 
 
 
 class PatchProblem(NamedTuple):
-    """A patch that was rejected somewhere (`refused`) or that matched nothing, with the reason."""
+    """A patch that was rejected somewhere or that matched nothing, with the reason."""
 
     document: DocumentKey
     number: int
@@ -214,12 +227,25 @@ def patch_problems(patches: Patches, tallies: Iterable[PatchResults]) -> tuple[P
     """Return the rejected and unmatched patches, sorted."""
     if patches is NO_PATCHES:
         return ()
-    whole = PatchResults()
-    for tally in (patches.tally, *tallies):
-        if tally.acted or tally.refused:
-            whole.add(tally)
-    nothing = "changes nothing: it matches no gateway configuration, or no service in its namespace"
-    places = [(patch.document, patch.index) for patch in patches.ordered]
-    idle = [place for place in places if place not in whole.acted and place not in whole.refused]
-    told = [PatchProblem(*place, reason, refused=True) for place, reason in whole.refused.items()]
-    return tuple(sorted([*told, *(PatchProblem(*place, nothing, refused=False) for place in idle)]))
+    combined = PatchResults()
+    for result in (patches.tally, *tallies):
+        if result.acted or result.refused:
+            combined.add(result)
+    unmatched_message = "changes nothing: it matches no gateway configuration, or no service in its namespace"
+    patch_ids = [(patch.document, patch.index) for patch in patches.ordered]
+    unmatched = [
+        patch_id
+        for patch_id in patch_ids
+        if patch_id not in combined.acted and patch_id not in combined.refused
+    ]
+    rejected = [
+        PatchProblem(*patch_id, reason, refused=True) for patch_id, reason in combined.refused.items()
+    ]
+    return tuple(
+        sorted(
+            [
+                *rejected,
+                *(PatchProblem(*patch_id, unmatched_message, refused=False) for patch_id in unmatched),
+            ]
+        )
+    )

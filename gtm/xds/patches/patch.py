@@ -40,7 +40,7 @@ BUILT_IN_FILTERS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatchTarget:
-    """The matchable attributes of a service. `port` is the resource's port; `further` holds any others."""
+    """The matchable attributes of a service. `port` is its first port."""
 
     key: ServiceKey
     hosts: frozenset[str]
@@ -54,7 +54,7 @@ class PatchTarget:
 
 def patch_target_of(document: GlobalService) -> PatchTarget:
     key = document.service
-    cluster_names = (f"{key.name}.{key.namespace}{rest}" for rest in ("", ".svc", ".svc.cluster.local"))
+    cluster_names = (f"{key.name}.{key.namespace}{suffix}" for suffix in ("", ".svc", ".svc.cluster.local"))
     return PatchTarget(
         key=key,
         hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *cluster_names}),
@@ -66,7 +66,7 @@ def patch_target_of(document: GlobalService) -> PatchTarget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PatchScope:
-    """The targets of an EnvoyFilter. An empty `namespace` or None `names` means all."""
+    """The targets of an EnvoyFilter. An empty namespace, or None for the service names, means all."""
 
     namespace: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -87,23 +87,24 @@ class PatchScope:
 
 def scope_of(document: EnvoyFilter) -> PatchScope:
     """Return an EnvoyFilter's scope. Istio's gateway labels select a listener; others select services."""
-    spec, namespace = document.spec, document.metadata.namespace or ""
-    within = "" if namespace == ROOT_NAMESPACE else namespace
+    spec = document.spec
+    namespace = document.metadata.namespace or ""
+    scope_namespace = "" if namespace == ROOT_NAMESPACE else namespace
     labels = dict(spec.workload_selector.labels) if spec.workload_selector is not None else {}
-    side = listener_for_labels(labels)
-    if side is not None:
-        return PatchScope(namespace=within, sides=frozenset({ListenerName(side)}))
-    named = [ref for ref in spec.target_refs if ref.kind not in GATEWAY_KINDS]
-    if spec.target_refs and not named:
-        return PatchScope(namespace=within, sides=CONTEXTS["GATEWAY"])
-    if named:
-        return PatchScope(namespace=namespace, names=frozenset(ref.name for ref in named))
-    return PatchScope(namespace=within, labels=labels)
+    listener_name = listener_for_labels(labels)
+    if listener_name is not None:
+        return PatchScope(namespace=scope_namespace, sides=frozenset({ListenerName(listener_name)}))
+    service_refs = [ref for ref in spec.target_refs if ref.kind not in GATEWAY_KINDS]
+    if spec.target_refs and not service_refs:
+        return PatchScope(namespace=scope_namespace, sides=CONTEXTS["GATEWAY"])
+    if service_refs:
+        return PatchScope(namespace=namespace, names=frozenset(ref.name for ref in service_refs))
+    return PatchScope(namespace=scope_namespace, labels=labels)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Patch:
-    """One entry of `configPatches`. `edition` is its content hash, and `value` its parsed Envoy message."""
+    """One entry of `configPatches`. `value` is its parsed Envoy message."""
 
     document: DocumentKey
     edition: str
@@ -141,8 +142,8 @@ class Patch:
     def whole(self) -> bool:
         """Whether the patch selects every service, which allows it to change shared resources."""
         chain = self.chain_match
-        narrow = self.port or (chain is not None and chain.sni)
-        return self.scope.whole and not narrow
+        is_narrowed = self.port or (chain is not None and chain.sni)
+        return self.scope.whole and not is_narrowed
 
     @property
     def port(self) -> int:
@@ -153,8 +154,8 @@ class Patch:
         chain = self.chain_match
         if chain is not None and chain.destination_port:
             return chain.destination_port
-        part = match.listener or match.route_configuration
-        return part.port_number if part is not None else 0
+        port_match = match.listener or match.route_configuration
+        return port_match.port_number if port_match is not None else 0
 
     @property
     def is_addition(self) -> bool:
@@ -181,8 +182,8 @@ class Patch:
         suffix, because `typed_per_filter_config` applies to every filter with the same name.
         """
         name = str(getattr(self.value, "name", ""))
-        given = f"{name} {self.document.namespace}/{self.document.name}"
-        return given if self.scoped or name in BUILT_IN_FILTERS else name
+        suffixed_name = f"{name} {self.document.namespace}/{self.document.name}"
+        return suffixed_name if self.scoped or name in BUILT_IN_FILTERS else name
 
     @property
     def hosts(self) -> list[str]:
@@ -190,16 +191,16 @@ class Patch:
         match = self.config.match
         chain = self.chain_match
         host = match.route_configuration.vhost if match.route_configuration is not None else None
-        asked = [chain.sni if chain is not None else "", match.cluster.service if match.cluster else ""]
+        host_names = [chain.sni if chain is not None else "", match.cluster.service if match.cluster else ""]
         if host is not None and not host.name.startswith("inbound|"):
             name, _, port = host.name.rpartition(":")
-            asked.append(name if port.isdigit() else host.name)
-        return [name for name in asked if name not in {"", "*"}]
+            host_names.append(name if port.isdigit() else host.name)
+        return [name for name in host_names if name not in {"", "*"}]
 
     def covers(self, subject: PatchTarget) -> bool:
-        known = {str(subject.key), *subject.hosts}
+        target_names = {str(subject.key), *subject.hosts}
         ports = {0, subject.port, *subject.further}
-        return self.scope.covers(subject) and self.port in ports and known.issuperset(self.hosts)
+        return self.scope.covers(subject) and self.port in ports and target_names.issuperset(self.hosts)
 
 
 def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
@@ -207,19 +208,19 @@ def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
         patches,
         asks=_required_index_keys,
         marks=_target_index_keys,
-        fits=lambda subject, patch: patch.covers(subject),
+        fits=lambda target, patch: patch.covers(target),
     )
 
 
 def _required_index_keys(patch: Patch) -> list[IndexKeys]:
     scope = patch.scope
-    always = (*patch.hosts, *scope.labels.items(), patch.port, scope.namespace)
-    return [always] if scope.names is None else [(name, *always) for name in scope.names]
+    common_keys = (*patch.hosts, *scope.labels.items(), patch.port, scope.namespace)
+    return [common_keys] if scope.names is None else [(name, *common_keys) for name in scope.names]
 
 
-def _target_index_keys(subject: PatchTarget) -> IndexKeys:
-    names = ("", *subject.key, str(subject.key), *subject.hosts)
-    return *names, *subject.labels.items(), 0, subject.port, *subject.further
+def _target_index_keys(target: PatchTarget) -> IndexKeys:
+    names = ("", *target.key, str(target.key), *target.hosts)
+    return *names, *target.labels.items(), 0, target.port, *target.further
 
 
 PatchId = tuple[DocumentKey, int]

@@ -36,8 +36,10 @@ HEALTH_FILTER = "envoy.filters.http.health_check"
 ROUTER = "envoy.filters.http.router"
 _UNPROTECTED_FILTERS = frozenset({CORS_FILTER, FAULT_FILTER, LIMIT_FILTER, ROUTER})
 """Built-in filters that patches may modify or remove."""
-_OWN_HEADER = "x-gtm-"
-_LUA_CHANGE = re.compile(r"""[:.]\s*(?:add|replace|remove)\s*\(\s*["']x-gtm-""", re.IGNORECASE)
+_RESERVED_HEADER_PREFIX = "x-gtm-"
+_LUA_RESERVED_HEADER_CHANGE = re.compile(
+    r"""[:.]\s*(?:add|replace|remove)\s*\(\s*["']x-gtm-""", re.IGNORECASE
+)
 _PROTECTED_CLUSTER_FIELDS = (
     *("name", "alt_stat_name", "type", "cluster_type", "eds_cluster_config", "load_assignment"),
     *("transport_socket", "transport_socket_matches", "transport_socket_matcher"),
@@ -55,8 +57,8 @@ _PROTECTED_HCM_FIELDS = (
 
 
 def is_protected_filter(name: str, side: str = "") -> bool:
-    callers = name == CALLERS_FILTER and side in {"", ListenerName.INGRESS}
-    return callers or name.startswith(GTM_FILTER_PREFIX) or name == HEALTH_FILTER
+    is_peer_rbac = name == CALLERS_FILTER and side in {"", ListenerName.INGRESS}
+    return is_peer_rbac or name.startswith(GTM_FILTER_PREFIX) or name == HEALTH_FILTER
 
 
 def patch_value_error(message: Message) -> str:
@@ -67,12 +69,12 @@ def patch_value_error(message: Message) -> str:
 def _patch_value_errors(message: Message) -> Iterator[str]:
     if reason := warming_error(message):
         yield reason
-    if isinstance(message, base_pb2.HeaderValue) and message.key.lower().startswith(_OWN_HEADER):
+    if isinstance(message, base_pb2.HeaderValue) and message.key.lower().startswith(_RESERVED_HEADER_PREFIX):
         yield f"sets the header {message.key}, which is reserved for gateways"
     if isinstance(message, secret_pb2.SdsSecretConfig):
-        known = message.name in names.AGENT_SECRETS or message.name.startswith("trust:")
-        known = known or is_external_sds_secret(message)
-        if known or not message.HasField("sds_config") or message.sds_config.HasField("ads"):
+        is_reserved = message.name in names.AGENT_SECRETS or message.name.startswith("trust:")
+        is_reserved = is_reserved or is_external_sds_secret(message)
+        if is_reserved or not message.HasField("sds_config") or message.sds_config.HasField("ads"):
             yield (
                 f"references the SDS secret {message.name}, which is reserved for gateways; use files "
                 "on the gateway instead"
@@ -85,7 +87,7 @@ def _patch_value_errors(message: Message) -> Iterator[str]:
             yield from (
                 f"removes the header {name}, which is reserved for gateways"
                 for name in removed
-                if isinstance(name, str) and name.lower().startswith(_OWN_HEADER)
+                if isinstance(name, str) and name.lower().startswith(_RESERVED_HEADER_PREFIX)
             )
         elif field.name == "typed_per_filter_config":
             yield from (
@@ -93,10 +95,10 @@ def _patch_value_errors(message: Message) -> Iterator[str]:
                 for name in sorted(value)
                 if is_protected_filter(name)
             )
-        elif field.name in {"inline_code", "inline_string"} and _LUA_CHANGE.search(value):
-            yield f"changes {_OWN_HEADER}… headers, which are reserved for gateways"
-    for _, part in child_messages(message):
-        yield from _patch_value_errors(part)
+        elif field.name in {"inline_code", "inline_string"} and _LUA_RESERVED_HEADER_CHANGE.search(value):
+            yield f"changes {_RESERVED_HEADER_PREFIX}… headers, which are reserved for gateways"
+    for _, child in child_messages(message):
+        yield from _patch_value_errors(child)
 
 
 def cluster_change_error(before: cluster_pb2.Cluster, after: cluster_pb2.Cluster) -> str:
@@ -105,8 +107,8 @@ def cluster_change_error(before: cluster_pb2.Cluster, after: cluster_pb2.Cluster
         if getattr(before, name) != getattr(after, name):
             hint = "; configure TLS to endpoints in a DestinationRule" if name.startswith("transport") else ""
             return f"changes {name}, which gateways need to discover and authenticate endpoints{hint}"
-    marks = after.metadata.filter_metadata
-    if any(marks.get(key) != mark for key, mark in before.metadata.filter_metadata.items()):
+    metadata = after.metadata.filter_metadata
+    if any(metadata.get(key) != value for key, value in before.metadata.filter_metadata.items()):
         return "changes metadata that selects subset endpoints"
     if before.common_lb_config.WhichOneof("locality_config_specifier") != after.common_lb_config.WhichOneof(
         "locality_config_specifier"
@@ -119,8 +121,8 @@ def cluster_change_error(before: cluster_pb2.Cluster, after: cluster_pb2.Cluster
 
 def _protocol(cluster: cluster_pb2.Cluster) -> tuple[str | None, str | None]:
     options = http_protocol_options_pb2.HttpProtocolOptions()
-    for each in cluster.typed_extension_protocol_options.values():
-        each.Unpack(options)
+    for packed_options in cluster.typed_extension_protocol_options.values():
+        packed_options.Unpack(options)
     choice = options.explicit_http_config.WhichOneof("protocol_config")
     return options.WhichOneof("upstream_protocol_options"), choice
 
@@ -152,8 +154,8 @@ def _route_targets_error(
             return f"routes to the service cluster {name}; use a VirtualService instead"
     if any(names.is_local_cluster(name) for name in old - new):
         return "removes the route to local endpoints, which other clusters depend on"
-    free = {None, "cluster", "weighted_clusters"}
-    if any(route.route.WhichOneof("cluster_specifier") not in free for route in after.routes):
+    allowed_specifiers = {None, "cluster", "weighted_clusters"}
+    if any(route.route.WhichOneof("cluster_specifier") not in allowed_specifiers for route in after.routes):
         return "lets requests choose their upstream cluster"
     return ""
 
@@ -161,15 +163,15 @@ def _route_targets_error(
 def route_change_error(before: route_components_pb2.Route, after: route_components_pb2.Route) -> str:
     """Return why a change to a route is rejected, or ''."""
     for name in ("request_headers_to_add", "request_headers_to_remove"):
-        if _own_headers(before, name) != _own_headers(after, name):
+        if _reserved_headers(before, name) != _reserved_headers(after, name):
             return f"changes {name}, which lists headers reserved for gateways"
     return ""
 
 
-def _own_headers(route: route_components_pb2.Route, name: str) -> list[str]:
-    each = getattr(route, name)
-    found = [str(getattr(one, "header", one)) for one in each]
-    return [text for text in found if _OWN_HEADER in text]
+def _reserved_headers(route: route_components_pb2.Route, field_name: str) -> list[str]:
+    entries = getattr(route, field_name)
+    texts = [str(getattr(entry, "header", entry)) for entry in entries]
+    return [text for text in texts if _RESERVED_HEADER_PREFIX in text]
 
 
 def listener_change_error(
@@ -179,7 +181,7 @@ def listener_change_error(
     for name in _PROTECTED_LISTENER_FIELDS:
         if getattr(before, name) != getattr(after, name):
             return f"changes {name} of the listener"
-    if any(each not in after.listener_filters for each in before.listener_filters):
+    if any(listener_filter not in after.listener_filters for listener_filter in before.listener_filters):
         return "changes a listener filter that filter chain matching depends on"
     count = len(before.filter_chains)
     if len(after.filter_chains) < count:
@@ -189,35 +191,36 @@ def listener_change_error(
     ):
         return "adds a filter chain to the ingress listener, which would bypass mutual TLS"
     pairs = zip(before.filter_chains, after.filter_chains, strict=False)
-    return next((fault for old, new in pairs if (fault := _chain_change_error(old, new, side))), "")
+    return next((error for old, new in pairs if (error := _chain_change_error(old, new, side))), "")
 
 
 def _chain_change_error(
     before: listener_components_pb2.FilterChain,
     after: listener_components_pb2.FilterChain,
-    side: ListenerName,
+    listener_name: ListenerName,
 ) -> str:
     if before.filter_chain_match != after.filter_chain_match or before.name != after.name:
         return "changes the name or match of a filter chain"
     if before.transport_socket != after.transport_socket and not (
-        side is ListenerName.PUBLIC and _same_certificate(before.transport_socket, after.transport_socket)
+        listener_name is ListenerName.PUBLIC
+        and _same_certificate(before.transport_socket, after.transport_socket)
     ):
         return "changes the TLS authentication of a filter chain (transport_socket)"
     old, new = connection_manager_of(before), connection_manager_of(after)
     if old is None:
-        is_kept = list(before.filters) == list(after.filters)[-len(before.filters) :]
-        return "" if is_kept else "changes the filters of a TCP filter chain"
+        is_unchanged = list(before.filters) == list(after.filters)[-len(before.filters) :]
+        return "" if is_unchanged else "changes the filters of a TCP filter chain"
     if new is None:
         return "leaves no http_connection_manager at the end of a filter chain"
-    return connection_manager_change_error(old, new, side)
+    return connection_manager_change_error(old, new, listener_name)
 
 
 def _same_certificate(before: base_pb2.TransportSocket, after: base_pb2.TransportSocket) -> bool:
     old, new = tls_pb2.DownstreamTlsContext(), tls_pb2.DownstreamTlsContext()
     if not (before.typed_config.Unpack(old) and after.typed_config.Unpack(new)):
         return False
-    kept = "tls_certificate_sds_secret_configs"
-    return bool(getattr(old.common_tls_context, kept) == getattr(new.common_tls_context, kept))
+    field_name = "tls_certificate_sds_secret_configs"
+    return bool(getattr(old.common_tls_context, field_name) == getattr(new.common_tls_context, field_name))
 
 
 def connection_manager_of(chain: listener_components_pb2.FilterChain) -> hcm_pb2.HttpConnectionManager | None:
@@ -233,18 +236,27 @@ def connection_manager_change_error(
     for name in _PROTECTED_HCM_FIELDS:
         if getattr(before, name) != getattr(after, name):
             return f"changes {name}, which gateways need to route requests and identify callers"
-    mappers, first = before.local_reply_config.mappers, after.local_reply_config.mappers
-    early, now = before.early_header_mutation_extensions, after.early_header_mutation_extensions
-    if list(first)[: len(mappers)] != list(mappers) or list(now)[: len(early)] != list(early):
+    old_mappers, new_mappers = before.local_reply_config.mappers, after.local_reply_config.mappers
+    old_mutations, new_mutations = (
+        before.early_header_mutation_extensions,
+        after.early_header_mutation_extensions,
+    )
+    if list(new_mappers)[: len(old_mappers)] != list(old_mappers) or list(new_mutations)[
+        : len(old_mutations)
+    ] != list(old_mutations):
         return "changes local replies or early header mutations that gateways depend on"
-    kept = [each for each in before.http_filters if each.name not in _UNPROTECTED_FILTERS]
-    known = {each.name for each in kept}
-    if kept != [
-        each for each in after.http_filters if each.name in known or is_protected_filter(each.name, side)
+    protected = [
+        http_filter for http_filter in before.http_filters if http_filter.name not in _UNPROTECTED_FILTERS
+    ]
+    protected_names = {http_filter.name for http_filter in protected}
+    if protected != [
+        http_filter
+        for http_filter in after.http_filters
+        if http_filter.name in protected_names or is_protected_filter(http_filter.name, side)
     ]:
         return "changes, moves or duplicates a filter that access control depends on"
-    floor = first_insertion_index(before, side)
-    if list(after.http_filters)[:floor] != list(before.http_filters)[:floor]:
+    min_index = first_insertion_index(before, side)
+    if list(after.http_filters)[:min_index] != list(before.http_filters)[:min_index]:
         return "comes before the health check or peer authorization filter"
     if not after.http_filters or after.http_filters[-1].name != ROUTER:
         return "leaves no router as the last HTTP filter"
@@ -253,9 +265,11 @@ def connection_manager_change_error(
 
 def first_insertion_index(manager: hcm_pb2.HttpConnectionManager, side: ListenerName) -> int:
     """Return the first index for added HTTP filters: after the health check and the ingress peer RBAC."""
-    first = {HEALTH_FILTER, CALLERS_FILTER} if side is ListenerName.INGRESS else {HEALTH_FILTER}
-    places = [index for index, each in enumerate(manager.http_filters) if each.name in first]
-    return max(places, default=-1) + 1
+    leading_filters = {HEALTH_FILTER, CALLERS_FILTER} if side is ListenerName.INGRESS else {HEALTH_FILTER}
+    indexes = [
+        index for index, http_filter in enumerate(manager.http_filters) if http_filter.name in leading_filters
+    ]
+    return max(indexes, default=-1) + 1
 
 
 # Limits how long a patch can keep a listener or Envoy cluster warming. During warming, Envoy applies no other
@@ -268,12 +282,11 @@ MAX_WARMING_S = 30.0
 
 def warming_error(message: Message) -> str:
     """Return an error if this message can block warming for too long. Nested messages are not checked."""
-    wait_s, remedy = _longest_wait(message)
+    wait_s, fix = _longest_wait(message)
     if wait_s <= MAX_WARMING_S:
         return ""
     return (
-        f"an unresponsive server would block updates to all services for more than {MAX_WARMING_S:g} "
-        f"s; {remedy}"
+        f"an unresponsive server would block updates to all services for more than {MAX_WARMING_S:g} s; {fix}"
     )
 
 
@@ -299,10 +312,10 @@ def _fetch_s(source: RemoteDataSource | RemoteJwks, *, retries: int) -> float:
     """Return the worst-case time of all attempts and backoffs. `retries` is Envoy's default count."""
     policy = source.retry_policy
     count: int = policy.num_retries.value if policy.HasField("num_retries") else retries
-    first_s = _seconds(policy.retry_back_off.base_interval) or 1.0
-    most_s = _seconds(policy.retry_back_off.max_interval) or 10 * first_s
-    pauses_s = min(count * most_s, first_s * (2.0 ** min(count, 64) - 1))
-    return (count + 1) * (_seconds(source.http_uri.timeout) or inf) + pauses_s
+    base_interval_s = _seconds(policy.retry_back_off.base_interval) or 1.0
+    max_interval_s = _seconds(policy.retry_back_off.max_interval) or 10 * base_interval_s
+    backoff_s = min(count * max_interval_s, base_interval_s * (2.0 ** min(count, 64) - 1))
+    return (count + 1) * (_seconds(source.http_uri.timeout) or inf) + backoff_s
 
 
 def _seconds(duration: Duration) -> float:

@@ -16,27 +16,28 @@ _DEEP_MERGED_MAPS = frozenset({"typed_extension_protocol_options"})
 def merge(into: Message, part: Message, *, replace_lists: bool = False) -> None:
     """Merge `part` into `into`. `replace_lists` implements MERGE_AND_REPLACE_LIST."""
     for field, value in part.ListFields():
-        below, here = field.message_type, getattr(into, field.name)
-        if below is not None and below.GetOptions().map_entry:
-            entry = below.fields_by_name["value"].message_type
+        message_type = field.message_type
+        current = getattr(into, field.name)
+        if message_type is not None and message_type.GetOptions().map_entry:
+            value_type = message_type.fields_by_name["value"].message_type
             for key in value:
-                if entry is None:
-                    here[key] = value[key]
-                elif field.name in _DEEP_MERGED_MAPS and key in here:
-                    merge_any(here[key], value[key])
+                if value_type is None:
+                    current[key] = value[key]
+                elif field.name in _DEEP_MERGED_MAPS and key in current:
+                    merge_any(current[key], value[key])
                 else:
-                    here[key].CopyFrom(value[key])
+                    current[key].CopyFrom(value[key])
         elif field.is_repeated:
             if replace_lists:
                 into.ClearField(field.name)
             getattr(into, field.name).MergeFrom(value)
-        elif below is None:
+        elif message_type is None:
             setattr(into, field.name, value)
-        elif below.full_name.startswith("google.protobuf.") and below.name != "Struct":
-            here.CopyFrom(value)
+        elif message_type.full_name.startswith("google.protobuf.") and message_type.name != "Struct":
+            current.CopyFrom(value)
         else:
-            here.SetInParent()
-            merge(here, value, replace_lists=replace_lists)
+            current.SetInParent()
+            merge(current, value, replace_lists=replace_lists)
 
 
 def merge_any(into: Message, part: Message) -> str:
@@ -46,8 +47,8 @@ def merge_any(into: Message, part: Message) -> str:
     if new is None:
         return ""
     if old is None or descriptor_of(old).full_name != descriptor_of(new).full_name:
-        had = descriptor_of(old).full_name if old is not None else "none"
-        return f"its configuration is {had}, not {descriptor_of(new).full_name}"
+        old_type = descriptor_of(old).full_name if old is not None else "none"
+        return f"its configuration is {old_type}, not {descriptor_of(new).full_name}"
     merge(old, new)
     repack(into, old)
     return ""

@@ -23,8 +23,10 @@ from gtm.xds.resources.proto import pack
 
 def envoy_filters_in_listener(listener: Resource) -> set[str]:
     """Return the EnvoyFilters that have scoped filters in the listener."""
-    found = connection_managers(listener_pb2.Listener.FromString(listener.body))
-    return {_document(each) for _, manager in found for each in manager.http_filters} - {""}
+    managers = connection_managers(listener_pb2.Listener.FromString(listener.body))
+    return {
+        _envoy_filter_of(http_filter) for _, manager in managers for http_filter in manager.http_filters
+    } - {""}
 
 
 def revert_scoped_filters(
@@ -35,16 +37,18 @@ def revert_scoped_filters(
     If `before` is None, the previous filters are unknown. They may have enforced access control, so the
     affected services fail closed with a 503.
     """
-    olds = connection_managers(before) if before else ()
-    former = next(filter(None, (_filters_added_by(manager, document) for _, manager in olds)), [])
-    for carrier, manager in connection_managers(listener):
-        others = (
-            former
-            if before
-            else [_fail_closed_filter(each.name) for each in _filters_added_by(manager, document)]
-        )
-        _replace_filters(manager, document, others)
-        carrier.typed_config.CopyFrom(pack(manager))
+    acked_managers = connection_managers(before) if before else ()
+    acked_filters = next(
+        filter(None, (_filters_added_by(manager, document) for _, manager in acked_managers)), []
+    )
+    for network_filter, manager in connection_managers(listener):
+        if before:
+            replacements = acked_filters
+        else:
+            added = _filters_added_by(manager, document)
+            replacements = [_fail_closed_filter(http_filter.name) for http_filter in added]
+        _replace_filters(manager, document, replacements)
+        network_filter.typed_config.CopyFrom(pack(manager))
 
 
 def enable_scoped_filter(host: VirtualHost, name: str) -> None:
@@ -59,13 +63,16 @@ def envoy_filters_in_host(host: bytes) -> set[str]:
 
 
 def copy_enabled_filters(host: bytes, model: bytes, documents: Collection[str]) -> bytes:
-    """Return `host` with the scoped filters of `documents` enabled wherever `model` enables them.
+    """Return `host` with the scoped filters of `documents` enabled wherever `source_host` enables them.
 
     Their per-filter config is not copied from `model`, because it may have caused the NACK.
     """
-    message, switch = VirtualHost.FromString(host), FilterConfig()
-    for name, told in VirtualHost.FromString(model).typed_per_filter_config.items():
-        if _envoy_filter_in_name(name) in documents and not (told.Unpack(switch) and switch.disabled):
+    message = VirtualHost.FromString(host)
+    filter_config = FilterConfig()
+    for name, packed_config in VirtualHost.FromString(model).typed_per_filter_config.items():
+        if _envoy_filter_in_name(name) in documents and not (
+            packed_config.Unpack(filter_config) and filter_config.disabled
+        ):
             enable_scoped_filter(message, name)
     return bytes(message.SerializeToString(deterministic=True))
 
@@ -75,15 +82,15 @@ def connection_managers(
 ) -> Iterator[tuple[listener_components_pb2.Filter, HttpConnectionManager]]:
     """Yield each network filter that holds an HTTP connection manager, with the unpacked manager."""
     for chain in message.filter_chains:
-        for carrier in chain.filters:
+        for network_filter in chain.filters:
             manager = HttpConnectionManager()
-            if carrier.typed_config.Unpack(manager):
-                yield carrier, manager
+            if network_filter.typed_config.Unpack(manager):
+                yield network_filter, manager
 
 
-def _document(part: HttpFilter) -> str:
+def _envoy_filter_of(http_filter: HttpFilter) -> str:
     """Return the EnvoyFilter that added a scoped filter, or '' for any other filter."""
-    return _envoy_filter_in_name(part.name) if part.disabled else ""
+    return _envoy_filter_in_name(http_filter.name) if http_filter.disabled else ""
 
 
 def _envoy_filter_in_name(name: str) -> str:
@@ -92,18 +99,26 @@ def _envoy_filter_in_name(name: str) -> str:
 
 
 def _filters_added_by(manager: HttpConnectionManager, document: str) -> list[HttpFilter]:
-    return [each for each in manager.http_filters if _document(each) == document]
+    return [http_filter for http_filter in manager.http_filters if _envoy_filter_of(http_filter) == document]
 
 
-def _replace_filters(manager: HttpConnectionManager, document: str, others: Sequence[HttpFilter]) -> None:
-    """Replace an EnvoyFilter's filters with `others`, in place. Any extra ones go in the last position."""
-    places = [index for index, each in enumerate(manager.http_filters) if _document(each) == document]
-    for other in () if places else others:
-        manager.http_filters.insert(len(manager.http_filters) - 1, other)  # before the router
-    for number, index in reversed(list(enumerate(places))):
+def _replace_filters(
+    manager: HttpConnectionManager, document: str, replacements: Sequence[HttpFilter]
+) -> None:
+    """Replace an EnvoyFilter's filters in place. Any extra replacements go in the last position."""
+    indexes = [
+        index
+        for index, http_filter in enumerate(manager.http_filters)
+        if _envoy_filter_of(http_filter) == document
+    ]
+    if not indexes:
+        for replacement in replacements:
+            manager.http_filters.insert(len(manager.http_filters) - 1, replacement)  # before the router
+    for number, index in reversed(list(enumerate(indexes))):
         name = manager.http_filters.pop(index).name
-        for other in reversed(others[number : None if index == places[-1] else number + 1]):
-            manager.http_filters.insert(index, other)
+        end = None if index == indexes[-1] else number + 1
+        for replacement in reversed(replacements[number:end]):
+            manager.http_filters.insert(index, replacement)
             manager.http_filters[index].name = name  # the current virtual hosts enable it by this name
 
 

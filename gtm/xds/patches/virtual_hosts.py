@@ -8,8 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from envoy.config.route.v3 import route_components_pb2 as parts
-from envoy.config.route.v3 import route_pb2
+from envoy.config.route.v3 import route_components_pb2, route_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from google.protobuf.message import Message
 
@@ -44,36 +43,41 @@ def patch_virtual_hosts(
 
 
 def _patch_virtual_host(
-    body: bytes, side: ListenerName, subject: PatchTarget, patches: Sequence[Patch], tally: PatchResults
+    body: bytes,
+    listener_name: ListenerName,
+    target: PatchTarget,
+    patches: Sequence[Patch],
+    results: PatchResults,
 ) -> bytes:
-    filters = [patch for patch in patches if patch.apply_to == "HTTP_FILTER" and side in patch.sides]
+    filters = [patch for patch in patches if patch.apply_to == "HTTP_FILTER" and listener_name in patch.sides]
     scoped = [patch for patch in filters if patch.scoped]
-    found = [
+    matching = [
         _rename_per_filter_config(patch, filters)
         for patch in patches
-        if _matches_virtual_host(patch, side, subject)
+        if _matches_virtual_host(patch, listener_name, target)
     ]
-    if not body or not (found or scoped):
+    if not body or not (matching or scoped):
         return body
     host = before = route_pb2.RouteConfiguration.FromString(body).virtual_hosts[0]
-    where, acting = f"virtual host {host.name} ({side})", list[Patch]()
-    for patch in found:
+    location = f"virtual host {host.name} ({listener_name})"
+    applied: list[Patch] = []
+    for patch in matching:
         if patch.operation == "REMOVE" and patch.apply_to == "VIRTUAL_HOST":
-            if side is not ListenerName.INGRESS:
-                tally.act(patch)
+            if listener_name is not ListenerName.INGRESS:
+                results.act(patch)
                 return b""
             reason = (
                 "other clusters depend on this virtual host; use the GlobalService to choose which "
                 "clusters export the service"
             )
-            tally.refuse(patch, where, reason)
+            results.refuse(patch, location, reason)
             continue
         change = partial(_apply_to_routes if patch.apply_to == "HTTP_ROUTE" else _apply_to_host, patch=patch)
         changed = try_patch(
-            host, patch, where, tally, change=change, fault=partial(virtual_host_change_error, before)
+            host, patch, location, results, change=change, fault=partial(virtual_host_change_error, before)
         )
         if changed is not host:
-            acting.append(patch)
+            applied.append(patch)
         host = changed
     if host is before and not scoped:
         return body
@@ -81,67 +85,75 @@ def _patch_virtual_host(
         assert isinstance(patch.value, hcm_pb2.HttpFilter)
         if not patch.value.disabled:
             enable_scoped_filter(host, patch.filter_name)
-    if acting:
-        record_applied_patches(host.metadata, acting)
-    made: bytes = route_pb2.RouteConfiguration(virtual_hosts=[host]).SerializeToString(deterministic=True)
-    return made
+    if applied:
+        record_applied_patches(host.metadata, applied)
+    patched_body: bytes = route_pb2.RouteConfiguration(virtual_hosts=[host]).SerializeToString(
+        deterministic=True
+    )
+    return patched_body
 
 
 def _rename_per_filter_config(patch: Patch, filters: Sequence[Patch]) -> Patch:
     """Return the patch with its `typed_per_filter_config` keys changed to the added filters' actual names."""
     names: dict[str, list[str]] = {}
-    for each in filters:
-        names.setdefault(str(getattr(each.value, "name", "")), []).append(each.filter_name)
+    for filter_patch in filters:
+        names.setdefault(str(getattr(filter_patch.value, "name", "")), []).append(filter_patch.filter_name)
     if patch.value is None or not names:
         return patch
     value = type(patch.value).FromString(patch.value.SerializeToString())
-    for part in _per_filter_config_holders(value):
-        for name in names.keys() & set(part.typed_per_filter_config):
-            for given in names[name]:
-                part.typed_per_filter_config[given].CopyFrom(part.typed_per_filter_config[name])
-            del part.typed_per_filter_config[name]
+    for holder in _per_filter_config_holders(value):
+        for name in names.keys() & set(holder.typed_per_filter_config):
+            for actual_name in names[name]:
+                holder.typed_per_filter_config[actual_name].CopyFrom(holder.typed_per_filter_config[name])
+            del holder.typed_per_filter_config[name]
     return replace(patch, value=value)
 
 
 def _per_filter_config_holders(
     value: Message,
-) -> Iterator[parts.VirtualHost | parts.Route | parts.WeightedCluster.ClusterWeight]:
+) -> Iterator[
+    route_components_pb2.VirtualHost
+    | route_components_pb2.Route
+    | route_components_pb2.WeightedCluster.ClusterWeight
+]:
     """Yield each part of a virtual host or route that can have `typed_per_filter_config`."""
-    if isinstance(value, parts.VirtualHost | parts.Route):
+    if isinstance(value, route_components_pb2.Route):
         yield value
-    for route in value.routes if isinstance(value, parts.VirtualHost) else [value]:
-        if isinstance(route, parts.Route):
-            yield from [] if route is value else [route]
-            yield from route.route.weighted_clusters.clusters
+        yield from value.route.weighted_clusters.clusters
+    elif isinstance(value, route_components_pb2.VirtualHost):
+        yield value
+        for route in value.routes:
+            yield from _per_filter_config_holders(route)
 
 
-def _matches_virtual_host(patch: Patch, side: ListenerName, subject: PatchTarget) -> bool:
-    if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or side not in patch.sides:
+def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target: PatchTarget) -> bool:
+    if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or listener_name not in patch.sides:
         return False
     if patch.apply_to == "VIRTUAL_HOST" and not (patch.merges or patch.operation in {"REMOVE", "REPLACE"}):
         return False
     match = patch.config.match.route_configuration
-    if not patch.covers(subject) or (match and match.name in set(ListenerName) - {side}):
+    if not patch.covers(target) or (match and match.name in set(ListenerName) - {listener_name}):
         return False
     host = match.vhost if match is not None else None
     if host is None:
         return True
-    fits = side is ListenerName.INGRESS or not host.name.startswith("inbound|")
-    return fits and host.domain_name in {"", *subject.hosts}
+    direction_matches = listener_name is ListenerName.INGRESS or not host.name.startswith("inbound|")
+    return direction_matches and host.domain_name in {"", *target.hosts}
 
 
-def _apply_to_host(host: parts.VirtualHost, patch: Patch) -> str | None:
+def _apply_to_host(host: route_components_pb2.VirtualHost, patch: Patch) -> str | None:
     if patch.merges:
         return merge_patch_value(host, patch)
-    before = parts.VirtualHost()
+    before = route_components_pb2.VirtualHost()
     before.CopyFrom(host)
-    assert isinstance(patch.value, parts.VirtualHost)
+    assert isinstance(patch.value, route_components_pb2.VirtualHost)
     host.CopyFrom(patch.value)
     # The patch cannot replace the service's domains or access control settings.
-    host.name, host.domains[:] = before.name, before.domains
+    host.name = before.name
+    host.domains[:] = before.domains
     host.virtual_clusters.extend(before.virtual_clusters)
-    for removed in ("request_headers_to_remove", "response_headers_to_remove"):
-        getattr(host, removed).extend(getattr(before, removed))
+    for field_name in ("request_headers_to_remove", "response_headers_to_remove"):
+        getattr(host, field_name).extend(getattr(before, field_name))
     for name in before.typed_per_filter_config:
         if is_protected_filter(name):
             host.typed_per_filter_config[name].CopyFrom(before.typed_per_filter_config[name])
@@ -150,46 +162,50 @@ def _apply_to_host(host: parts.VirtualHost, patch: Patch) -> str | None:
     return ""
 
 
-def _first_insertion_index(host: parts.VirtualHost) -> int:
+def _first_insertion_index(host: route_components_pb2.VirtualHost) -> int:
     """Return the first index for added routes, which is after the loop guard."""
     return int(bool(host.routes) and host.routes[0].name == LOOP_GUARD_ROUTE)
 
 
-def _apply_to_routes(host: parts.VirtualHost, patch: Patch) -> str | None:
-    floor = _first_insertion_index(host)
-    found = [index for index in range(floor, len(host.routes)) if _matches_route(host.routes[index], patch)]
+def _apply_to_routes(host: route_components_pb2.VirtualHost, patch: Patch) -> str | None:
+    min_index = _first_insertion_index(host)
+    matches = [
+        index for index in range(min_index, len(host.routes)) if _matches_route(host.routes[index], patch)
+    ]
     if patch.merges:
-        return _merge_routes(host, found, patch)
+        return _merge_routes(host, matches, patch)
     if patch.operation == "REMOVE":
-        for index in reversed(found):
+        for index in reversed(matches):
             del host.routes[index]
-        return "" if found else None
-    assert isinstance(patch.value, parts.Route)
-    named = _route_match(patch) is not None
-    if named and not found and patch.operation != "ADD":
+        return "" if matches else None
+    assert isinstance(patch.value, route_components_pb2.Route)
+    has_route_match = _route_match(patch) is not None
+    if has_route_match and not matches and patch.operation != "ADD":
         return None
-    places = {
-        "INSERT_FIRST": floor,
-        "INSERT_BEFORE": found[0] if named and found else floor,
-        "INSERT_AFTER": found[0] + 1 if named and found else len(host.routes),
+    index_by_operation = {
+        "INSERT_FIRST": min_index,
+        "INSERT_BEFORE": matches[0] if has_route_match and matches else min_index,
+        "INSERT_AFTER": matches[0] + 1 if has_route_match and matches else len(host.routes),
     }
-    host.routes.insert(places.get(patch.operation, len(host.routes)), patch.value)
+    host.routes.insert(index_by_operation.get(patch.operation, len(host.routes)), patch.value)
     return ""
 
 
-def _merge_routes(host: parts.VirtualHost, found: Iterable[int], patch: Patch) -> str | None:
-    assert isinstance(patch.value, parts.Route)
-    action, done = patch.value.WhichOneof("action"), False
-    for index in found:
+def _merge_routes(host: route_components_pb2.VirtualHost, indexes: Iterable[int], patch: Patch) -> str | None:
+    assert isinstance(patch.value, route_components_pb2.Route)
+    action = patch.value.WhichOneof("action")
+    has_merged = False
+    for index in indexes:
         # Skip routes with another kind of action. For example, a redirect cannot also forward.
         if action not in {None, host.routes[index].WhichOneof("action")}:
             continue
-        route, before = host.routes[index], parts.Route()
+        route = host.routes[index]
+        before = route_components_pb2.Route()
         before.CopyFrom(route)
         if reason := merge_patch_value(route, patch) or route_change_error(before, route):
             return reason
-        done = True
-    return "" if done else None
+        has_merged = True
+    return "" if has_merged else None
 
 
 def _route_match(patch: Patch) -> RouteMatchPart | None:
@@ -197,12 +213,18 @@ def _route_match(patch: Patch) -> RouteMatchPart | None:
     return match.vhost.route if match is not None and match.vhost is not None else None
 
 
-def _matches_route(route: parts.Route, patch: Patch) -> bool:
-    wanted = _route_match(patch)
-    if wanted is None:
+def _matches_route(route: route_components_pb2.Route, patch: Patch) -> bool:
+    route_match = _route_match(patch)
+    if route_match is None:
         return True
-    unruled = wanted.name == "default" and route.name.partition("/")[0] in _DEFAULT_ROUTE_NAMES
+    is_default_route = route_match.name == "default" and route.name.partition("/")[0] in _DEFAULT_ROUTE_NAMES
     # gtm prefixes a rule's name with the name of its resource, but Istio does not.
-    known = (route.name, route.name.partition("/")[2])
-    named = not wanted.name or unruled or any(f"{name}/".startswith(f"{wanted.name}/") for name in known)
-    return named and (wanted.action == "ANY" or route.WhichOneof("action") == _ACTIONS[wanted.action])
+    route_names = (route.name, route.name.partition("/")[2])
+    name_matches = (
+        not route_match.name
+        or is_default_route
+        or any(f"{name}/".startswith(f"{route_match.name}/") for name in route_names)
+    )
+    return name_matches and (
+        route_match.action == "ANY" or route.WhichOneof("action") == _ACTIONS[route_match.action]
+    )

@@ -14,7 +14,9 @@ from gtm.xds.resources.proto import pack
 
 def plugins_in(snapshot: XdsSnapshot) -> dict[str, PluginSettings]:
     """Return the plugins that have a placeholder in any listener, by `namespace/name`."""
-    return {each.key: each for listener in snapshot.of(LISTENER).values() for each in _resolve(listener)[1]}
+    return {
+        plugin.key: plugin for listener in snapshot.of(LISTENER).values() for plugin in _resolve(listener)[1]
+    }
 
 
 def with_extension_configs(
@@ -26,10 +28,10 @@ def with_extension_configs(
         return snapshot
     resources = {
         **snapshot.resources,
-        LISTENER: {name: _resolve(each)[0] for name, each in snapshot.of(LISTENER).items()},
+        LISTENER: {name: _resolve(listener)[0] for name, listener in snapshot.of(LISTENER).items()},
         EXTENSION_CONFIG: {
             **snapshot.of(EXTENSION_CONFIG),
-            **{each.name: config_of(each) for each in plugins.values()},
+            **{plugin.name: config_of(plugin) for plugin in plugins.values()},
         },
     }
     return XdsSnapshot(position=snapshot.position, resources=resources)
@@ -41,8 +43,9 @@ def _resolve(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
 
 @lru_cache(maxsize=64)
 def _resolve_placeholders(listener: Resource) -> tuple[Resource, tuple[PluginSettings, ...]]:
-    message, found = listener_pb2.Listener.FromString(listener.body), list[PluginSettings]()
-    for carrier, manager in connection_managers(message):
-        found += filter(None, map(resolve_placeholder, manager.http_filters))
-        carrier.typed_config.CopyFrom(pack(manager))
-    return make_resource(LISTENER, listener.name, message), tuple(found)
+    message = listener_pb2.Listener.FromString(listener.body)
+    plugins: list[PluginSettings] = []
+    for network_filter, manager in connection_managers(message):
+        plugins += filter(None, map(resolve_placeholder, manager.http_filters))
+        network_filter.typed_config.CopyFrom(pack(manager))
+    return make_resource(LISTENER, listener.name, message), tuple(plugins)

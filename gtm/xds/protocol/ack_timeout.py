@@ -15,11 +15,11 @@ MAX_RESPONSES_IN_FLIGHT = 16
 
 def mark_response_pending(subscription: Subscription, response: XdsResponse) -> Subscription:
     """Record a response as in flight. Later updates wait for its ACK or NACK."""
-    under_way = (*subscription.in_flight, response)
-    if len(under_way) > MAX_RESPONSES_IN_FLIGHT:
-        first, second, *rest = under_way
-        under_way = (second if subscription.whole_state else _merge(first, second), *rest)
-    return replace(subscription, in_flight=under_way, last_nonce=response.nonce, hurried=False)
+    in_flight = (*subscription.in_flight, response)
+    if len(in_flight) > MAX_RESPONSES_IN_FLIGHT:
+        first, second, *rest = in_flight
+        in_flight = (second if subscription.whole_state else _merge(first, second), *rest)
+    return replace(subscription, in_flight=in_flight, last_nonce=response.nonce, hurried=False)
 
 
 def stop_waiting_for_ack(subscription: Subscription) -> Subscription:
@@ -33,12 +33,12 @@ def handle_ack_timeout(subscription: Subscription) -> Subscription:
     The first timeout resends the resources, in case the ACK was lost. After the second, the server stops
     waiting for ACKs until one arrives, because some clients never send them.
     """
-    silences = subscription.silences + 1
-    freed = replace(subscription, hurried=True, silences=silences)
-    if silences > 1:
-        return freed
+    timeout_count = subscription.silences + 1
+    unblocked = replace(subscription, hurried=True, silences=timeout_count)
+    if timeout_count > 1:
+        return unblocked
     sent = [response for response in subscription.in_flight if not response.heartbeat]
-    return mark_for_resend(freed, [name for each in sent for name in each.names])
+    return mark_for_resend(unblocked, [name for response in sent for name in response.names])
 
 
 def _merge(first: XdsResponse, second: XdsResponse) -> XdsResponse:

@@ -11,7 +11,7 @@ from gtm.xds.protocol.subscription import NackDetails
 from gtm.xds.resource import Resource
 
 MESSAGE_LIMIT = 500
-_REMOVED = "[redacted]"
+_REDACTED = "[redacted]"
 _PEM = re.compile(r"-----BEGIN .*?(?:-----END [^-]*-----|\Z)", re.DOTALL)
 # Envoy quotes whole resources, as protobuf text or JSON.
 _INLINE = re.compile(
@@ -52,13 +52,13 @@ class ClientStatus:
     """One client's status, from its newest ADS stream or its newest stream of each type.
 
     All mappings are keyed by type URL. `acknowledged` maps resource names to ACKed versions; for state of the
-    world, these are the contents of the ACKed responses. `versions` has the snapshot version of each fully
-    synced type, and omits pending and NACKed types. `nacks` keeps a type's last NACK until its next ACK.
+    world, these are the contents of the ACKed responses. `nacks` keeps a type's last NACK until its next ACK.
     """
 
     connected: bool
     acknowledged: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, str] = field(default_factory=dict)
+    """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
     nacks: Mapping[str, NackDetails] = field(default_factory=dict)
 
 
@@ -68,36 +68,42 @@ def stream_client_status(
     subscriptions = state.subscriptions.values()
     return ClientStatus(
         connected=connected,
-        acknowledged={s.type_url: Versions(s.accepted) for s in subscriptions},
-        versions={
-            s.type_url: view.of(s.type_url).version
-            for s in subscriptions
-            if view is not None and s.settled(view.of(s.type_url))
+        acknowledged={
+            subscription.type_url: Versions(subscription.accepted) for subscription in subscriptions
         },
-        nacks={s.type_url: s.refusal for s in subscriptions if s.refusal is not None},
+        versions={
+            subscription.type_url: view.of(subscription.type_url).version
+            for subscription in subscriptions
+            if view is not None and subscription.settled(view.of(subscription.type_url))
+        },
+        nacks={
+            subscription.type_url: subscription.refusal
+            for subscription in subscriptions
+            if subscription.refusal is not None
+        },
     )
 
 
 def merge_statuses(parts: Iterable[ClientStatus]) -> ClientStatus:
     """Merge the statuses of one client's streams. `parts` must be ordered oldest first."""
     rest = iter(parts)
-    joined = next(rest, None) or ClientStatus(connected=False)
-    for part in rest:
-        joined = ClientStatus(
-            connected=joined.connected or part.connected,
-            acknowledged={**joined.acknowledged, **part.acknowledged},
-            versions={**joined.versions, **part.versions},
-            nacks={**joined.nacks, **part.nacks},
+    merged = next(rest, None) or ClientStatus(connected=False)
+    for status in rest:
+        merged = ClientStatus(
+            connected=merged.connected or status.connected,
+            acknowledged={**merged.acknowledged, **status.acknowledged},
+            versions={**merged.versions, **status.versions},
+            nacks={**merged.nacks, **status.nacks},
         )
-    return joined
+    return merged
 
 
 def redact(message: str) -> str:
-    """Remove keys, certificates and inline data from a NACK message, and shorten it to MESSAGE_LIMIT."""
-    clean = _PEM.sub(_REMOVED, message)
-    clean = _INLINE.sub(rf'\1"{_REMOVED}"', clean)
-    clean = _SCRIPT.sub(rf"\1\2{_REMOVED}", clean)
-    clean = _BASE64.sub(_REMOVED, clean)
+    """Remove keys, certificates and inline data from a NACK message, and shorten it if it is too long."""
+    clean = _PEM.sub(_REDACTED, message)
+    clean = _INLINE.sub(rf'\1"{_REDACTED}"', clean)
+    clean = _SCRIPT.sub(rf"\1\2{_REDACTED}", clean)
+    clean = _BASE64.sub(_REDACTED, clean)
     # Keep both ends, because Envoy puts the reason after a quoted resource.
     half = MESSAGE_LIMIT // 2
     return clean if len(clean) <= MESSAGE_LIMIT else f"{clean[:half]}…{clean[1 - half :]}"

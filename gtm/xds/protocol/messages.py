@@ -99,24 +99,24 @@ def parse_request(kind: type[Message], octets: bytes) -> Message:
     try:
         return kind.FromString(octets)
     except DecodeError:
-        detail = _field(octets, kind.DESCRIPTOR.fields_by_name["error_detail"].number)
-        words = _field(detail, status_pb2.Status.MESSAGE_FIELD_NUMBER)
+        detail = _raw_field(octets, kind.DESCRIPTOR.fields_by_name["error_detail"].number)
+        error_text = _raw_field(detail, status_pb2.Status.MESSAGE_FIELD_NUMBER)
         # Keep the byte count, so that the enclosing length prefixes stay valid.
-        sanitized = words.decode(errors="ignore").encode().ljust(len(words))
-        return kind.FromString(octets.replace(detail, detail.replace(words, sanitized)))
+        sanitized = error_text.decode(errors="ignore").encode().ljust(len(error_text))
+        return kind.FromString(octets.replace(detail, detail.replace(error_text, sanitized)))
 
 
-def _field(octets: bytes, number: int) -> bytes:
-    fields = UnknownFieldSet(empty_pb2.Empty.FromString(octets))
-    found = (fields[at].data for at in range(len(fields)) if fields[at].field_number == number)
-    return next((data for data in found if isinstance(data, bytes)), b"")
+def _raw_field(wire: bytes, number: int) -> bytes:
+    fields = UnknownFieldSet(empty_pb2.Empty.FromString(wire))
+    values = (fields[index].data for index in range(len(fields)) if fields[index].field_number == number)
+    return next((data for data in values if isinstance(data, bytes)), b"")
 
 
 def read_request(message: Any, variant: Variant, only: str = "") -> XdsRequest:
     """Convert a DiscoveryRequest or DeltaDiscoveryRequest to a `XdsRequest`.
 
-    `only` is the type of a single-type stream, whose requests may omit the type URL. Raises WireError for a
-    different type, for a missing type on an ADS stream, and for too many resource names.
+    A single-type stream has a `stream_type_url`, and its requests may omit the type URL. Raises WireError for
+    a different type, for a missing type on an ADS stream, and for too many resource names.
     """
     type_url = message.type_url or only
     if not type_url:
@@ -143,19 +143,19 @@ def render_content(
 ) -> bytes:
     """Serialise a DiscoveryResponse or DeltaDiscoveryResponse without its nonce.
 
-    Resource bodies are copied unparsed. `server` is the control plane identifier, which is omitted if empty.
+    Resource bodies are copied unparsed. An empty `control_plane_id` is omitted.
     """
-    by = base_pb2.ControlPlane(identifier=server) if server else None
+    control_plane = base_pb2.ControlPlane(identifier=server) if server else None
     if variant is Variant.SOTW:
         message = discovery_pb2.DiscoveryResponse(
-            control_plane=by,
+            control_plane=control_plane,
             version_info=response.version,
             type_url=response.type_url,
             resources=[_any(resource) for resource in response.resources],
         )
     else:
         message = discovery_pb2.DeltaDiscoveryResponse(
-            control_plane=by,
+            control_plane=control_plane,
             system_version_info=response.version,
             type_url=response.type_url,
             resources=[_wrapped(resource, with_ttl, response.heartbeat) for resource in response.resources],
@@ -167,11 +167,11 @@ def render_content(
 
 def render_nonce(nonce: str, variant: Variant) -> bytes:
     """Serialise only the nonce, for appending to `render_content`. Protobuf merges concatenated messages."""
-    kind = (
+    message_type = (
         discovery_pb2.DiscoveryResponse if variant is Variant.SOTW else discovery_pb2.DeltaDiscoveryResponse
     )
-    octets: bytes = kind(nonce=nonce).SerializeToString()
-    return octets
+    wire: bytes = message_type(nonce=nonce).SerializeToString()
+    return wire
 
 
 def _wrapped(resource: Resource, with_ttl: bool, heartbeat: bool) -> discovery_pb2.Resource:

@@ -56,38 +56,42 @@ class StreamState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def handle_stream_request(state: StreamState, request: XdsRequest) -> tuple[StreamState, AckResult]:
-    for one in state.subscriptions.values() if request.type_url == ASSIGNMENT else ():
-        if one.type_url != ASSIGNMENT and any(sent.nonce == request.nonce for sent in one.in_flight):
-            # This response was sent with the marker (`closing_marker`). Agents NACK only whole assignments.
-            state, _ = handle_stream_request(state, XdsRequest(type_url=one.type_url, nonce=request.nonce))
-    known = state.subscriptions.get(request.type_url)
-    subscription, verdict = apply_request(known, request, state.variant, state.dialect)
+    if request.type_url == ASSIGNMENT:
+        for earlier in state.subscriptions.values():
+            if earlier.type_url == ASSIGNMENT:
+                continue
+            if any(response.nonce == request.nonce for response in earlier.in_flight):
+                # This response came with the marker (`closing_marker`). Agents NACK only whole assignments.
+                ack = XdsRequest(type_url=earlier.type_url, nonce=request.nonce)
+                state, _ = handle_stream_request(state, ack)
+    existing = state.subscriptions.get(request.type_url)
+    subscription, ack_result = apply_request(existing, request, state.variant, state.dialect)
     clusters = state.subscriptions.get(CLUSTER)
-    if known is None and request.type_url == ENDPOINT and clusters is not None:
+    if existing is None and request.type_url == ENDPOINT and clusters is not None:
         # Clusters already sent on this stream need their endpoints. Those known only by version do not.
         sent = (cluster for cluster in clusters.told.values() if cluster.body)
         subscription = mark_for_resend(
             subscription, [name for cluster in sent if (name := endpoint_name(cluster))]
         )
-    return state.put(subscription), verdict
+    return state.put(subscription), ack_result
 
 
 def may_need_response(state: StreamState, view: IndexedSnapshot) -> bool:
     """Return whether `next_response` may have work now or soon. After most requests it has none."""
-    return any(_is_behind(one, view) for one in state.subscriptions.values())
+    return any(_is_behind(subscription, view) for subscription in state.subscriptions.values())
 
 
-def _is_behind(one: Subscription, view: IndexedSnapshot) -> bool:
-    return not (one.answered and one.current(view.of(one.type_url)))
+def _is_behind(subscription: Subscription, snapshot: IndexedSnapshot) -> bool:
+    return not (subscription.answered and subscription.current(snapshot.of(subscription.type_url)))
 
 
 def next_response(
     state: StreamState, view: IndexedSnapshot, nonce: str
 ) -> tuple[StreamState, XdsResponse | None]:
-    """Return the next response, if any. Call it repeatedly with the latest view until there is none."""
-    moved = True
-    while moved:
-        moved = False
+    """Return the next response, if any. Call it repeatedly with the latest snapshot until there is none."""
+    made_progress = True
+    while made_progress:
+        made_progress = False
         for type_url in _order(state):
             before = state.subscriptions[type_url]
             if not _is_behind(before, view) or not _may_send(state, view, type_url):
@@ -100,14 +104,18 @@ def next_response(
             if response is not None:
                 return _resend_endpoints(state, before, response), response
             # A type that turned out to be in sync without a response may unblock an earlier type.
-            moved |= (after.seen, after.owed, after.recheck) != (before.seen, before.owed, before.recheck)
+            made_progress |= (after.seen, after.owed, after.recheck) != (
+                before.seen,
+                before.owed,
+                before.recheck,
+            )
     return state, None
 
 
 def closing_marker(
     state: StreamState, view: IndexedSnapshot, last: XdsResponse
 ) -> tuple[StreamState, XdsResponse | None]:
-    """Return the marker if nothing else is due after `last`, so that both can share one message and nonce.
+    """Return the marker if nothing else is due after the response, so that both share one message and nonce.
 
     Messages account for most of a manager's cost per change. Removed names carry no type URL, so a response
     with removals is sent alone.
@@ -117,8 +125,8 @@ def closing_marker(
     if not _may_send(state, view, ASSIGNMENT):
         return state, None
     after, marker = next_response(state, view, last.nonce)
-    fits = marker is not None and marker.type_url == ASSIGNMENT and marker.resources
-    return (after, marker) if fits else (state, None)
+    can_join = marker is not None and marker.type_url == ASSIGNMENT and marker.resources
+    return (after, marker) if can_join else (state, None)
 
 
 def _order(state: StreamState) -> list[str]:
@@ -126,31 +134,42 @@ def _order(state: StreamState) -> list[str]:
     return known + [type_url for type_url in state.subscriptions if type_url not in PUSH_ORDER]
 
 
-def _may_send(state: StreamState, view: IndexedSnapshot, type_url: str) -> bool:
+def _may_send(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
     configs = state.subscriptions.get(EXTENSION_CONFIG)
-    if type_url == ROUTE and configs is not None and configs.has_unsent_updates(view.of(EXTENSION_CONFIG)):
+    if (
+        type_url == ROUTE
+        and configs is not None
+        and configs.has_unsent_updates(snapshot.of(EXTENSION_CONFIG))
+    ):
         return False
     if type_url in _REFER_TO_CLUSTERS:
-        return not _lacks_clusters(state, view)
+        return not _lacks_clusters(state, snapshot)
     if type_url == ASSIGNMENT:
-        others = (s for s in state.subscriptions.values() if s.type_url != ASSIGNMENT)
-        return all(other.current(view.of(other.type_url)) for other in others)
+        others = (
+            subscription
+            for subscription in state.subscriptions.values()
+            if subscription.type_url != ASSIGNMENT
+        )
+        return all(subscription.current(snapshot.of(subscription.type_url)) for subscription in others)
     return True
 
 
-def _lacks_clusters(state: StreamState, view: IndexedSnapshot) -> bool:
+def _lacks_clusters(state: StreamState, snapshot: IndexedSnapshot) -> bool:
     clusters = state.subscriptions.get(CLUSTER)
-    return clusters is not None and clusters.has_unsent_updates(view.of(CLUSTER))
+    return clusters is not None and clusters.has_unsent_updates(snapshot.of(CLUSTER))
 
 
-def _may_remove(state: StreamState, view: IndexedSnapshot, type_url: str) -> bool:
+def _may_remove(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> bool:
     if type_url not in _REFERRED_TO:
         return True
-    if type_url == ENDPOINT and _lacks_clusters(state, view):
+    if type_url == ENDPOINT and _lacks_clusters(state, snapshot):
         # Avoid a deadlock: routes wait for clusters, and the CDS ACK may wait for this response.
         return True
-    referring = (state.subscriptions.get(other) for other in _REFER_TO_CLUSTERS)
-    return all(other is None or other.done(view.of(other.type_url)) for other in referring)
+    referring = (state.subscriptions.get(referring_type) for referring_type in _REFER_TO_CLUSTERS)
+    return all(
+        subscription is None or subscription.done(snapshot.of(subscription.type_url))
+        for subscription in referring
+    )
 
 
 def _resend_endpoints(state: StreamState, before: Subscription, response: XdsResponse) -> StreamState:

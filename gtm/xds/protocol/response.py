@@ -20,134 +20,134 @@ def build_response(
     subscription: Subscription, view: IndexedSnapshot, *, nonce: str, removals: bool = True
 ) -> tuple[Subscription, XdsResponse | None]:
     """Build the response that is due, if any. If `removals` is false, removals are deferred."""
-    part = view.of(subscription.type_url)
-    if subscription.waits or (subscription.answered and subscription.current(part)):
+    index = view.of(subscription.type_url)
+    if subscription.waits or (subscription.answered and subscription.current(index)):
         return subscription, None
     if subscription.whole_state:
-        return _respond_with_full_state(subscription, part, nonce, removals)
-    return _respond_with_changes(subscription, view, part, nonce, removals)
+        return _respond_with_full_state(subscription, index, nonce, removals)
+    return _respond_with_changes(subscription, view, index, nonce, removals)
 
 
 def _respond_with_changes(
-    subscription: Subscription, view: IndexedSnapshot, part: TypeIndex, nonce: str, removals: bool
+    subscription: Subscription, snapshot: IndexedSnapshot, index: TypeIndex, nonce: str, allow_removals: bool
 ) -> tuple[Subscription, XdsResponse | None]:
     updates: dict[str, Resource] = {}
     removed: set[str] = set()
-    held_back: set[str] = set()
-    for name in subscription.candidates(part):
-        before, now = subscription.told.get(name), part.resources.get(name)
-        owed = name in subscription.owed
-        if now is not None:
-            if subscription.needs_sending(name, now):
-                updates[name] = now
+    deferred: set[str] = set()
+    for name in subscription.candidates(index):
+        last_sent, latest = subscription.told.get(name), index.resources.get(name)
+        must_send = name in subscription.owed
+        if latest is not None:
+            if subscription.needs_sending(name, latest):
+                updates[name] = latest
         elif subscription.variant is Variant.DELTA:
-            if before is not None and not removals:
-                held_back.add(name)
-            elif owed or before is not None:
+            if last_sent is not None and not allow_removals:
+                deferred.add(name)
+            elif must_send or last_sent is not None:
                 removed.add(name)
-        elif owed and _is_awaited_orphan(subscription, name, view):
-            if removals or name not in subscription.inherited:
+        elif must_send and _is_awaited_orphan(subscription, name, snapshot):
+            if allow_removals or name not in subscription.inherited:
                 updates[name] = make_resource(
                     ENDPOINT, name, endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
                 )
             else:
-                held_back.add(name)
+                deferred.add(name)
         else:
             removed.add(name)
     # Envoy applies extension configs until one fails, and its NACK may not say which.
-    batch = 1 if subscription.type_url == EXTENSION_CONFIG else subscription.batch
-    if batch and len(updates) > batch:
-        later = list(updates)[batch:]
-        held_back |= set(later)
+    batch_size = 1 if subscription.type_url == EXTENSION_CONFIG else subscription.batch
+    if batch_size and len(updates) > batch_size:
+        later = list(updates)[batch_size:]
+        deferred |= set(later)
         updates = {name: resource for name, resource in updates.items() if name not in later}
-    told = dict(subscription.told)
+    sent = dict(subscription.told)
     for name in removed:
-        told.pop(name, None)
-    told.update(updates)
-    delta = subscription.variant is Variant.DELTA
-    first_wildcard = subscription.wildcard and not subscription.answered
-    answer = (
-        XdsResponse(
+        sent.pop(name, None)
+    sent.update(updates)
+    is_delta = subscription.variant is Variant.DELTA
+    is_first_wildcard = subscription.wildcard and not subscription.answered
+    response = None
+    if updates or (removed and is_delta) or is_first_wildcard:
+        response = XdsResponse(
             type_url=subscription.type_url,
             nonce=nonce,
-            version=str(view.position) if delta else part.version,
+            version=str(snapshot.position) if is_delta else index.version,
             resources=tuple(updates.values()),
-            removed=tuple(sorted(removed)) if delta else (),
+            removed=tuple(sorted(removed)) if is_delta else (),
         )
-        if updates or (removed and delta) or first_wildcard
-        else None
-    )
-    return _record_sent(subscription, part, answer, told, frozenset(held_back)), answer
+    return _record_sent(subscription, index, response, sent, frozenset(deferred)), response
 
 
 def _respond_with_full_state(
-    subscription: Subscription, part: TypeIndex, nonce: str, removals: bool
+    subscription: Subscription, index: TypeIndex, nonce: str, allow_removals: bool
 ) -> tuple[Subscription, XdsResponse | None]:
     """Build a full-state CDS or LDS response, which still lists resources whose removal is deferred."""
-    told = subscription.told
-    if not subscription.answered and subscription.wildcard and subscription.claimed == part.version:
-        kept = replace(subscription, accepted=part.resources, answered=True)
-        return _record_sent(kept, part, None, part.resources, frozenset()), None
-    wanted = {name: r for name, r in part.resources.items() if subscription.wants(name)}
+    sent = subscription.told
+    if not subscription.answered and subscription.wildcard and subscription.claimed == index.version:
+        synced = replace(subscription, accepted=index.resources, answered=True)
+        return _record_sent(synced, index, None, index.resources, frozenset()), None
+    wanted = {name: resource for name, resource in index.resources.items() if subscription.wants(name)}
     for name in [name for name, resource in wanted.items() if subscription.parked(resource)]:
         # A NACKed resource keeps its last ACKed version, or is omitted if it has none.
         wanted.pop(name)
         if name in subscription.accepted:
             wanted[name] = subscription.accepted[name]
-    gone = {name: r for name, r in told.items() if name not in wanted}
-    added = any(
-        name in subscription.owed or name not in told or told[name].version != r.version
-        for name, r in wanted.items()
+    removed = {name: resource for name, resource in sent.items() if name not in wanted}
+    has_updates = any(
+        name in subscription.owed or name not in sent or sent[name].version != resource.version
+        for name, resource in wanted.items()
     )
     # A client that sends a version has resources, so it needs a response even if all were removed.
-    lost = removals and subscription.claimed != ""
-    first = not subscription.answered and (subscription.wildcard or bool(wanted) or lost)
-    if not (added or first or (gone and removals)):
-        return _record_sent(subscription, part, None, told, frozenset(gone)), None
-    content = wanted if removals else wanted | gone
-    answer = XdsResponse(
+    may_hold_removed = allow_removals and subscription.claimed != ""
+    needs_first_response = not subscription.answered and (
+        subscription.wildcard or bool(wanted) or may_hold_removed
+    )
+    if not (has_updates or needs_first_response or (removed and allow_removals)):
+        return _record_sent(subscription, index, None, sent, frozenset(removed)), None
+    content = wanted if allow_removals else wanted | removed
+    response = XdsResponse(
         type_url=subscription.type_url,
         nonce=nonce,
         version=digest_of(content.values()),
         resources=tuple(content[name] for name in sorted(content)),
     )
-    held_back = frozenset() if removals else frozenset(gone)
-    return _record_sent(subscription, part, answer, content, held_back), answer
+    deferred = frozenset() if allow_removals else frozenset(removed)
+    return _record_sent(subscription, index, response, content, deferred), response
 
 
 def _record_sent(
     subscription: Subscription,
-    part: TypeIndex,
-    answer: XdsResponse | None,
+    index: TypeIndex,
+    response: XdsResponse | None,
     told: Mapping[str, Resource],
-    held_back: frozenset[str],
+    deferred: frozenset[str],
 ) -> Subscription:
     # Fully synced streams share the snapshot's mapping, so 500 streams need only one copy.
-    shared = part.resources if len(told) == len(part.resources) and told == part.resources else told
-    settled = replace(
-        subscription, told=shared, seen=part.serial, owed=subscription.owed & held_back, recheck=held_back
+    shared = index.resources if len(told) == len(index.resources) and told == index.resources else told
+    updated = replace(
+        subscription, told=shared, seen=index.serial, owed=subscription.owed & deferred, recheck=deferred
     )
     if subscription.quarantine:
-        settled = _release_quarantine(settled, part)
-    if answer is None:
-        return settled
-    return mark_response_pending(replace(settled, answered=True), answer)
+        updated = _release_quarantine(updated, index)
+    if response is None:
+        return updated
+    return mark_response_pending(replace(updated, answered=True), response)
 
 
-def _release_quarantine(subscription: Subscription, part: TypeIndex) -> Subscription:
+def _release_quarantine(subscription: Subscription, index: TypeIndex) -> Subscription:
     """Release the quarantined resources that have since been changed or removed."""
-    left = {
+    remaining = {
         name: resource.version
         for name in subscription.quarantine
-        if (resource := part.resources.get(name)) is not None and subscription.parked(resource)
+        if (resource := index.resources.get(name)) is not None and subscription.parked(resource)
     }
-    return replace(subscription, quarantine=left, refusal=subscription.refusal if left else None)
+    return replace(subscription, quarantine=remaining, refusal=subscription.refusal if remaining else None)
 
 
-def _is_awaited_orphan(subscription: Subscription, name: str, view: IndexedSnapshot) -> bool:
+def _is_awaited_orphan(subscription: Subscription, name: str, snapshot: IndexedSnapshot) -> bool:
     """Return whether the client would keep waiting for the endpoints of a removed cluster.
 
     Other clients need no response (xDS, "Knowing When a Requested Resource Does Not Exist").
     """
-    waits = subscription.dialect is ClientKind.ENVOY or name in subscription.inherited
-    return waits and subscription.type_url == ENDPOINT and name not in view.endpoint_names
+    client_waits = subscription.dialect is ClientKind.ENVOY or name in subscription.inherited
+    return client_waits and subscription.type_url == ENDPOINT and name not in snapshot.endpoint_names

@@ -14,14 +14,14 @@ from envoy.config.cluster.v3 import cluster_pb2
 from gtm.model.ids import Position
 from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, changed_resources, digest_of, removed_names
 
-_HISTORY = 32
+_HISTORY_LENGTH = 32
 NEVER = -1
 """The serial of a stream that has not been compared with any snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TypeIndex:
-    """All resources of one type. `history[-1]` holds the names that changed in `serial`."""
+    """All resources of one type. The last entry of the history has the names that changed in `serial`."""
 
     resources: Mapping[str, Resource] = field(default_factory=dict)
     version: str = ""
@@ -36,7 +36,7 @@ class TypeIndex:
         return frozenset().union(*self.history[len(self.history) - behind :])
 
 
-_NOTHING = TypeIndex(version=digest_of(()))
+_EMPTY_INDEX = TypeIndex(version=digest_of(()))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,7 +48,7 @@ class IndexedSnapshot:
 
     def of(self, type_url: str) -> TypeIndex:
         """Return the resources of one type. The result is empty if the snapshot has none."""
-        return self.types.get(type_url, _NOTHING)
+        return self.types.get(type_url, _EMPTY_INDEX)
 
     @cached_property
     def endpoint_names(self) -> frozenset[str]:
@@ -71,7 +71,7 @@ def index_snapshot(previous: IndexedSnapshot | None, snapshot: XdsSnapshot) -> I
     return IndexedSnapshot(
         position=snapshot.position,
         types={
-            type_url: _index_type(before.get(type_url, _NOTHING), snapshot, type_url)
+            type_url: _index_type(before.get(type_url, _EMPTY_INDEX), snapshot, type_url)
             for type_url in {*before, *snapshot.resources}
         },
     )
@@ -88,5 +88,5 @@ def _index_type(previous: TypeIndex, snapshot: XdsSnapshot, type_url: str) -> Ty
         resources=resources,
         version=snapshot.version(type_url),
         serial=previous.serial + 1,
-        history=(*previous.history[1 - _HISTORY :], changed),
+        history=(*previous.history[1 - _HISTORY_LENGTH :], changed),
     )

@@ -98,39 +98,45 @@ class NackDetails(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Subscription(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of one resource type on one stream.
-
-    - `told`: the resources last sent, whether ACKed or not.
-    - `owed`: names to send even if unchanged. `recheck`: names that were deferred and must be compared again.
-    - `seen`: the last snapshot serial that was compared in full.
-    - `claimed`, `inherited`: the version and names that the client has from an earlier stream.
-    - `quarantine`: the versions that a NACK named. The rest of that response is resent without them.
-    - `batch`: the limit on resources per response while bisecting a NACK that names none (0 = no limit).
-    - `in_flight`: unacknowledged responses, oldest first. If `hurried`, newer updates do not wait for them.
-    - `silences`: the number of consecutive ACK timeouts.
-    """
+    """The state of one resource type on one stream."""
 
     variant: Variant
     type_url: str
     dialect: ClientKind = ClientKind.ENVOY
     wildcard: bool = False
     named: frozenset[str] = frozenset()
+    """The resource names that the client subscribes to explicitly."""
     ever_named: bool = False
+    """Whether the client has ever named a resource, which ends a legacy wildcard subscription."""
     told: Mapping[str, Resource] = msgspec.field(default_factory=dict)
+    """The resources last sent, whether ACKed or not."""
     accepted: Mapping[str, Resource] = msgspec.field(default_factory=dict)
+    """The resources that the client has ACKed."""
     owed: frozenset[str] = frozenset()
+    """The names to send even if the resources are unchanged."""
     recheck: frozenset[str] = frozenset()
+    """The names that were deferred and must be compared again."""
     seen: int = NEVER
+    """The last snapshot serial that was compared in full."""
     answered: bool = False
+    """Whether the client has had its first response, or needs none."""
     claimed: str = ""
+    """The version that the client has from an earlier stream."""
     inherited: frozenset[str] = frozenset()
+    """The names of the resources that the client has from an earlier stream."""
     in_flight: tuple[XdsResponse, ...] = ()
+    """Unacknowledged responses, oldest first."""
     last_nonce: str = ""
     refusal: NackDetails | None = None
+    """The last NACK that is still unresolved."""
     quarantine: Mapping[str, str] = msgspec.field(default_factory=dict)
+    """The versions that a NACK named. The rest of that response is resent without them."""
     batch: int = 0
+    """The limit on resources per response while bisecting a NACK that names none (0 = no limit)."""
     hurried: bool = False
+    """Whether newer updates are sent without waiting for the responses in flight."""
     silences: int = 0
+    """The number of consecutive ACK timeouts."""
 
     @property
     def waits(self) -> bool:
@@ -169,8 +175,8 @@ class Subscription(msgspec.Struct, frozen=True, kw_only=True):
         return sorted(names | self.owed | self.recheck)
 
     def needs_sending(self, name: str, now: Resource) -> bool:
-        before = self.told.get(name)
-        return name in self.owed or before is None or before.version != now.version
+        last_sent = self.told.get(name)
+        return name in self.owed or last_sent is None or last_sent.version != now.version
 
     def parked(self, resource: Resource) -> bool:
         """Return whether a NACK named this exact version of the resource."""
@@ -178,8 +184,8 @@ class Subscription(msgspec.Struct, frozen=True, kw_only=True):
 
     def settled(self, part: TypeIndex) -> bool:
         """Return whether all of `part` has been sent and ACKed."""
-        answered = all(response.heartbeat for response in self.in_flight)
-        return answered and self.refusal is None and self.current(part)
+        all_acked = all(response.heartbeat for response in self.in_flight)
+        return all_acked and self.refusal is None and self.current(part)
 
     def done(self, part: TypeIndex) -> bool:
         """Return whether all of `part` has been ACKed, or has been sent to an unresponsive client."""
@@ -201,16 +207,16 @@ def apply_request(
     """Handle one request. `subscription` is None for the first request of a type on the stream."""
     if subscription is None:
         return _open(request, variant, dialect), AckResult.NONE
-    asks_again = (
+    is_repeated = (
         variant is Variant.SOTW
         and not subscription.in_flight
         and request.error is None
         and request.nonce == subscription.last_nonce != ""
     )
-    subscription, verdict = _apply_ack_or_nack(subscription, request)
+    subscription, ack_result = _apply_ack_or_nack(subscription, request)
     if variant is Variant.DELTA:
-        return _change_names(subscription, request), verdict
-    return _replace_names(subscription, request, asks_again=asks_again), verdict
+        return _change_names(subscription, request), ack_result
+    return _replace_names(subscription, request, asks_again=is_repeated), ack_result
 
 
 def mark_for_resend(subscription: Subscription, names: Iterable[str]) -> Subscription:
@@ -221,24 +227,26 @@ def mark_for_resend(subscription: Subscription, names: Iterable[str]) -> Subscri
 
 def _open(request: XdsRequest, variant: Variant, dialect: ClientKind) -> Subscription:
     names = frozenset(request.names)
-    legacy = not names and dialect.means_all(request.type_url)
+    is_legacy_wildcard = not names and dialect.means_all(request.type_url)
     opened = Subscription(
         variant=variant,
         type_url=request.type_url,
         dialect=dialect,
-        wildcard=legacy or ANY in names,
+        wildcard=is_legacy_wildcard or ANY in names,
         named=names - {ANY},
         ever_named=bool(names),
         claimed=request.version,
     )
     if variant is Variant.SOTW:
         return replace(opened, owed=opened.named, inherited=opened.named if request.version else frozenset())
-    held = {
+    initial = {
         name: Resource(request.type_url, name, version, b"")
         for name, version in request.initial_versions.items()
         if opened.wants(name)
     }
-    opened = replace(opened, told=held, accepted=held, owed=opened.named - held.keys(), answered=bool(held))
+    opened = replace(
+        opened, told=initial, accepted=initial, owed=opened.named - initial.keys(), answered=bool(initial)
+    )
     return _change_names(opened, replace(request, names=()))
 
 
@@ -250,12 +258,12 @@ def _apply_ack_or_nack(subscription: Subscription, request: XdsRequest) -> tuple
     nonces = [response.nonce for response in subscription.in_flight]
     if request.nonce not in nonces:
         return subscription, AckResult.NONE
-    place = nonces.index(request.nonce)
-    *passed, response = subscription.in_flight[: place + 1]
-    left = subscription.in_flight[place + 1 :]
-    subscription = replace(subscription, in_flight=left, hurried=False, silences=0)
-    for each in passed:
-        subscription = _apply_ack(subscription, each)
+    index = nonces.index(request.nonce)
+    *implicitly_acked, response = subscription.in_flight[: index + 1]
+    still_in_flight = subscription.in_flight[index + 1 :]
+    subscription = replace(subscription, in_flight=still_in_flight, hurried=False, silences=0)
+    for earlier in implicitly_acked:
+        subscription = _apply_ack(subscription, earlier)
     if request.error is not None:
         return _apply_nack(subscription, response, request.error), AckResult.NACK
     return _apply_ack(subscription, response), AckResult.ACK
@@ -265,17 +273,19 @@ def _apply_ack(subscription: Subscription, response: XdsResponse) -> Subscriptio
     if response.heartbeat:
         return subscription
     accepted = {} if subscription.whole_state else dict(subscription.accepted)
-    accepted.update((r.name, r) for r in response.resources if subscription.wants(r.name))
+    accepted.update(
+        (resource.name, resource) for resource in response.resources if subscription.wants(resource.name)
+    )
     for name in response.removed:
         accepted.pop(name, None)
     # Share one mapping when the client has ACKed exactly what was sent.
     shared = subscription.told if accepted == subscription.told else accepted
-    left = _remaining_quarantine(subscription, response)
+    quarantine = _remaining_quarantine(subscription, response)
     return replace(
         subscription,
-        refusal=subscription.refusal if left else None,
+        refusal=subscription.refusal if quarantine else None,
         accepted=shared,
-        quarantine=left,
+        quarantine=quarantine,
         batch=subscription.batch * 2 if subscription.owed else 0,
     )
 
@@ -287,22 +297,27 @@ def _apply_nack(subscription: Subscription, response: XdsResponse, message: str)
     invalid one is sent alone. Any other NACK that names no resource applies to the whole response.
     """
     sent = {resource.name: resource.version for resource in response.resources}
-    named = {name: version for name, version in sent.items() if _mentions(message, name)}
-    halved = 0
-    if not named and subscription.type_url in {ROUTE, EXTENSION_CONFIG}:
-        named, halved = (sent, subscription.batch) if len(sent) == 1 else ({}, len(sent) // 2)
-    others = sent.keys() - named.keys() if named or halved else set()
+    rejected = {name: version for name, version in sent.items() if _mentions(message, name)}
+    batch_size = 0
+    if not rejected and subscription.type_url in {ROUTE, EXTENSION_CONFIG}:
+        if len(sent) == 1:
+            rejected = sent
+            batch_size = subscription.batch
+        else:
+            batch_size = len(sent) // 2
+    to_resend = sent.keys() - rejected.keys() if rejected or batch_size else set()
     if sent:
-        others |= set(response.removed)
-    if subscription.whole_state and named:
+        to_resend |= set(response.removed)
+    if subscription.whole_state and rejected:
         # The client keeps its last ACKed state, so compare the snapshot with that state.
-        subscription, others = replace(subscription, told=subscription.accepted, seen=NEVER), set()
+        subscription = replace(subscription, told=subscription.accepted, seen=NEVER)
+        to_resend = set()
     return replace(
         subscription,
-        refusal=NackDetails(message=message, version=response.version, resources=named or sent),
-        quarantine={**subscription.quarantine, **named},
-        owed=subscription.owed.union(filter(subscription.wants, others)),
-        batch=halved,
+        refusal=NackDetails(message=message, version=response.version, resources=rejected or sent),
+        quarantine={**subscription.quarantine, **rejected},
+        owed=subscription.owed.union(filter(subscription.wants, to_resend)),
+        batch=batch_size,
     )
 
 
@@ -312,9 +327,13 @@ def _remaining_quarantine(subscription: Subscription, response: XdsResponse) -> 
         return subscription.quarantine
     # A full-state response lists a quarantined resource at its last ACKed version.
     before = subscription.accepted if subscription.whole_state else {}
-    replaced = {r.name for r in response.resources if r.name not in before or before[r.name] != r}
-    gone = {*response.removed, *replaced}
-    return {name: version for name, version in subscription.quarantine.items() if name not in gone}
+    replaced = {
+        resource.name
+        for resource in response.resources
+        if resource.name not in before or before[resource.name] != resource
+    }
+    released = {*response.removed, *replaced}
+    return {name: version for name, version in subscription.quarantine.items() if name not in released}
 
 
 def _mentions(message: str, name: str) -> bool:
@@ -329,36 +348,36 @@ def _change_names(subscription: Subscription, request: XdsRequest) -> Subscripti
     if not added and not dropped:
         return subscription
     named = (subscription.named | added) - {ANY}
-    gone = dropped & named
-    named -= gone
+    unsubscribed = dropped & named
+    named -= unsubscribed
     wildcard = (subscription.wildcard or ANY in added) and ANY not in dropped
     # A client that resubscribes, by name or wildcard, may have lost them (xDS, "Subscribing to Resources").
-    again = (added - {ANY}) | (subscription.told.keys() if ANY in added else frozenset())
+    resubscribed = (added - {ANY}) | (subscription.told.keys() if ANY in added else frozenset())
     changed = replace(
         subscription,
         wildcard=wildcard,
         named=named,
         ever_named=subscription.ever_named or bool(added),
         # Unsubscribing under a wildcard needs a response that says whether the wildcard covers the name.
-        owed=subscription.owed | again | (gone if wildcard else frozenset()),
+        owed=subscription.owed | resubscribed | (unsubscribed if wildcard else frozenset()),
         seen=NEVER if wildcard and not subscription.wildcard else subscription.seen,
     )
     changed = _resend_newly_subscribed(changed, subscription)
-    return _forget_unwanted(changed) if gone or subscription.wildcard != wildcard else changed
+    return _forget_unwanted(changed) if unsubscribed or subscription.wildcard != wildcard else changed
 
 
 def _replace_names(subscription: Subscription, request: XdsRequest, *, asks_again: bool) -> Subscription:
     """Apply a state-of-the-world list of resource names, even if the nonce is stale."""
     names = frozenset(request.names)
     ever_named = subscription.ever_named or bool(names)
-    legacy = not ever_named and subscription.dialect.means_all(subscription.type_url)
-    wildcard = legacy or ANY in names
+    is_legacy_wildcard = not ever_named and subscription.dialect.means_all(subscription.type_url)
+    wildcard = is_legacy_wildcard or ANY in names
     named = names - {ANY}
     if named == subscription.named and wildcard == subscription.wildcard:
         # A repeated request with an ACKed nonce means that the client lost the resources. Envoy does this
         # when one update removes and adds resources that use the same secret or endpoints.
-        again = asks_again and not subscription.whole_state
-        return replace(subscription, owed=subscription.owed | named) if again else subscription
+        must_resend = asks_again and not subscription.whole_state
+        return replace(subscription, owed=subscription.owed | named) if must_resend else subscription
     changed = replace(
         subscription,
         wildcard=wildcard,
@@ -378,15 +397,17 @@ def _resend_newly_subscribed(changed: Subscription, before: Subscription) -> Sub
 
     The server cannot tell whether the client dropped them earlier or will still read and keep them.
     """
-    found = {
+    newly_subscribed = {
         resource.name: resource
         for response in changed.in_flight
         for resource in response.resources
         if changed.wants(resource.name) and not before.wants(resource.name)
     }
-    if not found:
+    if not newly_subscribed:
         return changed
-    return replace(changed, told={**changed.told, **found}, owed=changed.owed | found.keys())
+    return replace(
+        changed, told={**changed.told, **newly_subscribed}, owed=changed.owed | newly_subscribed.keys()
+    )
 
 
 def _forget_unwanted(subscription: Subscription) -> Subscription:

@@ -18,24 +18,33 @@ HEARTBEATS_PER_TTL = 3
 
 def shortest_ttl_s(state: StreamState) -> float | None:
     """Return the shortest TTL among the client's resources, or None if no resource has a TTL."""
-    held = (resource for s in state.subscriptions.values() for resource in _resources_with_ttl(s))
-    return min((resource.ttl_s for resource in held if resource.ttl_s is not None), default=None)
+    resources = (
+        resource
+        for subscription in state.subscriptions.values()
+        for resource in _resources_with_ttl(subscription)
+    )
+    return min((resource.ttl_s for resource in resources if resource.ttl_s is not None), default=None)
 
 
 def has_ttl_in_flight(state: StreamState, type_url: str) -> bool:
     """Return whether an in-flight response of this type starts a TTL once the client accepts it."""
-    known = state.subscriptions.get(type_url)
-    sent = known.in_flight if known is not None else ()
-    return any(each.ttl_s is not None for one in sent if not one.heartbeat for each in one.resources)
+    subscription = state.subscriptions.get(type_url)
+    sent = subscription.in_flight if subscription is not None else ()
+    return any(
+        resource.ttl_s is not None
+        for response in sent
+        if not response.heartbeat
+        for resource in response.resources
+    )
 
 
 def heartbeat(state: StreamState, type_url: str, nonce: str) -> tuple[StreamState, XdsResponse | None]:
     """Build the heartbeat for one type. It is None if no resource has a TTL or an ACK is awaited."""
     subscription = state.subscriptions[type_url]
-    mortal = tuple(_resources_with_ttl(subscription))
-    if not mortal or subscription.waits:
+    expiring = tuple(_resources_with_ttl(subscription))
+    if not expiring or subscription.waits:
         return state, None
-    response = XdsResponse(type_url=type_url, nonce=nonce, version="", resources=mortal, heartbeat=True)
+    response = XdsResponse(type_url=type_url, nonce=nonce, version="", resources=expiring, heartbeat=True)
     return state.put(mark_response_pending(subscription, response)), response
 
 

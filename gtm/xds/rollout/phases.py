@@ -77,7 +77,7 @@ class RoutePresence(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InFlightRoutes:
-    """An unacknowledged route configuration. `live` includes the clusters of older, untracked versions."""
+    """An unacknowledged route configuration. Its clusters include those of older, untracked versions."""
 
     table: ParsedRouteConfig
     live: frozenset[str]
@@ -96,8 +96,8 @@ class RouteState:
     @property
     def live(self) -> frozenset[str]:
         """The Envoy clusters that the gateway's routes may use, now or after it applies pending updates."""
-        held = self.held.clusters if self.held else frozenset()
-        return held.union(self.published.clusters, *(flight.live for flight in self.in_flight))
+        acked_clusters = self.held.clusters if self.held else frozenset()
+        return acked_clusters.union(self.published.clusters, *(flight.live for flight in self.in_flight))
 
     def mentions(self, text: bytes) -> bool:
         """Return whether a version that the gateway may use, now or later, contains `text`."""
@@ -144,19 +144,19 @@ def advance_rollout(
     now: float,
     refused: Collection[bytes] = (),
 ) -> RolloutStep:
-    """Compute the next rollout step. Call it when the target changes, on each ACK, and at `next_at`.
+    """Compute the next rollout step. Call it when the target changes, on each ACK, and at `next_step_at_s`.
 
-    `refused` lists serialised virtual hosts that would cause a NACK. They are removed from the published
-    routes.
+    `rejected_hosts` lists serialised virtual hosts that would cause a NACK. They are removed from the
+    published routes.
     """
     state = _drop_rejected_hosts(state, refused) if refused else state
     withdrawn = _withdrawn(state, target, now)
     routes: dict[str, RouteState] = {}
     waiting: dict[Waiting, float] = {}
     for name, resource in target.of(ROUTE).items():
-        kept = [host for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S]
+        retained_hosts = [host for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S]
         routes[name], stuck = _route_step(
-            state, name, resource, acknowledged, kept if name == ListenerName.INGRESS else [], now
+            state, name, resource, acknowledged, retained_hosts if name == ListenerName.INGRESS else [], now
         )
         waiting |= {key: state.waiting.get(key, now) for key in stuck}
     overdue = {
@@ -164,24 +164,26 @@ def advance_rollout(
         for (kind, name), since in state.waiting.items()
         if kind == _LISTENER and now - since >= PHASE_TIMEOUT_S
     }
-    listeners, held = select_listeners(
+    listeners, delayed_listeners = select_listeners(
         state.published, target, lambda name: _clusters_acked([name], acknowledged, state.published), overdue
     )
-    waiting |= {(_LISTENER, name): state.waiting.get((_LISTENER, name), now) for name in held}
-    publish = _publication(state, target, routes, listeners, acknowledged)
+    waiting |= {(_LISTENER, name): state.waiting.get((_LISTENER, name), now) for name in delayed_listeners}
+    publish = _snapshot_to_publish(state, target, routes, listeners, acknowledged)
     late = tuple(sorted(key for key, since in waiting.items() if now - since >= PHASE_TIMEOUT_S))
-    holding = {host: since for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S}
-    due = [since + WITHDRAWAL_HOLD_S for since in holding.values()]
-    due += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in late]
+    retained = {host: since for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S}
+    deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
+    deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in late]
     after = PhaseState(published=publish, routes=routes, waiting=waiting, withdrawn=withdrawn)
-    return RolloutStep(state=after, publish=publish, late=late, next_at=min(due, default=None))
+    return RolloutStep(state=after, publish=publish, late=late, next_at=min(deadlines_s, default=None))
 
 
-def _drop_rejected_hosts(state: PhaseState, refused: Collection[bytes]) -> PhaseState:
+def _drop_rejected_hosts(state: PhaseState, rejected_hosts: Collection[bytes]) -> PhaseState:
     routes = {}
-    for name, one in state.routes.items():
-        hosts = {key: host for key, host in one.published.hosts.items() if host.body not in refused}
-        routes[name] = replace(one, published=replace(one.published, hosts=hosts))
+    for name, route_state in state.routes.items():
+        hosts = {
+            key: host for key, host in route_state.published.hosts.items() if host.body not in rejected_hosts
+        }
+        routes[name] = replace(route_state, published=replace(route_state.published, hosts=hosts))
     return replace(state, routes=routes)
 
 
@@ -192,19 +194,21 @@ def services_served(state: PhaseState, acknowledged: Acknowledged) -> Served:
     )
 
 
-def _served(state: PhaseState, acknowledged: Acknowledged, side: Side) -> frozenset[ServiceKey]:
-    routes = state.routes.get(side.value)
-    if routes is None or routes.held is None or side.value not in acknowledged.get(LISTENER, {}):
+def _served(state: PhaseState, acknowledged: Acknowledged, listener: Side) -> frozenset[ServiceKey]:
+    routes = state.routes.get(listener.value)
+    if routes is None or routes.held is None or listener.value not in acknowledged.get(LISTENER, {}):
         return frozenset()
-    held = routes.held
-    if _clusters_acked(held.clusters, acknowledged, state.published):
-        return held.services
+    acked = routes.held
+    if _clusters_acked(acked.clusters, acknowledged, state.published):
+        return acked.services
     return frozenset(
-        key for key in held.services if _ready(held.hosts[str(key)], acknowledged, state.published)
+        key for key in acked.services if _is_host_ready(acked.hosts[str(key)], acknowledged, state.published)
     )
 
 
-def _ready(host: ParsedVirtualHost, acknowledged: Acknowledged, published: XdsSnapshot | None) -> bool:
+def _is_host_ready(
+    host: ParsedVirtualHost, acknowledged: Acknowledged, published: XdsSnapshot | None
+) -> bool:
     """Return whether all clusters of a virtual host have been ACKed."""
     return _clusters_acked(host.clusters, acknowledged, published)
 
@@ -216,46 +220,53 @@ def _clusters_acked(names: Iterable[str], acknowledged: Acknowledged, published:
     return all(name in clusters and (name in endpoints or name not in assigned) for name in names)
 
 
-def _withdrawn(state: PhaseState, target: XdsSnapshot, now: float) -> dict[str, float]:
+def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str, float]:
     """Return the published ingress virtual hosts that the target lacks, each with its removal time."""
-    before, resource = state.routes.get(ListenerName.INGRESS), target.of(ROUTE).get(ListenerName.INGRESS)
+    before = state.routes.get(ListenerName.INGRESS)
+    resource = target.of(ROUTE).get(ListenerName.INGRESS)
     if before is None or resource is None:
         return {}
-    wanted = _target(before, resource).hosts
-    return {name: state.withdrawn.get(name, now) for name in before.published.hosts if name not in wanted}
+    wanted = _parse_target(before, resource).hosts
+    return {name: state.withdrawn.get(name, now_s) for name in before.published.hosts if name not in wanted}
 
 
 def _route_step(
-    state: PhaseState, name: str, resource: Resource, acknowledged: Acknowledged, kept: list[str], now: float
+    state: PhaseState,
+    name: str,
+    resource: Resource,
+    acknowledged: Acknowledged,
+    kept: list[str],
+    now_s: float,
 ) -> tuple[RouteState, list[Waiting]]:
     before = state.routes.get(name)
-    target = _target(before, resource)
-    standing = _route_presence(acknowledged, name, known=before is not None)
+    target = _parse_target(before, resource)
+    presence = _route_presence(acknowledged, name, known=before is not None)
     version = acknowledged.get(ROUTE, {}).get(name)
     if before is not None:
-        before = _record_route_ack(before, standing, version)
-    if before is None or standing is RoutePresence.EMPTY:
+        before = _record_route_ack(before, presence, version)
+    if before is None or presence is RoutePresence.EMPTY:
         # Without routes, no traffic is at risk. If the routes are unknown, a partial set could remove some.
-        hosts, stuck = target.hosts, frozenset[str]()
+        hosts = target.hosts
+        stuck = frozenset[str]()
     else:
         old = before.published.hosts
         published = state.published.of(CLUSTER) if state.published else {}
 
         def ready(host: ParsedVirtualHost) -> bool:
-            if _ready(host, acknowledged, state.published) and host.clusters <= published.keys():
+            if _is_host_ready(host, acknowledged, state.published) and host.clusters <= published.keys():
                 return True
             # After the timeout, enforcing the new policies matters more than having the clusters ready.
-            is_late = now - state.waiting.get((name, host.name), now) >= PHASE_TIMEOUT_S
+            is_late = now_s - state.waiting.get((name, host.name), now_s) >= PHASE_TIMEOUT_S
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
         composed = compose_virtual_hosts(old, target.hosts, ready=ready, kept=kept)
         hosts, stuck = composed.hosts, composed.waiting
-        if guarded := {
+        if with_new_policies := {
             key: with_current_policies(old[key], target.hosts[key]) or old[key] for key in stuck if key in old
         }:
-            hosts = {**hosts, **guarded}
+            hosts = {**hosts, **with_new_policies}
     after = _submit(before, target, write_table(target, hosts), version)
-    unacknowledged = [""] if standing is not RoutePresence.EMPTY and after.in_flight else []
+    unacknowledged = [""] if presence is not RoutePresence.EMPTY and after.in_flight else []
     return after, [(name, host) for host in (*stuck, *unacknowledged)]
 
 
@@ -267,18 +278,18 @@ def _route_presence(acknowledged: Acknowledged, name: str, *, known: bool) -> Ro
     return RoutePresence.UNKNOWN if clusters or (clusters is None and known) else RoutePresence.EMPTY
 
 
-def _target(before: RouteState | None, resource: Resource) -> ParsedRouteConfig:
+def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteConfig:
     if before is not None and before.target.resource == resource:
         return before.target
     return read_table(resource)
 
 
-def _record_route_ack(routes: RouteState, standing: RoutePresence, version: str | None) -> RouteState:
+def _record_route_ack(routes: RouteState, presence: RoutePresence, version: str | None) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
-    if standing is RoutePresence.EMPTY:
+    if presence is RoutePresence.EMPTY:
         last = InFlightRoutes(table=routes.published, live=routes.published.clusters)
-        under_way = routes.in_flight or (last,)
-        return replace(routes, held=None, in_flight=under_way)
+        in_flight = routes.in_flight or (last,)
+        return replace(routes, held=None, in_flight=in_flight)
     for index, flight in enumerate(routes.in_flight):
         if flight.table.resource.version == version:
             return replace(routes, held=flight.table, in_flight=routes.in_flight[index + 1 :])
@@ -313,7 +324,7 @@ def _submit(
     return RouteState(target=target, published=table, in_flight=flights, held=before.held, serial=serial)
 
 
-def _publication(
+def _snapshot_to_publish(
     state: PhaseState,
     target: XdsSnapshot,
     routes: Mapping[str, RouteState],
@@ -325,24 +336,24 @@ def _publication(
         SECRET: target.of(SECRET),
         EXTENSION_CONFIG: configs,
         LISTENER: listeners,
-        ROUTE: {name: part.published.resource for name, part in routes.items()},
+        ROUTE: {name: route_state.published.resource for name, route_state in routes.items()},
     }
     for type_url in (CLUSTER, ENDPOINT):
         wanted = target.of(type_url)
         before = state.published.of(type_url) if state.published is not None else {}
-        left = removed_names(before, wanted)
-        live = _live(routes, listeners, configs) if left else frozenset()
-        acked, pools = acknowledged.get(type_url, {}), set(filter(is_pool_cluster, left))
+        removed = removed_names(before, wanted)
+        referenced = _referenced_clusters(routes, listeners, configs) if removed else frozenset()
+        acked, pools = acknowledged.get(type_url, {}), set(filter(is_pool_cluster, removed))
         if pools and any(acked.get(name) != cluster.version for name, cluster in wanted.items()):
-            live |= pools
-        stays = {name: before[name] for name in live.intersection(left)}
+            referenced |= pools
+        retained = {name: before[name] for name in referenced.intersection(removed)}
         # Reuse the target's mapping if possible, so that an identity check shows that it is unchanged.
-        resources[type_url] = {**wanted, **stays} if stays else wanted
-    made = XdsSnapshot(
+        resources[type_url] = {**wanted, **retained} if retained else wanted
+    snapshot = XdsSnapshot(
         position=target.position,
-        resources={type_url: named for type_url, named in resources.items() if named},
+        resources={type_url: by_name for type_url, by_name in resources.items() if by_name},
     )
-    return state.published if state.published is not None and made == state.published else made
+    return state.published if state.published is not None and snapshot == state.published else snapshot
 
 
 def _extension_configs(
@@ -354,22 +365,21 @@ def _extension_configs(
     def is_used(requirement: bytes) -> bool:
         return any(route.mentions(requirement) for route in routes.values())
 
-    return {
-        name: retain_requirements(config, before.get(name, config), is_used)
-        if is_jwt_config(config)
-        else config
-        for name, config in target.of(EXTENSION_CONFIG).items()
-    }
+    configs = dict(target.of(EXTENSION_CONFIG))
+    for name, config in target.of(EXTENSION_CONFIG).items():
+        if is_jwt_config(config):
+            configs[name] = retain_requirements(config, before.get(name, config), is_used)
+    return configs
 
 
-def _live(
+def _referenced_clusters(
     routes: Mapping[str, RouteState], listeners: Mapping[str, Resource], configs: Mapping[str, Resource]
 ) -> frozenset[str]:
     """Return the Envoy clusters that any of the gateway's routes, listeners or JWT providers may use."""
     return frozenset().union(
         *(jwks_clusters(config) for config in configs.values() if is_jwt_config(config)),
-        *(part.live for part in routes.values()),
-        *(tcp_proxy_clusters(each) for each in listeners.values()),
+        *(route_state.live for route_state in routes.values()),
+        *(tcp_proxy_clusters(listener) for listener in listeners.values()),
     )
 
 
@@ -378,13 +388,13 @@ def _live(
 
 @lru_cache(maxsize=1 << 12)
 def tcp_proxy_clusters(listener: Resource) -> frozenset[str]:
-    found: set[str] = set()
+    clusters: set[str] = set()
     for chain in listener_pb2.Listener.FromString(listener.body).filter_chains:
-        for part in chain.filters:
+        for network_filter in chain.filters:
             proxy = tcp_proxy_pb2.TcpProxy()
-            if part.typed_config.Unpack(proxy):
-                found |= {proxy.cluster, *(each.name for each in proxy.weighted_clusters.clusters)}
-    return frozenset(found - {""})
+            if network_filter.typed_config.Unpack(proxy):
+                clusters |= {proxy.cluster, *(cluster.name for cluster in proxy.weighted_clusters.clusters)}
+    return frozenset(clusters - {""})
 
 
 def select_listeners(
@@ -395,17 +405,19 @@ def select_listeners(
 ) -> tuple[Mapping[str, Resource], frozenset[str]]:
     """Return the listeners to publish, and the names of those held back until their clusters are ready.
 
-    An `overdue` listener stops waiting, because it also carries other services' filter chains.
+    An overdue listener stops waiting, because it also carries other services' filter chains.
     """
     wanted = target.of(LISTENER)
     before = published.of(LISTENER) if published is not None else {}
-    there = target.of(CLUSTER)
-    held = frozenset(
+    target_clusters = target.of(CLUSTER)
+    delayed = frozenset(
         name
         for name, listener in wanted.items()
         if name in before
         and name not in overdue
         and before[name] != listener
-        and not all(is_ready(each) for each in tcp_proxy_clusters(listener) if each in there)
+        and not all(
+            is_ready(cluster) for cluster in tcp_proxy_clusters(listener) if cluster in target_clusters
+        )
     )
-    return {name: before[name] if name in held else listener for name, listener in wanted.items()}, held
+    return {name: before[name] if name in delayed else listener for name, listener in wanted.items()}, delayed

@@ -23,7 +23,7 @@ from gtm.xds.resources.route.virtual_hosts import clusters_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VirtualHostSummary:
-    """A virtual host's name, its domains as `listed`, and the Envoy clusters that it routes to."""
+    """A virtual host's name, its domains with any duplicates, and the Envoy clusters that it routes to."""
 
     name: str
     listed: tuple[str, ...]
@@ -95,9 +95,10 @@ def _read_part(part: bytes) -> tuple[VirtualHostSummary, ...]:
 
 def _read_host(body: bytes) -> ParsedVirtualHost:
     host = route_components_pb2.VirtualHost.FromString(body)
-    listed, clusters = tuple(host.domains[:]), frozenset(clusters_of(host))
+    listed_domains = tuple(host.domains[:])
+    clusters = frozenset(clusters_of(host))
     return ParsedVirtualHost(
-        name=host.name, body=body, listed=listed, domains=frozenset(listed), clusters=clusters
+        name=host.name, body=body, listed=listed_domains, domains=frozenset(listed_domains), clusters=clusters
     )
 
 
@@ -125,16 +126,18 @@ def compose_virtual_hosts(
 ) -> Composition:
     """Switch each virtual host that is ready. The others keep their old version, or are omitted if new.
 
-    `kept` names removed virtual hosts that stay for now, unless another host claims one of their domains. A
-    virtual host also waits while a host that has not switched still has one of its domains.
+    `retained_hosts` names removed virtual hosts that stay for now, unless another host claims one of their
+    domains. A virtual host also waits while a host that has not switched still has one of its domains.
     """
     if old is new:
         return Composition(hosts=new, waiting=frozenset())
     changed = {name for name, host in new.items() if old.get(name) is not host and old.get(name) != host}
     switching = {name for name in changed if ready(new[name])}
     while True:
-        held = frozenset().union(*(old[name].domains for name in changed - switching if name in old))
-        blocked = {name for name in switching if new[name].domains & held}
+        domains_in_use = frozenset().union(
+            *(old[name].domains for name in changed - switching if name in old)
+        )
+        blocked = {name for name in switching if new[name].domains & domains_in_use}
         if not blocked:
             break
         switching -= blocked

@@ -44,23 +44,23 @@ class AssignmentStream:
         renderings: XdsResponseCache,
     ) -> None:
         self._context = context
-        self._board = board
+        self._snapshots = board
         self._watch = watch
-        self._serving = serving
-        self._on_refusal = on_refusal
+        self._position_to_serve = serving
+        self._on_nack = on_refusal
         self._on_sent = on_sent
-        self._on_answer = on_answer
-        self._renderings = renderings
-        self._subscribed: list[str] = []
-        self._held: Resources = {}
-        self._sent = 0
+        self._on_ack_or_nack = on_answer
+        self._response_cache = renderings
+        self._subscribed_types: list[str] = []
+        self._agent_resources: Resources = {}
+        self._push_count = 0
         self._unacked_since_s: float | None = None
         self._opened_at_s = time.monotonic()
-        self._ended = ""
+        self._end_reason = ""
 
     def end(self, reason: str) -> None:
         """Make `run` raise ConnectionAbortedError with this reason."""
-        self._ended = reason
+        self._end_reason = reason
         self._watch.wake.set()
 
     async def run(self, first: Message) -> None:
@@ -70,13 +70,13 @@ class AssignmentStream:
             while True:
                 await self._watch.wake.wait()
                 self._watch.wake.clear()
-                if self._ended:
-                    raise ConnectionAbortedError(self._ended)
+                if self._end_reason:
+                    raise ConnectionAbortedError(self._end_reason)
                 if reader.done():
                     return reader.result()
                 if self._watch.holding_back and not await self._accept():
                     continue
-                snapshot = self._board.get(self._watch.view_name)
+                snapshot = self._snapshots.get(self._watch.view_name)
                 if snapshot is None:
                     raise PermissionError("this client's configuration was withdrawn")
                 if not self._waits_for_ack:
@@ -86,57 +86,62 @@ class AssignmentStream:
 
     @property
     def _waits_for_ack(self) -> bool:
-        return self._unacked_since_s is not None and self._sent % ACK_EVERY == 0
+        return self._unacked_since_s is not None and self._push_count % ACK_EVERY == 0
 
     async def _read(self, message: Message) -> None:
         try:
             while message is not grpc.aio.EOF:
-                self._take(message)
+                self._handle_request(message)
                 message = await self._context.read()
         finally:
             self._watch.wake.set()
 
-    def _take(self, message: Message) -> None:
+    def _handle_request(self, message: Message) -> None:
         request = read_request(message, Variant.DELTA)
-        kind = request.type_url
-        if ASSIGNMENT not in self._subscribed:
-            held = {name: Resource(kind, name, each, b"") for name, each in request.initial_versions.items()}
-            self._held = {**self._held, kind: held}
-            self._subscribed = list(self._held)
+        type_url = request.type_url
+        if ASSIGNMENT not in self._subscribed_types:
+            initial = {
+                name: Resource(type_url, name, version, b"")
+                for name, version in request.initial_versions.items()
+            }
+            self._agent_resources = {**self._agent_resources, type_url: initial}
+            self._subscribed_types = list(self._agent_resources)
             self._watch.wake.set()
             return
         if request.error is not None:
-            self._on_refusal(NackDetails(message=redact(request.error), version="", resources={}), kind)
+            self._on_nack(NackDetails(message=redact(request.error), version="", resources={}), type_url)
         if request.nonce and self._unacked_since_s is not None:
             if self._waits_for_ack:
                 self._watch.wake.set()
-            self._on_answer(kind, time.monotonic() - self._unacked_since_s)
+            self._on_ack_or_nack(type_url, time.monotonic() - self._unacked_since_s)
             self._unacked_since_s = None
 
     async def _accept(self) -> bool:
         """Start serving once the agent has subscribed and a suitable assignment exists."""
-        is_ready = ASSIGNMENT in self._subscribed and self._board.get(self._watch.view_name) is not None
-        position = self._serving() if is_ready else None
+        is_ready = (
+            ASSIGNMENT in self._subscribed_types and self._snapshots.get(self._watch.view_name) is not None
+        )
+        position = self._position_to_serve() if is_ready else None
         if position is None:
             return False
-        self._board.accept(self._watch)
+        self._snapshots.accept(self._watch)
         await self._context.send_initial_metadata(((SERVING_KEY, str(position)),))
         return True
 
     async def _push(self, snapshot: XdsSnapshot) -> None:
-        due_at_s = max(self._board.changed_at_s(self._watch.view_name), self._opened_at_s)
-        nonce = "" if self._sent % ACK_EVERY else str(self._sent)
-        responses = _differences(self._subscribed, self._held, snapshot, nonce)
-        self._held = snapshot.resources
+        due_at_s = max(self._snapshots.changed_at_s(self._watch.view_name), self._opened_at_s)
+        nonce = "" if self._push_count % ACK_EVERY else str(self._push_count)
+        responses = _differences(self._subscribed_types, self._agent_resources, snapshot, nonce)
+        self._agent_resources = snapshot.resources
         if not responses:
             return
-        self._sent += 1
+        self._push_count += 1
         if nonce:
             self._unacked_since_s = time.monotonic()
         # Protobuf merges concatenated messages. Removed names have no type URL, so they are sent separately.
         joined = []
         for response in responses:
-            content = self._renderings.render(response, Variant.DELTA, with_ttl=False)
+            content = self._response_cache.render(response, Variant.DELTA, with_ttl=False)
             if response.removed:
                 await self._context.write(content)
             else:
@@ -147,21 +152,28 @@ class AssignmentStream:
             self._on_sent(response, age_s)
 
 
-def _differences(kinds: list[str], held: Resources, snapshot: XdsSnapshot, nonce: str) -> list[XdsResponse]:
+def _differences(
+    type_urls: list[str], agent_resources: Resources, snapshot: XdsSnapshot, nonce: str
+) -> list[XdsResponse]:
     """Return a response for each type that differs, and then the marker. Return none if nothing differs."""
-    found, version, resources = [], str(snapshot.position), snapshot.resources
-    for kind in kinds:
-        if (new := resources.get(kind)) is (old := held.get(kind)) or kind == ASSIGNMENT:
+    responses = []
+    version = str(snapshot.position)
+    resources = snapshot.resources
+    for type_url in type_urls:
+        old, new = agent_resources.get(type_url), resources.get(type_url)
+        if new is old or type_url == ASSIGNMENT:
             continue
         changed, removed = changed_resources(old or {}, new or {}), removed_names(old or {}, new or {})
         if changed or removed:
-            updates, gone = tuple(changed.values()), tuple(sorted(removed))
-            found.append(
-                XdsResponse(type_url=kind, nonce="", version=version, resources=updates, removed=gone)
+            updates, sorted_removed = tuple(changed.values()), tuple(sorted(removed))
+            responses.append(
+                XdsResponse(
+                    type_url=type_url, nonce="", version=version, resources=updates, removed=sorted_removed
+                )
             )
     marker = snapshot.of(ASSIGNMENT)
-    if found or changed_resources(held.get(ASSIGNMENT, {}), marker):
-        found.append(
+    if responses or changed_resources(agent_resources.get(ASSIGNMENT, {}), marker):
+        responses.append(
             XdsResponse(type_url=ASSIGNMENT, nonce=nonce, version=version, resources=(*marker.values(),))
         )
-    return found
+    return responses

@@ -30,18 +30,17 @@ DUMPED = frozenset({CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResourceStatus:
-    """The sync state of one resource on one client.
-
-    `version` is the last version sent and `wanted` is the latest. Either can be empty. `error` is a NACK
-    message.
-    """
+    """The sync state of one resource on one client."""
 
     type_url: str
     name: str
     state: str
     version: str = ""
+    """The last version sent, or empty if there is none."""
     wanted: str = ""
+    """The latest version, or empty if the resource no longer exists."""
     error: str = ""
+    """The NACK message."""
     body: bytes | None = field(default=None, repr=False)
 
 
@@ -59,78 +58,80 @@ class DumpedResource:
 def resource_statuses(state: StreamState, view: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
     """Yield the status of each resource that the stream requested or was sent, sorted by type and name."""
     for type_url, subscription in sorted(state.subscriptions.items()):
-        part = view.of(type_url) if view else TypeIndex()
-        wanted = {name for name in part.resources if subscription.wants(name)}
+        index = view.of(type_url) if view else TypeIndex()
+        wanted = {name for name in index.resources if subscription.wants(name)}
         for name in sorted(wanted | subscription.told.keys() | subscription.named):
-            yield _row(subscription, name, part.resources.get(name))
+            yield _row(subscription, name, index.resources.get(name))
 
 
 def mark_rejected_rows(
     rows: Iterable[ResourceStatus], refused: Mapping[tuple[str, str], str]
 ) -> Iterator[ResourceStatus]:
-    """Mark the rows in `refused` as errors, even though the client has accepted a reverted version."""
+    """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
     for row in rows:
-        words = refused.get((row.type_url, row.name))
-        yield row if words is None else replace(row, state=ERROR, error=row.error or words)
+        nack_message = refused.get((row.type_url, row.name))
+        yield row if nack_message is None else replace(row, state=ERROR, error=row.error or nack_message)
 
 
 def _row(subscription: Subscription, name: str, newest: Resource | None) -> ResourceStatus:
-    told, accepted = subscription.told.get(name), subscription.accepted.get(name)
-    refusal = subscription.refusal
-    refused = refusal is not None and told is not None and refusal.resources.get(name) == told.version
-    parked = newest is not None and subscription.parked(newest)
-    if refused or parked:
+    sent, accepted = subscription.told.get(name), subscription.accepted.get(name)
+    nack = subscription.refusal
+    is_nacked = nack is not None and sent is not None and nack.resources.get(name) == sent.version
+    is_quarantined = newest is not None and subscription.parked(newest)
+    if is_nacked or is_quarantined:
         state = ERROR
     elif newest is None:
-        state = ABSENT if told is None and accepted is None else STALE
-    elif told is None:
+        state = ABSENT if sent is None and accepted is None else STALE
+    elif sent is None:
         state = NOT_SENT
     else:
-        synced = told.version == newest.version and accepted is not None and accepted.version == told.version
+        synced = sent.version == newest.version and accepted is not None and accepted.version == sent.version
         state = SYNCED if synced else STALE
     return ResourceStatus(
         type_url=subscription.type_url,
         name=name,
         state=state,
-        version=told.version if told else "",
+        version=sent.version if sent else "",
         wanted=newest.version if newest else "",
-        error=refusal.message if refusal and (refused or parked) else "",
-        body=told.body if told and subscription.type_url != SECRET else None,
+        error=nack.message if nack and (is_nacked or is_quarantined) else "",
+        body=sent.body if sent and subscription.type_url != SECRET else None,
     )
 
 
 def parse_config_dump(dump: _Json) -> dict[tuple[str, str], DumpedResource]:
     """Parse the dynamic resources in `/config_dump?include_eds`, keyed by type URL and name."""
-    found: dict[tuple[str, str], DumpedResource] = {}
+    resources: dict[tuple[str, str], DumpedResource] = {}
     without_eds = set()
-    for part in dump.get("configs", ()):
-        for warming, entry in _entries(part, "clusters"):
-            found.setdefault((CLUSTER, entry["cluster"]["name"]), _held(entry, warming))
+    for section in dump.get("configs", ()):
+        for warming, entry in _entries(section, "clusters"):
+            resources.setdefault((CLUSTER, entry["cluster"]["name"]), _dumped_resource(entry, warming))
             if "eds_cluster_config" not in entry["cluster"]:
                 without_eds.add((ENDPOINT, entry["cluster"]["name"]))
-        for entry in part.get("dynamic_listeners", ()):
+        for entry in section.get("dynamic_listeners", ()):
             for key in ("active_state", "warming_state"):
                 if key in entry:
-                    found.setdefault((LISTENER, entry["name"]), _held(entry[key], key == "warming_state"))
-        for entry in part.get("dynamic_route_configs", ()):
-            found[ROUTE, entry["route_config"]["name"]] = _held(entry, warming=False)
-        for warming, entry in _entries(part, "secrets"):
-            found.setdefault((SECRET, entry["name"]), _held(entry, warming))
-        for entry in part.get("dynamic_endpoint_configs", ()):
+                    resources.setdefault(
+                        (LISTENER, entry["name"]), _dumped_resource(entry[key], key == "warming_state")
+                    )
+        for entry in section.get("dynamic_route_configs", ()):
+            resources[ROUTE, entry["route_config"]["name"]] = _dumped_resource(entry, warming=False)
+        for warming, entry in _entries(section, "secrets"):
+            resources.setdefault((SECRET, entry["name"]), _dumped_resource(entry, warming))
+        for entry in section.get("dynamic_endpoint_configs", ()):
             assignment = entry["endpoint_config"]
             endpoints = frozenset(_addresses(assignment.get("endpoints", ())))
-            found[ENDPOINT, assignment.get("cluster_name", "")] = DumpedResource(endpoints=endpoints)
+            resources[ENDPOINT, assignment.get("cluster_name", "")] = DumpedResource(endpoints=endpoints)
     # Envoy also dumps the hosts of static, DNS and ORIGINAL_DST clusters, which are not xDS resources.
-    return {key: held for key, held in found.items() if key not in without_eds}
+    return {key: resource for key, resource in resources.items() if key not in without_eds}
 
 
-def _entries(part: _Json, noun: str) -> Iterator[tuple[bool, _Json]]:
-    for warming, key in ((False, f"dynamic_active_{noun}"), (True, f"dynamic_warming_{noun}")):
-        for entry in part.get(key, ()):
+def _entries(section: _Json, plural_type: str) -> Iterator[tuple[bool, _Json]]:
+    for warming, key in ((False, f"dynamic_active_{plural_type}"), (True, f"dynamic_warming_{plural_type}")):
+        for entry in section.get(key, ()):
             yield warming, entry
 
 
-def _held(entry: _Json, warming: bool) -> DumpedResource:
+def _dumped_resource(entry: _Json, warming: bool) -> DumpedResource:
     return DumpedResource(
         version=entry.get("version_info", ""), warming=warming, listener=entry.get("listener")
     )
@@ -138,8 +139,8 @@ def _held(entry: _Json, warming: bool) -> DumpedResource:
 
 def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
     for locality in localities:
-        for one in locality.get("lb_endpoints", ()):
-            address = one["endpoint"]["address"]
+        for endpoint in locality.get("lb_endpoints", ()):
+            address = endpoint["endpoint"]["address"]
             socket = address.get("socket_address", {})
             text = f"{socket.get('address')}:{socket.get('port_value')}" if socket else str(address)
             internal = address.get("envoy_internal_address", {})
@@ -156,19 +157,19 @@ def describe_difference(row: ResourceStatus, held: DumpedResource | None) -> str
         return "is warming: it waits for endpoints or secrets"
     if row.type_url == ENDPOINT:
         return _endpoints_difference(row, held)
-    if _content(held.version) == _content(row.wanted) or _is_wanted_listener(row, held):
+    if _content_hash(held.version) == _content_hash(row.wanted) or _is_wanted_listener(row, held):
         return ""
     return f"has version {held.version or 'none'}, expected {row.wanted}"
 
 
-def _is_wanted_listener(row: ResourceStatus, held: DumpedResource) -> bool:
+def _is_wanted_listener(row: ResourceStatus, dumped: DumpedResource) -> bool:
     """Compare a listener by content. When only its filter chains change, Envoy updates it in place and keeps
     the old version (`ListenerImpl::newListenerWithFilterChain`). The caller has imported the dump's types."""
-    if held.listener is None or row.body is None or row.version != row.wanted:
+    if dumped.listener is None or row.body is None or row.version != row.wanted:
         return False
     try:
         loaded = json_format.ParseDict(
-            dict(held.listener), listener_pb2.Listener(), ignore_unknown_fields=True
+            dict(dumped.listener), listener_pb2.Listener(), ignore_unknown_fields=True
         )
         sent = listener_pb2.Listener.FromString(row.body)
         return bool(json_format.MessageToDict(loaded) == json_format.MessageToDict(sent))
@@ -176,19 +177,19 @@ def _is_wanted_listener(row: ResourceStatus, held: DumpedResource) -> bool:
         return False  # One of the two has an extension whose type is unknown here.
 
 
-def _content(version: str) -> str:
+def _content_hash(version: str) -> str:
     """Return the content hash in a version. gtm.xds.rollout.phases appends a serial when routes return to
     earlier content, and Envoy keeps the version under which it first accepted that content."""
     return version.partition(".")[0]
 
 
-def _endpoints_difference(row: ResourceStatus, held: DumpedResource) -> str:
+def _endpoints_difference(row: ResourceStatus, dumped: DumpedResource) -> str:
     assignment = endpoint_pb2.ClusterLoadAssignment.FromString(row.body or b"")
     sent = {
-        (locality.priority, real_address(one))
+        (locality.priority, real_address(endpoint))
         for locality in assignment.endpoints
-        for one in locality.lb_endpoints
+        for endpoint in locality.lb_endpoints
     }
-    parts = [f"lacks {address}" for _, address in sorted(sent - held.endpoints)]
-    parts += [f"has unexpected endpoint {address}" for _, address in sorted(held.endpoints - sent)]
-    return ", ".join(parts)
+    differences = [f"lacks {address}" for _, address in sorted(sent - dumped.endpoints)]
+    differences += [f"has unexpected endpoint {address}" for _, address in sorted(dumped.endpoints - sent)]
+    return ", ".join(differences)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import grpc
-from envoy.admin.v3 import config_dump_shared_pb2 as shared
+from envoy.admin.v3 import config_dump_shared_pb2
 from envoy.service.status.v3 import csds_pb2, csds_pb2_grpc
 from google.protobuf import any_pb2
 
@@ -19,7 +19,7 @@ from gtm.xds.protocol.messages import PeerIdentity
 from gtm.xds.server.config_dump import ABSENT, ERROR, NOT_SENT, STALE, SYNCED, ResourceStatus
 
 _AGENT_NAME = "agent.gtm.internal"
-_ANSWER_S = 10.0
+_REQUEST_TIMEOUT_S = 10.0
 
 _Untyped = Any
 """Generated messages and grpc.aio contexts, which have no type annotations."""
@@ -32,11 +32,11 @@ _CONFIG_STATUS = {
     ABSENT: csds_pb2.NOT_SENT,
 }
 _CLIENT_STATUS = {
-    SYNCED: shared.ACKED,
-    STALE: shared.REQUESTED,
-    ERROR: shared.NACKED,
-    NOT_SENT: shared.REQUESTED,
-    ABSENT: shared.DOES_NOT_EXIST,
+    SYNCED: config_dump_shared_pb2.ACKED,
+    STALE: config_dump_shared_pb2.REQUESTED,
+    ERROR: config_dump_shared_pb2.NACKED,
+    NOT_SENT: config_dump_shared_pb2.REQUESTED,
+    ABSENT: config_dump_shared_pb2.DOES_NOT_EXIST,
 }
 
 
@@ -45,7 +45,7 @@ class StatusUnreachable(GtmError):
 
 
 class ClientStatusService:
-    """The CSDS service. `clients` yields each client's node ID and rows, and `may_ask` authorises a peer."""
+    """The CSDS service. `list_clients` yields each client's node ID and resource statuses."""
 
     def __init__(
         self,
@@ -53,8 +53,8 @@ class ClientStatusService:
         clients: Callable[[], Iterable[tuple[str, Iterable[ResourceStatus]]]],
         may_ask: Callable[[PeerIdentity], bool],
     ) -> None:
-        self._clients = clients
-        self._may_ask = may_ask
+        self._list_clients = clients
+        self._is_authorized = may_ask
 
     def register(self, server: grpc.aio.Server) -> None:
         """Register the service. Call this before the server starts."""
@@ -63,20 +63,20 @@ class ClientStatusService:
     async def FetchClientStatus(self, request: _Untyped, context: _Untyped) -> _Untyped:  # noqa: N802 - gRPC's
         """Return the clients that match any node matcher, or all clients if the request has no matcher."""
         peer = PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context))
-        if not self._may_ask(peer):
+        if not self._is_authorized(peer):
             reason = (
                 f"{', '.join(peer.spiffe_ids) or 'an anonymous peer'} is not allowed to read client status"
             )
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, reason)
         try:
-            wanted = [_by_name(matcher) for matcher in request.node_matchers]
+            predicates = [_node_id_predicate(matcher) for matcher in request.node_matchers]
         except ValueError as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         return csds_pb2.ClientStatusResponse(
             config=[
-                _config(node_id, rows, bare=request.exclude_resource_contents)
-                for node_id, rows in self._clients()
-                if not wanted or any(means(node_id) for means in wanted)
+                _client_config(node_id, rows, bare=request.exclude_resource_contents)
+                for node_id, rows in self._list_clients()
+                if not predicates or any(matches(node_id) for matches in predicates)
             ]
         )
 
@@ -86,7 +86,7 @@ class ClientStatusService:
             await context.write(await self.FetchClientStatus(request, context))
 
 
-def _by_name(matcher: _Untyped) -> Callable[[str], bool]:
+def _node_id_predicate(matcher: _Untyped) -> Callable[[str], bool]:
     """Convert a NodeMatcher to a predicate. Raises ValueError unless it is a plain match on the node ID."""
     kind = matcher.node_id.WhichOneof("match_pattern")
     tests: Mapping[str | None, Callable[[str, str], bool]] = {
@@ -104,7 +104,7 @@ def _by_name(matcher: _Untyped) -> Callable[[str], bool]:
     return lambda node_id: bool(test(fold(node_id), text))
 
 
-def _config(node_id: str, rows: Iterable[ResourceStatus], *, bare: bool) -> _Untyped:
+def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, bare: bool) -> _Untyped:
     config = csds_pb2.ClientConfig()
     config.node.id = node_id
     for row in rows:
@@ -124,10 +124,10 @@ def _config(node_id: str, rows: Iterable[ResourceStatus], *, bare: bool) -> _Unt
 
 
 def read_rows(config: _Untyped) -> Iterator[ResourceStatus]:
-    """Convert a ClientConfig back to rows. This is the inverse of `_config`."""
+    """Convert a ClientConfig back to rows. This is the inverse of `_client_config`."""
     states = {status: state for state, status in _CONFIG_STATUS.items() if state != ABSENT}
     for entry in config.generic_xds_configs:
-        absent = entry.client_status == shared.DOES_NOT_EXIST
+        absent = entry.client_status == config_dump_shared_pb2.DOES_NOT_EXIST
         has_error = entry.HasField("error_state")
         yield ResourceStatus(
             type_url=entry.type_url,
@@ -152,14 +152,14 @@ async def fetch_rows(agent: str, identity: IdentityFiles, node_id: str) -> list[
         request = csds_pb2.ClientStatusRequest()
         request.node_matchers.add().node_id.exact = node_id
         try:
-            answer = await stub.FetchClientStatus(request, timeout=_ANSWER_S)
+            response = await stub.FetchClientStatus(request, timeout=_REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            remedy = (
+            hint = (
                 "check that this is the agent's xds.listen address and that the identity belongs "
                 "to its cluster's trust domain"
             )
-            raise StatusUnreachable(f"{agent}: {error.code().name}: {error.details()}; {remedy}") from error
-    for config in answer.config:
+            raise StatusUnreachable(f"{agent}: {error.code().name}: {error.details()}; {hint}") from error
+    for config in response.config:
         if config.node.id == node_id:
             return list(read_rows(config))
     return None

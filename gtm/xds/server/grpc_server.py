@@ -58,7 +58,7 @@ _OPTIONS = (
 _BUCKETS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 5, 15)
 ACK_TIMEOUT_S = 15.0
 """The ACK timeout. It equals Envoy's resource fetch timeout, which can delay the ACK of a warming cluster."""
-_STOP_S = 5.0
+_STOP_TIMEOUT_S = 5.0
 """How long `stop` waits for cancelled streams to unwind."""
 
 
@@ -82,38 +82,42 @@ _SERVICES = {
 def discovery_handlers(serve: Serve) -> Iterator[grpc.GenericRpcHandler]:
     """Yield the handlers of all discovery services. Register them before the server starts."""
     yield _service(_AGGREGATED, "AggregatedResources", partial(_stream, serve, ""))
-    for type_url, (service, noun) in _SERVICES.items():
-        yield _service(service, noun, partial(_stream, serve, type_url))
+    for type_url, (service, method_suffix) in _SERVICES.items():
+        yield _service(service, method_suffix, partial(_stream, serve, type_url))
 
 
 async def _stream(serve: Serve, only: str, variant: Variant, _requests: Any, context: Any) -> None:
     await serve(context, variant, only)
 
 
-def _service(name: str, noun: str, behave: Callable[..., Awaitable[None]]) -> grpc.GenericRpcHandler:
-    whole = grpc.stream_stream_rpc_method_handler(
-        partial(behave, Variant.SOTW),
+def _service(
+    name: str, method_suffix: str, handler: Callable[..., Awaitable[None]]
+) -> grpc.GenericRpcHandler:
+    sotw = grpc.stream_stream_rpc_method_handler(
+        partial(handler, Variant.SOTW),
         request_deserializer=partial(parse_request, discovery_pb2.DiscoveryRequest),
     )
     delta = grpc.stream_stream_rpc_method_handler(
-        partial(behave, Variant.DELTA),
+        partial(handler, Variant.DELTA),
         request_deserializer=partial(parse_request, discovery_pb2.DeltaDiscoveryRequest),
     )
-    return grpc.method_handlers_generic_handler(name, {f"Stream{noun}": whole, f"Delta{noun}": delta})
+    return grpc.method_handlers_generic_handler(
+        name, {f"Stream{method_suffix}": sotw, f"Delta{method_suffix}": delta}
+    )
 
 
 class XdsServer:
-    """Serves the views on `board` over xDS.
+    """Serves the views in `snapshots` over xDS.
 
-    - `identify` returns a peer's view name, or raises PermissionError with the reason.
+    - `view_for_peer` returns a peer's view name, or raises PermissionError with the reason.
     - `on_status(view, node_id, status)` is called when a client connects, disconnects, ACKs or NACKs.
-    - `serving(view, client_position)` returns the position to serve, or None to make the stream wait. It is
-      called again after each publication.
+    - `position_to_serve(view, client_position)` returns None to make the stream wait. It is called again
+    after each publication.
     - `max_connection_age_s` rebalances clients across replicas. gRPC adds up to 10% of jitter either way.
     - `admission` limits the rate of new streams.
-    - `patience_s` is the ACK timeout, after which a response is resent once.
-    - Each function in `beside` registers another gRPC service on the same listener.
-    - `name` is sent to clients. Envoy shows it as `control_plane.identifier`.
+    - After `ack_timeout_s` without an ACK, a response is resent once.
+    - Each function in `extra_services` registers another gRPC service on the same listener.
+    - `control_plane_id` is sent to clients. Envoy shows it as `control_plane.identifier`.
     - `authenticate` returns a peer's identity from its request headers, instead of its certificate. It raises
       PermissionError to reject the peer, or ConnectionAbortedError if it cannot decide now.
     - `push_assignments` serves agents with an `AssignmentStream`, which is cheaper and reports no status.
@@ -126,7 +130,9 @@ class XdsServer:
         identify: Callable[[PeerIdentity, NodeInfo], str],
         on_status: Callable[[str, str, ClientStatus], None] | None = None,
         registry: CollectorRegistry,
-        serving: Callable[[str, Position | None], Position | None] = lambda _view, _held: Position(0, 0),
+        serving: Callable[[str, Position | None], Position | None] = lambda _view, _client_position: Position(
+            0, 0
+        ),
         max_connection_age_s: float | None = None,
         admission: AdmissionRate | None = None,
         patience_s: float = ACK_TIMEOUT_S,
@@ -136,26 +142,26 @@ class XdsServer:
         push_assignments: bool = False,
     ) -> None:
         self._push_assignments = push_assignments
-        self._agents: set[AssignmentStream] = set()
+        self._agent_streams: set[AssignmentStream] = set()
         self._authenticate = authenticate
-        self._board = board
-        self._beside = tuple(beside)
-        self._identify = identify
+        self._snapshots = board
+        self._extra_services = tuple(beside)
+        self._view_for_peer = identify
         self._on_status = on_status
-        self._serving = serving
+        self._position_to_serve = serving
         self._admission = admission or AdmissionRate()
-        self._patience_s = patience_s
-        self._booked_until_s = 0.0
+        self._ack_timeout_s = patience_s
+        self._reserved_until_s = 0.0
         self._options = list(_OPTIONS)
         if max_connection_age_s is not None:
             self._options.append(("grpc.max_connection_age_ms", int(max_connection_age_s * 1000)))
             self._options.append(("grpc.max_connection_age_grace_ms", 5_000))
         self._server: _Untyped = None
         self._streams: dict[tuple[str, str], dict[XdsStream, str]] = {}
-        self._open: set[asyncio.Task[None]] = set()
-        self._numbers = itertools.count(1)
+        self._stream_tasks: set[asyncio.Task[None]] = set()
+        self._stream_numbers = itertools.count(1)
         self._metrics = _Metrics(registry)
-        self._renderings = XdsResponseCache(self._metrics.serialised.inc, name)
+        self._response_cache = XdsResponseCache(self._metrics.serialised.inc, name)
 
     async def start(self, listen: str, credentials: grpc.ServerCredentials | None) -> int:
         """Listen on `host:port` (0 = any port) or `unix:/path`. Return the port, or 1 for a Unix socket.
@@ -164,7 +170,7 @@ class XdsServer:
         """
         server = grpc.aio.server(options=self._options)
         server.add_generic_rpc_handlers(tuple(discovery_handlers(self._serve)))
-        for register in self._beside:
+        for register in self._extra_services:
             register(server)
         try:
             if credentials is None:
@@ -183,12 +189,12 @@ class XdsServer:
         if self._server is not None:
             await self._server.stop(None)
             self._server = None
-        if self._open:
-            await asyncio.wait(self._open, timeout=_STOP_S)
+        if self._stream_tasks:
+            await asyncio.wait(self._stream_tasks, timeout=_STOP_TIMEOUT_S)
 
     def disconnect_clients(self, reason: str) -> None:
         """End all streams with UNAVAILABLE, so that clients try another server. New streams are accepted."""
-        for agent in self._agents:
+        for agent in self._agent_streams:
             agent.end(reason)
         for streams in self._streams.values():
             for stream in streams:
@@ -203,26 +209,30 @@ class XdsServer:
     def clients(self) -> Iterator[tuple[str, list[ResourceStatus]]]:
         """Yield the node ID and resource status of each connected client, from its newest streams."""
         for (view_name, node_id), streams in self._streams.items():
-            view, _ = self._board.view(view_name)
+            snapshot, _ = self._snapshots.view(view_name)
             yield (
                 node_id,
-                [row for stream in _newest_streams(streams) for row in resource_statuses(stream.state, view)],
+                [
+                    row
+                    for stream in _newest_streams(streams)
+                    for row in resource_statuses(stream.state, snapshot)
+                ],
             )
 
     async def _serve(self, context: _Untyped, variant: Variant, only: str) -> None:
-        first = await context.read()
-        if first is grpc.aio.EOF:
+        first_request = await context.read()
+        if first_request is grpc.aio.EOF:
             return
         try:
-            node = read_node(first.node)
-            view = self._identify(await self._peer(context), node)
+            node = read_node(first_request.node)
+            view = self._view_for_peer(await self._peer(context), node)
             await self._admit(context)
             if self._push_assignments and PUSH_FEATURE in node.features and variant is Variant.DELTA:
-                await self._push(context, view, node, first)
+                await self._push(context, view, node, first_request)
             else:
-                await self._stream(context, variant, only, view, node, first)
+                await self._stream(context, variant, only, view, node, first_request)
         except PermissionError as error:
-            _log.warning("xds client refused", node=first.node.id, reason=str(error))
+            _log.warning("xds client refused", node=first_request.node.id, reason=str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         except WireError as error:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
@@ -237,7 +247,7 @@ class XdsServer:
     async def _admit(self, context: _Untyped) -> None:
         """Wait for the rate limiter to admit the stream. Abort the stream if the wait would be too long."""
         now_s = time.monotonic()
-        self._booked_until_s, wait_s = self._admission.admit(self._booked_until_s, now_s)
+        self._reserved_until_s, wait_s = self._admission.admit(self._reserved_until_s, now_s)
         if wait_s is None:
             self._metrics.admissions.labels("refused").inc()
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many new streams at once")
@@ -247,81 +257,89 @@ class XdsServer:
         else:
             self._metrics.admissions.labels("at_once").inc()
 
-    def _note_nack(self, view: str, node: NodeInfo, refusal: NackDetails, type_url: str) -> None:
+    def _record_nack(self, view: str, node: NodeInfo, nack: NackDetails, type_url: str) -> None:
         self._metrics.nacks.labels(_label(type_url)).inc()
-        _log.warning("xds response refused", view=view, node=node.id, type=type_url, reason=refusal.message)
+        _log.warning("xds response refused", view=view, node=node.id, type=type_url, reason=nack.message)
 
-    async def _push(self, context: _Untyped, view: str, node: NodeInfo, first: _Untyped) -> None:
+    async def _push(self, context: _Untyped, view: str, node: NodeInfo, first_request: _Untyped) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        watch = self._board.watch(view)
+        watch = self._snapshots.watch(view)
         stream = AssignmentStream(
             context,
-            self._board,
+            self._snapshots,
             watch,
-            serving=lambda: self._serving(view, node.position),
-            on_refusal=partial(self._note_nack, view, node),
+            serving=lambda: self._position_to_serve(view, node.position),
+            on_refusal=partial(self._record_nack, view, node),
             on_sent=self._metrics.sent,
             on_answer=self._metrics.answered,
-            renderings=self._renderings,
+            renderings=self._response_cache,
         )
-        self._open.add(task)
-        self._agents.add(stream)
+        self._stream_tasks.add(task)
+        self._agent_streams.add(stream)
         try:
             with self._metrics.streams.labels(Variant.DELTA.value).track_inprogress():
-                await stream.run(first)
+                await stream.run(first_request)
         finally:
-            self._board.release(watch)
-            self._agents.discard(stream)
-            self._open.discard(task)
+            self._snapshots.release(watch)
+            self._agent_streams.discard(stream)
+            self._stream_tasks.discard(task)
 
     async def _stream(
-        self, context: _Untyped, variant: Variant, only: str, view: str, node: NodeInfo, first: _Untyped
+        self,
+        context: _Untyped,
+        variant: Variant,
+        only: str,
+        view: str,
+        node: NodeInfo,
+        first_request: _Untyped,
     ) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        watch = self._board.watch(view)
+        watch = self._snapshots.watch(view)
         streams = self._streams.setdefault((view, node.id), {})
 
         def report() -> None:
-            if self._on_status is not None and stream in (speakers := _newest_streams(streams)):
-                self._on_status(view, node.id, merge_statuses(one.status for one in speakers))
+            if self._on_status is not None and stream in (newest := _newest_streams(streams)):
+                self._on_status(
+                    view, node.id, merge_statuses(newest_stream.status for newest_stream in newest)
+                )
 
         stream = XdsStream(
             context,
             variant,
-            self._board,
+            self._snapshots,
             watch,
-            name=f"{secrets.token_hex(3)}-{next(self._numbers)}",
+            name=f"{secrets.token_hex(3)}-{next(self._stream_numbers)}",
             node=node,
             only=only,
-            serving=lambda: self._serving(view, node.position),
+            serving=lambda: self._position_to_serve(view, node.position),
             on_status=report,
-            on_refusal=partial(self._note_nack, view, node),
+            on_refusal=partial(self._record_nack, view, node),
             on_sent=self._metrics.sent,
             on_answer=self._metrics.answered,
             on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_label(type_url)).inc(),
             on_silence=lambda type_url: self._metrics.unanswered.labels(_label(type_url)).inc(),
-            renderings=self._renderings,
-            patience_s=self._patience_s,
+            renderings=self._response_cache,
+            patience_s=self._ack_timeout_s,
         )
-        self._open.add(task)
+        self._stream_tasks.add(task)
         streams[stream] = only
         self._metrics.streams.labels(variant.value).inc()
         report()
         try:
-            await stream.run(first)
+            await stream.run(first_request)
         finally:
-            self._board.release(watch)
+            self._snapshots.release(watch)
             self._metrics.streams.labels(variant.value).dec()
-            spoke = stream in _newest_streams(streams)
+            was_newest = stream in _newest_streams(streams)
             del streams[stream]
-            if spoke and self._on_status is not None:
-                left = [one.status for one in _newest_streams(streams)]
+            if was_newest and self._on_status is not None:
+                remaining = [newest_stream.status for newest_stream in _newest_streams(streams)]
                 self._on_status(
-                    view, node.id, merge_statuses(left or [replace(stream.status, connected=False)])
+                    view, node.id, merge_statuses(remaining or [replace(stream.status, connected=False)])
                 )
             if not streams and self._streams.get((view, node.id)) is streams:
                 del self._streams[view, node.id]
-            self._open.discard(task)
+            self._stream_tasks.discard(task)
 
 
 def _newest_streams(streams: Mapping[XdsStream, str]) -> list[XdsStream]:
@@ -330,8 +348,8 @@ def _newest_streams(streams: Mapping[XdsStream, str]) -> list[XdsStream]:
     A client briefly has two streams during a reconnect or hot restart. If the newer stream ends first, the
     older one determines the client's status again.
     """
-    newest = {only: stream for stream, only in streams.items()}
-    return [stream for stream, only in streams.items() if newest[only] is stream]
+    newest = {type_url: stream for stream, type_url in streams.items()}
+    return [stream for stream, type_url in streams.items() if newest[type_url] is stream]
 
 
 class _Metrics:
@@ -383,19 +401,19 @@ class _Metrics:
         self._of_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
 
     def sent(self, response: XdsResponse, age_s: float) -> None:
-        responses, latency, _ = self._of(response.type_url)
+        responses, latency, _ = self._for_type(response.type_url)
         responses.inc()
         latency.observe(age_s)
 
     def answered(self, type_url: str, lag_s: float) -> None:
-        self._of(type_url)[2].observe(lag_s)
+        self._for_type(type_url)[2].observe(lag_s)
 
-    def _of(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
+    def _for_type(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""
         label = _label(type_url)
         if label not in self._of_type:
-            latency, answers = self.latency.labels(label), self.answers.labels(label)
-            self._of_type[label] = self.responses.labels(label), latency, answers
+            latency, ack_latency = self.latency.labels(label), self.answers.labels(label)
+            self._of_type[label] = self.responses.labels(label), latency, ack_latency
         return self._of_type[label]
 
 

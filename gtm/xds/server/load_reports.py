@@ -54,8 +54,8 @@ _CLUSTER_TAG = "envoy.cluster_name"
 _COUNTER = "|egress.upstream_rq_completed"
 """The suffix of the counter's name, which starts with the Envoy cluster."""
 _VIRTUAL_HOST_TAG, _VIRTUAL_CLUSTER_TAG = "envoy.virtual_host", "envoy.virtual_cluster"
-_SIDE_TAG = "envoy.http_conn_manager_prefix"
-_SIDES = {
+_LISTENER_TAG = "envoy.http_conn_manager_prefix"
+_LISTENER_STATS = {
     "gtm.side.connections": "downstream_cx_active",
     "gtm.side.streams": "downstream_rq_active",
     "gtm.side.requests": "downstream_rq_completed",
@@ -94,7 +94,7 @@ _SCOPES: str = metrics_pb2.ResourceMetrics.DESCRIPTOR.fields_by_number[2].name
 _SERVICE = "opentelemetry.proto.collector.metrics.v1.MetricsService"
 _TYPES = "type.googleapis.com/envoy"
 _SINK = f"{_TYPES}.extensions.stat_sinks.open_telemetry.v3.SinkConfig"
-_SHORTEST_S = 0.001
+_MIN_INTERVAL_S = 0.001
 
 _Untyped = Any
 """Generated messages and grpc.aio contexts, which have no type annotations."""
@@ -104,10 +104,10 @@ Json = dict[str, object]
 class AttemptCounts(NamedTuple):
     """The attempts of one class of callers at an Envoy cluster's local endpoints, in one interval.
 
-    `latency` has the attempts that ended without a failure, and `failed` counts those that failed or got a
-    4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count in `waiting` each time that
-    they enter a latency bucket, from `UNANSWERED_BUCKET` on. `answered_late` counts those that then
-    succeeded, and `late_errors` those that then failed. `errors` and `statuses` cover all attempts.
+    The latency buckets have the attempts that ended without a failure, and `failed` counts those that failed
+    or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those count as waiting each time
+    that they enter a latency bucket, from `UNANSWERED_BUCKET` on. `answered_late` counts those that then
+    succeeded, and `late_errors` those that then failed. `errors` and the status counts cover all attempts.
     """
 
     service: ServiceKey
@@ -127,9 +127,9 @@ class GatewayLoad:
     """One load report: the offered requests per second over `interval_s`, for each service.
 
     Every service that has ever had a request is listed, even at rate 0. If there is none, `interval_s` is 0.
-    `clients_per_second` is the public listener's part, by service and client locality. `sides` is the traffic
-    of each listener. Both are empty if the gateway's configuration lacks those statistics. `ejected` counts
-    the ejected endpoints and peer gateways of each service. `attempts` cover the last `attempts_s`.
+    `clients_per_second` is the public listener's part, by service and client locality. It and the traffic of
+    each listener are empty if the gateway's configuration lacks those statistics. The ejected hosts of a
+    service include both endpoints and peer gateways.
     """
 
     interval_s: float
@@ -142,7 +142,7 @@ class GatewayLoad:
 
 
 def render_sink(*, node_id: str, upstream: str, interval_s: float = INTERVAL_S) -> Json:
-    """Return the bootstrap fields that make a gateway report its load to the Envoy cluster `upstream`."""
+    """Return the bootstrap fields that make a gateway report its load to an Envoy cluster."""
     sink = {
         "@type": _SINK,
         "grpc_service": {"envoy_grpc": {"cluster_name": upstream}},
@@ -170,7 +170,7 @@ def render_sink(*, node_id: str, upstream: str, interval_s: float = INTERVAL_S) 
                     _conversion_rule(_LIVE, exact="server.live"),
                     *(
                         _conversion_rule(metric, safe_regex=_listener_stat_regex(name))
-                        for metric, name in _SIDES.items()
+                        for metric, name in _LISTENER_STATS.items()
                     ),
                 ]
             },
@@ -187,9 +187,9 @@ def _listener_stat_regex(statistic: str) -> Json:
     return {"google_re2": {}, "regex": f"http[.]({'|'.join(ListenerName)})[.]{statistic}"}
 
 
-def _conversion_rule(metric: str, **counter: object) -> Json:
+def _conversion_rule(metric: str, **value_match: object) -> Json:
     name = {"@type": f"{_TYPES}.extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
-    predicate = {"input": {"name": "name", "typed_config": name}, "value_match": counter}
+    predicate = {"input": {"name": "name", "typed_config": name}, "value_match": value_match}
     return {
         "predicate": {"single_predicate": predicate},
         "on_match": _action("ConversionAction", metric_name=metric),
@@ -208,13 +208,13 @@ def read_load(message: _Untyped) -> GatewayLoad:
     for metric, point in _points(message, (_OFFERED, _CLIENTS)):
         tags = {tag.key: tag.value.string_value for tag in point.attributes}
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
-        if interval_s < _SHORTEST_S:
+        if interval_s < _MIN_INTERVAL_S:
             continue
         rate = max(0, point.as_int) / interval_s
         if metric == _CLIENTS:
-            asked = _service_and_locality(tags)
-            if asked is not None:
-                clients[asked] = clients.get(asked, 0.0) + rate
+            client_key = _service_and_locality(tags)
+            if client_key is not None:
+                clients[client_key] = clients.get(client_key, 0.0) + rate
             continue
         service = names.egress_service(tags.get(_CLUSTER_TAG, ""))
         if service is not None and not names.is_service_entry_host(service):
@@ -309,41 +309,41 @@ def _read_attempts(message: _Untyped) -> tuple[list[AttemptCounts], float]:
 
 def _read_ejected(message: _Untyped) -> dict[str, int]:
     """Count ejected hosts by service. Its Envoy clusters share endpoints, so the highest count is used."""
-    found: dict[str, int] = {}
+    ejected: dict[str, int] = {}
     for metric, point in _points(message, _OUTLIERS):
         cluster = next((tag.value.string_value for tag in point.attributes if tag.key == _CLUSTER_TAG), "")
         if point.as_int > 0 and names.is_service_virtual_host(cluster):
             service = cluster.partition("|")[0].partition("@")[0]
-            found[service] = max(found.get(service, 0), point.as_int if metric == _EJECTED else 1)
-    return found
+            ejected[service] = max(ejected.get(service, 0), point.as_int if metric == _EJECTED else 1)
+    return ejected
 
 
-def _read_listener_traffic(message: _Untyped, asked_by_clients: float | None) -> dict[str, SideTraffic]:
+def _read_listener_traffic(message: _Untyped, client_rate: float | None) -> dict[str, SideTraffic]:
     """Return the traffic of each listener.
 
-    If `asked_by_clients` is known, it replaces the public request rate, which includes stray internet
+    If `client_rate` is known, it replaces the public request rate, which includes stray internet
     traffic.
     """
-    found: dict[str, dict[str, float]] = {}
-    for metric, point in _points(message, _SIDES):
-        side = next((tag.value.string_value for tag in point.attributes if tag.key == _SIDE_TAG), "")
+    values_by_listener: dict[str, dict[str, float]] = {}
+    for metric, point in _points(message, _LISTENER_STATS):
+        listener = next((tag.value.string_value for tag in point.attributes if tag.key == _LISTENER_TAG), "")
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
-        per_s = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _SHORTEST_S)
-        found.setdefault(side, {})[metric] = max(0, point.as_int) * per_s
-    sides = {
-        side: SideTraffic(
+        scale = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _MIN_INTERVAL_S)
+        values_by_listener.setdefault(listener, {})[metric] = max(0, point.as_int) * scale
+    traffic = {
+        listener: SideTraffic(
             connections=round(values.get("gtm.side.connections", 0)),
             streams=round(values.get("gtm.side.streams", 0)),
             requests_per_second=round(values.get("gtm.side.requests", 0.0), 2),
         )
-        for side, values in sorted(found.items())
-        if side in set(ListenerName)
+        for listener, values in sorted(values_by_listener.items())
+        if listener in set(ListenerName)
     }
-    public = sides.get(ListenerName.PUBLIC)
-    if public is not None and asked_by_clients is not None:
-        asked = round(asked_by_clients, 2)
-        sides[ListenerName.PUBLIC] = msgspec.structs.replace(public, requests_per_second=asked)
-    return sides
+    public = traffic.get(ListenerName.PUBLIC)
+    if public is not None and client_rate is not None:
+        rate = round(client_rate, 2)
+        traffic[ListenerName.PUBLIC] = msgspec.structs.replace(public, requests_per_second=rate)
+    return traffic
 
 
 def _service_and_locality(tags: Mapping[str, str]) -> tuple[ServiceKey, str] | None:
@@ -354,16 +354,16 @@ def _service_and_locality(tags: Mapping[str, str]) -> tuple[ServiceKey, str] | N
         return None
 
 
-def _points(message: _Untyped, wanted: Collection[str]) -> list[tuple[str, _Untyped]]:
-    """Return the data points of the `wanted` metrics, each with its metric name."""
-    return [
-        (metric.name, point)
-        for resource in message.resource_metrics
-        for scope in getattr(resource, _SCOPES)
-        for metric in scope.metrics
-        if metric.name in wanted
-        for point in (*metric.sum.data_points, *metric.gauge.data_points, *metric.histogram.data_points)
-    ]
+def _points(message: _Untyped, metric_names: Collection[str]) -> list[tuple[str, _Untyped]]:
+    """Return the data points of the `metric_names` metrics, each with its metric name."""
+    points: list[tuple[str, _Untyped]] = []
+    for resource in message.resource_metrics:
+        for scope in getattr(resource, _SCOPES):
+            for metric in scope.metrics:
+                if metric.name in metric_names:
+                    for data in (metric.sum, metric.gauge, metric.histogram):
+                        points += [(metric.name, point) for point in data.data_points]
+    return points
 
 
 def _reporter(message: _Untyped) -> str:
@@ -377,8 +377,8 @@ def _reporter(message: _Untyped) -> str:
 class LoadReportService:
     """The gRPC service that receives load reports.
 
-    `identify` returns a peer's gateway name or raises PermissionError, as for xDS. `on_load(gateway, load)`
-    is called for each report. A gateway that sends no reports is not reported as idle.
+    `identify_gateway` returns a peer's gateway name or raises PermissionError, as for xDS.
+    `on_load(gateway, load)` is called for each report. A gateway that sends none is not reported as idle.
     """
 
     def __init__(

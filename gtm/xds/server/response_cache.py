@@ -18,12 +18,12 @@ _Key = tuple[Variant, str, str, tuple[Resource, ...], tuple[str, ...], bool, boo
 
 
 class XdsResponseCache:
-    """The response cache for all streams of one server. `server` is the control plane identifier."""
+    """The response cache for all streams of one server."""
 
     def __init__(self, on_serialised: Callable[[], None] = lambda: None, server: str = "") -> None:
-        self._server = server
-        self._kept: OrderedDict[_Key, bytes] = OrderedDict()
-        self._size = 0
+        self._control_plane_id = server
+        self._entries: OrderedDict[_Key, bytes] = OrderedDict()
+        self._size_bytes = 0
         self._on_serialised = on_serialised
 
     def render(self, response: XdsResponse, variant: Variant, *, with_ttl: bool) -> bytes:
@@ -37,20 +37,20 @@ class XdsResponseCache:
             response.heartbeat,
             with_ttl,
         )
-        content = self._kept.get(key)
+        content = self._entries.get(key)
         if content is None:
-            content = render_content(response, variant, self._server, with_ttl=with_ttl)
+            content = render_content(response, variant, self._control_plane_id, with_ttl=with_ttl)
             self._on_serialised()
-            self._keep(key, content)
+            self._store(key, content)
         else:
-            self._kept.move_to_end(key)
+            self._entries.move_to_end(key)
         return content + render_nonce(response.nonce, variant) if response.nonce else content
 
-    def _keep(self, key: _Key, content: bytes) -> None:
+    def _store(self, key: _Key, content: bytes) -> None:
         if len(content) > MAX_CACHED_BYTES:
             return
-        self._kept[key] = content
-        self._size += len(content)
-        while len(self._kept) > MAX_CACHED_RESPONSES or self._size > MAX_CACHED_BYTES:
-            _, dropped = self._kept.popitem(last=False)
-            self._size -= len(dropped)
+        self._entries[key] = content
+        self._size_bytes += len(content)
+        while len(self._entries) > MAX_CACHED_RESPONSES or self._size_bytes > MAX_CACHED_BYTES:
+            _, dropped = self._entries.popitem(last=False)
+            self._size_bytes -= len(dropped)

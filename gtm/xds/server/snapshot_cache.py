@@ -15,17 +15,17 @@ from gtm.xds.resource import XdsSnapshot, changed_resources, removed_names
 
 @dataclass(slots=True)
 class _CacheEntry:
-    """`view` is built on first use, because agents' streams need none. It is the index of `indexed`."""
+    """The `index` of `indexed_snapshot` is built on first use, because agents' streams need none."""
 
     snapshot: XdsSnapshot
     changed_at_s: float
-    view: IndexedSnapshot | None = None
-    indexed: XdsSnapshot | None = None
+    index: IndexedSnapshot | None = None
+    indexed_snapshot: XdsSnapshot | None = None
 
 
-def _differs(before: XdsSnapshot, now: XdsSnapshot) -> bool:
-    for type_url in {**before.resources, **now.resources}:
-        old, new = before.resources.get(type_url), now.resources.get(type_url)
+def _differs(old_snapshot: XdsSnapshot, new_snapshot: XdsSnapshot) -> bool:
+    for type_url in {**old_snapshot.resources, **new_snapshot.resources}:
+        old, new = old_snapshot.resources.get(type_url), new_snapshot.resources.get(type_url)
         if old is not new and (
             changed_resources(old or {}, new or {}) or removed_names(old or {}, new or {})
         ):
@@ -48,9 +48,9 @@ class SnapshotCache:
     """The latest snapshot and the watches of each view, by view name."""
 
     def __init__(self) -> None:
-        self._posted: dict[str, _CacheEntry] = {}
+        self._entries: dict[str, _CacheEntry] = {}
         self._watches: dict[str, set[SnapshotWatch]] = {}
-        self._holding_back: set[SnapshotWatch] = set()
+        self._pending_watches: set[SnapshotWatch] = set()
         self.on_watch: Callable[[str], None] = lambda _view: None
         """Called with the view of each new watch, so that a publisher can build views on demand."""
 
@@ -59,65 +59,67 @@ class SnapshotCache:
 
         `wake_others` also wakes the unserved streams of other views, in case they depend on this one.
         """
-        posted = self._posted.get(view)
-        changed = posted is None or _differs(posted.snapshot, snapshot)
-        if posted is None:
-            posted = self._posted[view] = _CacheEntry(snapshot, 0.0)
-        posted.snapshot = snapshot
+        entry = self._entries.get(view)
+        changed = entry is None or _differs(entry.snapshot, snapshot)
+        if entry is None:
+            entry = self._entries[view] = _CacheEntry(snapshot, 0.0)
+        entry.snapshot = snapshot
         if changed:
-            posted.changed_at_s = time.monotonic()
+            entry.changed_at_s = time.monotonic()
             for watch in self._watches.get(view, ()):
                 watch.wake.set()
         self.ask_again(None if wake_others else view)
 
     def withdraw(self, view: str) -> None:
         """Remove a view. Its streams end, and new streams wait until the view is published again."""
-        if self._posted.pop(view, None) is not None:
+        if self._entries.pop(view, None) is not None:
             for watch in self._watches.get(view, ()):
                 watch.wake.set()
 
     def ask_again(self, view: str | None = None) -> None:
         """Wake one view's unserved streams, or all. They can become servable without a snapshot change."""
-        for watch in self._holding_back if view is None else self._watches.get(view, ()):
-            if watch in self._holding_back:
+        watches = self._pending_watches if view is None else self._watches.get(view, ())
+        for watch in watches:
+            if watch in self._pending_watches:
                 watch.wake.set()
 
     def get(self, view: str) -> XdsSnapshot | None:
-        posted = self._posted.get(view)
-        return posted.snapshot if posted else None
+        entry = self._entries.get(view)
+        return entry.snapshot if entry else None
 
     def view(self, view: str) -> tuple[IndexedSnapshot | None, float]:
         """Return the latest indexed snapshot and the monotonic time of its last change, in seconds."""
-        posted = self._posted.get(view)
-        if posted is None:
+        entry = self._entries.get(view)
+        if entry is None:
             return None, 0.0
-        if posted.indexed is not posted.snapshot:
-            posted.view, posted.indexed = index_snapshot(posted.view, posted.snapshot), posted.snapshot
-        return posted.view, posted.changed_at_s
+        if entry.indexed_snapshot is not entry.snapshot:
+            entry.index = index_snapshot(entry.index, entry.snapshot)
+            entry.indexed_snapshot = entry.snapshot
+        return entry.index, entry.changed_at_s
 
     def changed_at_s(self, view: str) -> float:
         """Return the monotonic time of a published view's last change."""
-        return self._posted[view].changed_at_s
+        return self._entries[view].changed_at_s
 
     def watch(self, view: str) -> SnapshotWatch:
         """Create a watch, which is pending until `accept` is called."""
         watch = SnapshotWatch(view)
         self._watches.setdefault(view, set()).add(watch)
-        self._holding_back.add(watch)
+        self._pending_watches.add(watch)
         self.on_watch(view)
         return watch
 
     def accept(self, watch: SnapshotWatch) -> None:
         """Mark the stream as served. From then on, only changes to its own view wake it."""
         watch.holding_back = False
-        self._holding_back.discard(watch)
+        self._pending_watches.discard(watch)
 
     def release(self, watch: SnapshotWatch) -> None:
         """Stop watching."""
-        self._holding_back.discard(watch)
-        watching = self._watches.get(watch.view_name, set())
-        watching.discard(watch)
-        if not watching:
+        self._pending_watches.discard(watch)
+        watches = self._watches.get(watch.view_name, set())
+        watches.discard(watch)
+        if not watches:
             self._watches.pop(watch.view_name, None)
 
     def is_watched(self, view: str) -> bool:
@@ -126,4 +128,4 @@ class SnapshotCache:
 
     @property
     def watching(self) -> int:
-        return sum(len(watching) for watching in self._watches.values())
+        return sum(len(watches) for watches in self._watches.values())

@@ -34,7 +34,7 @@ and barely delays clients that never ACK."""
 
 
 class XdsStream:
-    """Serves one stream: ADS, or the single type `only`.
+    """Serves one stream: ADS, or a single type if `stream_type_url` is set.
 
     `run` returns when the client has finished, and raises WireError for an invalid request.
     """
@@ -61,29 +61,29 @@ class XdsStream:
     ) -> None:
         self._context = context
         self._variant = variant
-        self._board = board
+        self._snapshots = board
         self._watch = watch
         self._name = name
-        self._only = only
-        self._serving = serving
+        self._stream_type_url = only
+        self._position_to_serve = serving
         self._on_status = on_status
-        self._on_refusal = on_refusal
+        self._on_nack = on_refusal
         self._on_sent = on_sent
-        self._on_answer = on_answer
+        self._on_ack_or_nack = on_answer
         self._on_heartbeat = on_heartbeat
-        self._on_silence = on_silence
-        self._renderings = renderings
-        self._patience_s = patience_s
+        self._on_ack_timeout = on_silence
+        self._response_cache = renderings
+        self._ack_timeout_s = patience_s
         self._with_ttl = node.understands_ttl(variant)
-        self._joins = variant is Variant.DELTA and JOINED_FEATURE in node.features
+        self._joins_marker = variant is Variant.DELTA and JOINED_FEATURE in node.features
         self._renew_at_s: float | None = None
         self._written_at_s: dict[str, float] = {}
-        self._gave_up_at_s: dict[str, float] = {}
-        self._asked_at_s: dict[str, float] = {}
+        self._timed_out_at_s: dict[str, float] = {}
+        self._requested_at_s: dict[str, float] = {}
         self._state = StreamState(variant=variant, dialect=node.dialect)
-        self._sent = 0
-        self._ended = ""
-        self._reported: StreamState | None = None
+        self._response_count = 0
+        self._end_reason = ""
+        self._reported_state: StreamState | None = None
 
     @property
     def state(self) -> StreamState:
@@ -92,12 +92,12 @@ class XdsStream:
 
     @property
     def status(self) -> ClientStatus:
-        view, _ = self._board.view(self._watch.view_name)
-        return stream_client_status(self._state, view, connected=True)
+        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        return stream_client_status(self._state, snapshot, connected=True)
 
     def end(self, reason: str) -> None:
         """Make `run` raise ConnectionAbortedError with this reason."""
-        self._ended = reason
+        self._end_reason = reason
         self._watch.wake.set()
 
     async def run(self, first: Any) -> None:
@@ -111,19 +111,19 @@ class XdsStream:
             while not finished:
                 await self._wait_for_work()
                 self._watch.wake.clear()
-                if self._ended:
-                    raise ConnectionAbortedError(self._ended)
+                if self._end_reason:
+                    raise ConnectionAbortedError(self._end_reason)
                 if reader.done():
                     reader.result()
                     finished = True  # still respond to the last request
                 self._handle_timeouts()
                 if self._watch.holding_back and not await self._accept():
                     continue
-                if self._board.get(self._watch.view_name) is None:
+                if self._snapshots.get(self._watch.view_name) is None:
                     raise PermissionError("this client's configuration was withdrawn")
                 await self._write()
                 await self._keep_alive()
-                if self._state is not self._reported:
+                if self._state is not self._reported_state:
                     self._report()
         finally:
             reader.cancel()
@@ -131,38 +131,42 @@ class XdsStream:
 
     async def _wait_for_work(self) -> None:
         """Wait until there is work to do, a heartbeat is due or an ACK is overdue."""
-        due = [at_s for at_s, _, _ in self._awaited()]
+        deadlines_s = [at_s for at_s, _, _ in self._ack_deadlines()]
         if self._renew_at_s is not None:
-            due.append(self._renew_at_s)
+            deadlines_s.append(self._renew_at_s)
         try:
-            async with asyncio.timeout_at(min(due, default=None)):
+            async with asyncio.timeout_at(min(deadlines_s, default=None)):
                 await self._watch.wake.wait()
         except TimeoutError:
             pass
 
-    def _awaited(self) -> Iterator[tuple[float, str, Callable[[Subscription], Subscription]]]:
+    def _ack_deadlines(self) -> Iterator[tuple[float, str, Callable[[Subscription], Subscription]]]:
         """Yield the deadline, type URL and timeout action of each wait for an ACK."""
-        view, _ = self._board.view(self._watch.view_name)
-        for type_url, one in self._state.subscriptions.items():
-            if one.in_flight and not one.deaf:
-                since_s = self._written_at_s[one.in_flight[0].nonce]
+        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        for type_url, subscription in self._state.subscriptions.items():
+            if subscription.in_flight and not subscription.deaf:
+                since_s = self._written_at_s[subscription.in_flight[0].nonce]
                 yield (
-                    max(since_s, self._gave_up_at_s.get(type_url, 0.0)) + self._patience_s,
+                    max(since_s, self._timed_out_at_s.get(type_url, 0.0)) + self._ack_timeout_s,
                     type_url,
                     handle_ack_timeout,
                 )
-            if one.waits and view is not None and not one.current(view.of(type_url)):
-                yield self._written_at_s[one.last_nonce] + ACK_WAIT_S, type_url, stop_waiting_for_ack
+            if (
+                subscription.waits
+                and snapshot is not None
+                and not subscription.current(snapshot.of(type_url))
+            ):
+                yield self._written_at_s[subscription.last_nonce] + ACK_WAIT_S, type_url, stop_waiting_for_ack
 
     def _handle_timeouts(self) -> None:
         now_s = time.monotonic()
-        for until_s, type_url, change in list(self._awaited()):
-            if until_s > now_s:
+        for deadline_s, type_url, on_timeout in list(self._ack_deadlines()):
+            if deadline_s > now_s:
                 continue
-            self._state = self._state.put(change(self._state.subscriptions[type_url]))
-            if change is handle_ack_timeout:
-                self._gave_up_at_s[type_url] = self._asked_at_s[type_url] = now_s
-                self._on_silence(type_url)
+            self._state = self._state.put(on_timeout(self._state.subscriptions[type_url]))
+            if on_timeout is handle_ack_timeout:
+                self._timed_out_at_s[type_url] = self._requested_at_s[type_url] = now_s
+                self._on_ack_timeout(type_url)
 
     async def _keep_alive(self) -> None:
         """Send heartbeats at the interval that the shortest TTL requires."""
@@ -179,89 +183,101 @@ class XdsStream:
             self._renew_at_s = now_s + ttl_s / HEARTBEATS_PER_TTL
 
     async def _send_heartbeat(self, type_url: str) -> None:
-        self._state, response = heartbeat(self._state, type_url, f"{self._name}.{self._sent + 1}")
+        self._state, response = heartbeat(self._state, type_url, f"{self._name}.{self._response_count + 1}")
         if response is not None:
-            self._sent += 1
-            await self._send(response, self._renderings.render(response, self._variant, with_ttl=True))
+            self._response_count += 1
+            await self._send(response, self._response_cache.render(response, self._variant, with_ttl=True))
             self._on_heartbeat(type_url)
 
     async def _read(self, message: Any) -> None:
         """Handle requests as they arrive. Most are ACKs that need no response."""
         try:
             while message is not grpc.aio.EOF:
-                self._take(message)
+                self._handle_request(message)
                 message = await self._context.read()
         finally:
             self._watch.wake.set()
 
-    def _take(self, message: Any) -> None:
-        request = read_request(message, self._variant, self._only)
+    def _handle_request(self, message: Any) -> None:
+        request = read_request(message, self._variant, self._stream_type_url)
         before = self._state.subscriptions.get(request.type_url)
-        begins = self._with_ttl and has_ttl_in_flight(self._state, request.type_url)
-        self._state, verdict = handle_stream_request(self._state, request)
+        starts_ttl = self._with_ttl and has_ttl_in_flight(self._state, request.type_url)
+        self._state, ack_result = handle_stream_request(self._state, request)
         if before is None or self._state.subscriptions[request.type_url].owed - before.owed:
-            self._asked_at_s[request.type_url] = time.monotonic()
-        if verdict is not AckResult.NONE:
-            self._on_answer(request.type_url, time.monotonic() - self._written_at_s[request.nonce])
-        if verdict is AckResult.NACK:
-            self._note_refusal(request.type_url)
-        view, _ = self._board.view(self._watch.view_name)
-        if self._watch.holding_back or view is None or may_need_response(self._state, view) or begins:
+            self._requested_at_s[request.type_url] = time.monotonic()
+        if ack_result is not AckResult.NONE:
+            self._on_ack_or_nack(request.type_url, time.monotonic() - self._written_at_s[request.nonce])
+        if ack_result is AckResult.NACK:
+            self._record_nack(request.type_url)
+        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        if (
+            self._watch.holding_back
+            or snapshot is None
+            or may_need_response(self._state, snapshot)
+            or starts_ttl
+        ):
             self._watch.wake.set()
         else:
             self._report()
 
-    def _note_refusal(self, type_url: str) -> None:
+    def _record_nack(self, type_url: str) -> None:
         subscription = self._state.subscriptions[type_url]
-        refusal = subscription.refusal
-        assert refusal is not None
-        clean = NackDetails(
-            message=redact(refusal.message), version=refusal.version, resources=refusal.resources
-        )
-        self._state = self._state.put(subscription.refused(clean))
-        self._on_refusal(clean, type_url)
+        nack = subscription.refusal
+        assert nack is not None
+        redacted = NackDetails(message=redact(nack.message), version=nack.version, resources=nack.resources)
+        self._state = self._state.put(subscription.refused(redacted))
+        self._on_nack(redacted, type_url)
         self._report()  # report now, because the next NACK of this type replaces this one
 
     async def _accept(self) -> bool:
         """Start serving if a suitable snapshot exists, and notify the client with the initial metadata."""
-        view, _ = self._board.view(self._watch.view_name)
-        position = self._serving() if view is not None else None
+        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        position = self._position_to_serve() if snapshot is not None else None
         if position is None:
             return False
-        self._board.accept(self._watch)
+        self._snapshots.accept(self._watch)
         await self._context.send_initial_metadata(((SERVING_KEY, str(position)),))
         return True
 
     async def _write(self) -> None:
         """Send all due responses, building each one from the latest snapshot."""
         while True:
-            view, changed_at_s = self._board.view(self._watch.view_name)
-            if view is None:
+            snapshot, changed_at_s = self._snapshots.view(self._watch.view_name)
+            if snapshot is None:
                 return
-            nonce = f"{self._name}.{self._sent + 1}"
-            self._state, response = next_response(self._state, view, nonce)
+            nonce = f"{self._name}.{self._response_count + 1}"
+            self._state, response = next_response(self._state, snapshot, nonce)
             if response is None:
                 return
-            self._sent += 1
+            self._response_count += 1
             marker = None
-            if self._joins:
-                self._state, marker = closing_marker(self._state, view, response)
+            if self._joins_marker:
+                self._state, marker = closing_marker(self._state, snapshot, response)
             sent = (response, marker) if marker else (response,)
             # Protobuf merges concatenated messages, and the last type URL wins.
-            parts = (self._renderings.render(one, self._variant, with_ttl=self._with_ttl) for one in sent)
+            parts = (
+                self._response_cache.render(sent_response, self._variant, with_ttl=self._with_ttl)
+                for sent_response in sent
+            )
             await self._send(response, b"".join(parts))
-            for one in sent:
-                due_at_s = max(changed_at_s, self._asked_at_s[one.type_url])
-                self._on_sent(one, self._written_at_s[nonce] - due_at_s)
+            for sent_response in sent:
+                due_at_s = max(changed_at_s, self._requested_at_s[sent_response.type_url])
+                self._on_sent(sent_response, self._written_at_s[nonce] - due_at_s)
 
-    async def _send(self, response: XdsResponse, octets: bytes) -> None:
-        flying = {one.nonce for each in self._state.subscriptions.values() for one in each.in_flight}
-        self._written_at_s = {nonce: at_s for nonce, at_s in self._written_at_s.items() if nonce in flying}
+    async def _send(self, response: XdsResponse, wire: bytes) -> None:
+        in_flight_nonces = {
+            pending.nonce
+            for subscription in self._state.subscriptions.values()
+            for pending in subscription.in_flight
+        }
+        self._written_at_s = {
+            nonce: at_s for nonce, at_s in self._written_at_s.items() if nonce in in_flight_nonces
+        }
         # Record the time twice: the ACK can arrive before the write returns, and a write can be slow.
         self._written_at_s[response.nonce] = time.monotonic()
-        await self._context.write(octets)
+        await self._context.write(wire)
         self._written_at_s[response.nonce] = time.monotonic()
 
     def _report(self) -> None:
-        self._reported = self._state
+        self._reported_state = self._state
         self._on_status()

@@ -45,16 +45,16 @@ class SidecarTrust:
 
     def on_certificate(self, check: Check) -> Check:
         """Return a check that reads a certificate, where a mesh's domain counts as the cluster's."""
-        own = self.trust_domain
-        aliases = [own, *(alias for alias, domains in self.fleet.aliases if own in domains)]
-        local = WorkloadTrust(aliases=tuple((alias, (own, *self.meshes)) for alias in aliases))
+        own_domain = self.trust_domain
+        aliases = [own_domain, *(alias for alias, domains in self.fleet.aliases if own_domain in domains)]
+        local = WorkloadTrust(aliases=tuple((alias, (own_domain, *self.meshes)) for alias in aliases))
         return local.with_aliases(check)
 
 
 def for_direct_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     """Return the policies for HTTP requests that did not pass through a gateway."""
     bound = replace_identity_checks(port.security, lambda check, _: trust.on_caller(check))
-    bound = _map_policies(bound, lambda when, _: _without_forwarded_addresses(when))
+    bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
     anonymous = AccessPolicy("PeerAuthentication STRICT", Not(Check(RequestAttribute.WORKLOAD, "present")))
     return bound if port.plaintext else replace(bound, deny=(anonymous, *bound.deny))
 
@@ -70,19 +70,21 @@ def for_connections(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     """Return the policies for mutual TLS connections. For gateways, identity checks fail closed."""
     direct = replace_identity_checks(port.security, lambda check, _: trust.on_certificate(check))
     proxied = replace_identity_checks(
-        _after_gateway(port.security, trust), lambda _, admits: NEVER if admits else ALWAYS
+        _after_gateway(port.security, trust), lambda _, is_allow_policy: NEVER if is_allow_policy else ALWAYS
     )
     gateway = Check(RequestAttribute.IDENTITY, "exact", trust.gateway)
 
-    def either(first: tuple[AccessPolicy, ...], second: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
+    def by_peer(
+        for_gateway: tuple[AccessPolicy, ...], for_others: tuple[AccessPolicy, ...]
+    ) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(one.name, all_of_conditions([peer, one.when]))
-            for peer, policies in ((gateway, first), (Not(gateway), second))
-            for one in policies
+            AccessPolicy(policy.name, all_of_conditions([peer, policy.when]))
+            for peer, policies in ((gateway, for_gateway), (Not(gateway), for_others))
+            for policy in policies
         )
 
-    allow = None if direct.allow is None else either(proxied.allow or (), direct.allow)
-    return replace(direct, deny=either(proxied.deny, direct.deny), allow=allow)
+    allow = None if direct.allow is None else by_peer(proxied.allow or (), direct.allow)
+    return replace(direct, deny=by_peer(proxied.deny, direct.deny), allow=allow)
 
 
 def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSecurity:
@@ -91,15 +93,15 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
     They favour the caller if the gateway made the whole decision. Without enforcement, it may have admitted
     the caller by a rule on identities that it did not check, so they fail closed.
     """
-    decided = trust.fleet.enforce or not needs_workload_identity(security)
+    gateway_decided = trust.fleet.enforce or not needs_workload_identity(security)
 
     def is_unknown(check: Check) -> bool:
         if check.of is RequestAttribute.IDENTITY:
             return names_gateway(check)
         return check.of is not RequestAttribute.PATH and check.key != (":method",)
 
-    def resolve(when: Condition, admits: bool) -> Condition:
-        return resolve_unknown_checks(when, is_unknown, fits=admits == decided)
+    def resolve(condition: Condition, admits: bool) -> Condition:
+        return resolve_unknown_checks(condition, is_unknown, fits=admits == gateway_decided)
 
     return replace(_map_policies(security, resolve), tokens=(), audit=())
 
@@ -109,11 +111,11 @@ def _map_policies(
 ) -> ServiceSecurity:
     """Change each policy's condition. The flag is true for ALLOW policies."""
 
-    def each(policies: tuple[AccessPolicy, ...], *, admits: bool = False) -> tuple[AccessPolicy, ...]:
-        return tuple(AccessPolicy(one.name, change(one.when, admits)) for one in policies)
+    def map_all(policies: tuple[AccessPolicy, ...], *, is_allow: bool = False) -> tuple[AccessPolicy, ...]:
+        return tuple(AccessPolicy(policy.name, change(policy.when, is_allow)) for policy in policies)
 
-    allow = None if security.allow is None else each(security.allow, admits=True)
-    return replace(security, deny=each(security.deny), allow=allow, audit=each(security.audit))
+    allow = None if security.allow is None else map_all(security.allow, is_allow=True)
+    return replace(security, deny=map_all(security.deny), allow=allow, audit=map_all(security.audit))
 
 
 def _without_forwarded_addresses(condition: Condition) -> Condition:

@@ -38,7 +38,7 @@ def render_sidecar_bootstrap(
 ) -> str:
     """Return the bootstrap as JSON. Raises ValueError for a malformed address.
 
-    `secrets` is the directory with the files from `render_sidecar_secrets`. `memory_limit_bytes` turns on the
+    `secrets_directory` has the files from `render_sidecar_secrets`. `memory_limit_bytes` turns on the
     overload manager; 0 = no limit.
     """
     generic = {

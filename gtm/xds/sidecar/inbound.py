@@ -36,10 +36,12 @@ _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrust) -> Resource:
     """Build a service's inbound resources, packed into one resource for the agent."""
     packed = discovery_pb2.DeltaDiscoveryResponse()
-    jwks = jwt_authn_rbac.build_jwks_clusters(port.security for port in ports)
-    for each in (*jwks, *(one for port in ports for one in _port_resources(port, trust))):
-        item = packed.resources.add(name=each.name, version=each.version)
-        item.resource.type_url, item.resource.value = each.type_url, each.body
+    resources = list(jwt_authn_rbac.build_jwks_clusters(port.security for port in ports))
+    for port in ports:
+        resources.extend(_port_resources(port, trust))
+    for resource in resources:
+        item = packed.resources.add(name=resource.name, version=resource.version)
+        item.resource.type_url, item.resource.value = resource.type_url, resource.body
     return make_resource(SIDECAR, str(service), packed)
 
 
@@ -78,7 +80,7 @@ def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource
 
 
 def _accept_plaintext(
-    listener: listener_pb2.Listener, port: InboundPort, secure: listener_components_pb2.FilterChain
+    listener: listener_pb2.Listener, port: InboundPort, mtls_chain: listener_components_pb2.FilterChain
 ) -> None:
     """Limit the mutual TLS chain to the connections that start a handshake with the sidecar."""
     inspector = pack(tls_inspector_pb2.TlsInspector())
@@ -88,9 +90,9 @@ def _accept_plaintext(
     listener.listener_filters_timeout.CopyFrom(seconds(15 if port.protocol.startswith("http") else 1))
     if port.protocol == "tls":
         # Only the ALPN tells a gateway's handshake from one that is meant for the application.
-        secure.filter_chain_match.application_protocols.append("istio")
+        mtls_chain.filter_chain_match.application_protocols.append("istio")
     else:
-        secure.filter_chain_match.transport_protocol = "tls"
+        mtls_chain.filter_chain_match.transport_protocol = "tls"
 
 
 def _tcp_filters(name: str, security: ServiceSecurity) -> list[listener_components_pb2.Filter]:

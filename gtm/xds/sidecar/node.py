@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a sidecar's bootstrap tells the agent. Only the token is trusted: it alone selects the identity."""
+"""The options that a sidecar's bootstrap sends to the agent. Only the token selects the identity."""
 
 import re
 from collections.abc import Mapping

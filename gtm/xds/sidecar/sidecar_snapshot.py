@@ -101,7 +101,8 @@ def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
     retries = route.route.retry_policy
     # Only requests that no gateway has received are retried, so every method is safe.
     retries.retry_on = "connect-failure,refused-stream,reset-before-request"
-    retries.num_retries.value, retries.host_selection_retry_max_attempts = 2, 5
+    retries.num_retries.value = 2
+    retries.host_selection_retry_max_attempts = 5
     other_host = pack(previous_hosts_pb2.PreviousHostsPredicate())
     retries.retry_host_predicate.add(
         name="envoy.retry_host_predicates.previous_hosts", typed_config=other_host

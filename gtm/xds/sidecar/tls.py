@@ -38,14 +38,14 @@ def inbound_socket(protocols: Sequence[str]) -> base_pb2.TransportSocket:
     return base_pb2.TransportSocket(name=_TLS, typed_config=pack(context))
 
 
-def _context(trust: str, protocols: Sequence[str]) -> tls_pb2.CommonTlsContext:
+def _context(trust_secret_name: str, alpn_protocols: Sequence[str]) -> tls_pb2.CommonTlsContext:
     certificate, validator = (
         secret_pb2.SdsSecretConfig(name=name, sds_config=ads_config_source())
-        for name in (WORKLOAD_CERTIFICATE, trust)
+        for name in (WORKLOAD_CERTIFICATE, trust_secret_name)
     )
     return tls_pb2.CommonTlsContext(
         tls_params=common_pb2.TlsParameters(tls_maximum_protocol_version=common_pb2.TlsParameters.TLSv1_3),
         tls_certificate_sds_secret_configs=[certificate],
         validation_context_sds_secret_config=validator,
-        alpn_protocols=protocols,
+        alpn_protocols=alpn_protocols,
     )

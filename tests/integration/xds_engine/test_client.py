@@ -183,7 +183,7 @@ async def test_a_manager_that_lags_is_left_for_another() -> None:
 
 def test_managers_get_more_time_in_each_round() -> None:
     client = new_client("one", "two")
-    assert [client._patience_s(failures) for failures in (0, 1, 2, 3, 4, 40)] == [2, 2, 8, 8, 10, 10]
+    assert [client._accept_timeout_s(failures) for failures in (0, 1, 2, 3, 4, 40)] == [2, 2, 8, 8, 10, 10]
 
 
 async def test_a_refused_client_keeps_asking() -> None:
