@@ -29,7 +29,7 @@ def _check_port_range(address: str) -> str:
 
 def require_single_line(text: str) -> str:
     """Reject characters that are invalid in a header value (RFC 9110, 5.5)."""
-    if any(sign in text for sign in "\r\n\0"):
+    if any(character in text for character in "\r\n\0"):
         raise ValueError("has a line break or a NUL, which is not allowed in a header")
     return text
 
@@ -63,8 +63,8 @@ def raise_validation_errors(faults: list[str]) -> None:
 
 def reject_duplicates(field: str, names: Iterable[str]) -> None:
     """Raise a validation error for each name that a list has more than once."""
-    twice = sorted(name for name, count in Counter(names).items() if count > 1)
-    raise_validation_errors([f"{field}: {name} is listed twice" for name in twice])
+    duplicates = sorted(name for name, count in Counter(names).items() if count > 1)
+    raise_validation_errors([f"{field}: {name} is listed twice" for name in duplicates])
 
 
 class Part(BaseModel):
@@ -79,7 +79,9 @@ class Part(BaseModel):
         frozen=True,
         extra="forbid",
         populate_by_name=True,
-        alias_generator=lambda name: name.split("_")[0] + "".join(p.title() for p in name.split("_")[1:]),
+        alias_generator=lambda name: (
+            name.split("_")[0] + "".join(word.title() for word in name.split("_")[1:])
+        ),
         serialize_by_alias=True,
     )
 

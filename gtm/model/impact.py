@@ -47,10 +47,10 @@ class Impact(msgspec.Struct, frozen=True, kw_only=True):
 def describe_impact(impact: Impact) -> list[tuple[str, str]]:
     """Return (label, text) rows for the traffic moved, added latency, cost and stale DNS answers."""
     moved = impact.moved
-    what = "sources, weighted equally because no request rates are reported"
+    basis = "sources, weighted equally because no request rates are reported"
     if moved.per_second is not None:
-        what = f"all traffic ({moved.per_second:g}/s)"
-    facts = [("moves", f"{moved.percent:g} % of {what}")]
+        basis = f"all traffic ({moved.per_second:g}/s)"
+    facts = [("moves", f"{moved.percent:g} % of {basis}")]
     if impact.added_ms is not None:
         facts.append(("adds", f"{impact.added_ms:+.1f} ms to the mean round trip"))
     crossing = f"{impact.crossing_before:g} % -> {impact.crossing_after:g} % of calls"
@@ -59,6 +59,6 @@ def describe_impact(impact: Impact) -> list[tuple[str, str]]:
         egress = f"{impact.egress_before:.2f} -> {impact.egress_after:.2f} an hour"
         facts.append(("costs of egress", egress))
     if impact.stale:
-        stale = ", ".join(f"{each.percent:g} % after {each.after_s:g} s" for each in impact.stale)
+        stale = ", ".join(f"{answers.percent:g} % after {answers.after_s:g} s" for answers in impact.stale)
         facts.append(("stale DNS answers", stale))
     return facts

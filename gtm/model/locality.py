@@ -17,7 +17,7 @@ class Locality(msgspec.Struct, frozen=True, order=True):
     """Within the zone."""
 
     def __str__(self) -> str:
-        return "/".join(part for part in (self.region, self.zone, self.sub_zone) if part) or "unknown"
+        return "/".join(name for name in (self.region, self.zone, self.sub_zone) if name) or "unknown"
 
 
 def topology_labels(locality: Locality, cluster: str = "") -> dict[str, str]:

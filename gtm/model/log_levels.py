@@ -6,7 +6,8 @@ from typing import Annotated, Literal
 import msgspec
 
 ALL_LOGGERS = "*"
-DEFAULT_DURATION_S, MAX_DURATION_S = 300.0, 3600.0
+DEFAULT_DURATION_S = 300.0
+MAX_DURATION_S = 3600.0
 
 LogLevel = Literal["trace", "debug", "info", "warning", "error", "critical", "off"]
 LoggerName = Annotated[str, msgspec.Meta(pattern=r"^(\*|[a-z0-9_]+)$", max_length=64)]

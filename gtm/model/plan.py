@@ -90,8 +90,10 @@ class Route(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     @property
     def in_rotation(self) -> set[str]:
         """The targets, and the fallbacks that are neither drained nor waiting for failback."""
-        able = (each.cluster for each in self.fallbacks if each.because.reason is Reason.FALLBACK)
-        return {*(each.cluster for each in self.targets), *able}
+        usable = (
+            fallback.cluster for fallback in self.fallbacks if fallback.because.reason is Reason.FALLBACK
+        )
+        return {*(target.cluster for target in self.targets), *usable}
 
 
 class SubsetSplit(msgspec.Struct, frozen=True, kw_only=True):
@@ -171,8 +173,10 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
 
     def route(self, source: Source) -> Route | None:
         """Return the route of one source, or None if the source is unknown."""
-        at = bisect_left(self.routes, source, key=_source)
-        return self.routes[at] if at < len(self.routes) and self.routes[at].source == source else None
+        index = bisect_left(self.routes, source, key=_source)
+        return (
+            self.routes[index] if index < len(self.routes) and self.routes[index].source == source else None
+        )
 
 
 class ClusterVerdict(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,22 +16,22 @@ ADDRESS = ""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limit:
-    """A limit of `requests` per `per_s` seconds, with bursts of up to `burst`.
-
-    A request counts, as `cost` requests, if it matches all of `when` and no complete entry of `unless`.
-    `each` names headers (or ADDRESS) whose values get separate buckets; requests without the header share
-    one. Limits with the same `account` share their buckets and differ only in `name`, `when` and `cost`.
-    """
+    """A limit of `requests` per window, with bursts of up to `burst`."""
 
     name: str
     requests: int
     per_s: float
     burst: int
     when: tuple[FieldMatch, ...] = ()
+    """A request counts against the limit if it satisfies all of these."""
     unless: tuple[tuple[FieldMatch, ...], ...] = ()
+    """A request does not count if it satisfies every match of one entry."""
     each: tuple[str, ...] = ()
+    """Headers (or ADDRESS) whose values get separate buckets. Requests without the header share one."""
     cost: int = 1
+    """The number of requests that one request counts as."""
     account: str = ""
+    """Limits in the same group share their buckets. They differ only in name, matches and cost."""
     sides: frozenset[Side] = frozenset({"egress", "public"})
 
 

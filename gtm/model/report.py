@@ -136,21 +136,21 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
         """Counts for the whole service (each endpoint once), or by subset if only those are reported."""
         if len(self.localities) == 1:
             return self.localities
-        return tuple([part for part in self.localities if not part.subset]) or self.localities
+        return tuple([health for health in self.localities if not health.subset]) or self.localities
 
     @property
     def total(self) -> int:
         """Endpoints listed, healthy or not."""
-        return sum(part.total for part in self.whole)
+        return sum(health.total for health in self.whole)
 
     @property
     def healthy(self) -> int:
-        return sum(part.healthy for part in self.whole)
+        return sum(health.healthy for health in self.whole)
 
     @property
     def degraded(self) -> int:
         """Number of degraded endpoints, which are used only when no healthy one is left."""
-        return sum(part.degraded for part in self.whole)
+        return sum(health.degraded for health in self.whole)
 
 
 class EndpointAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -202,12 +202,7 @@ class SideTraffic(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`clusters/<c>/gateways/<node>`: the configuration that one gateway has applied.
-
-    `since_s` is the agent's wall time at which the gateway became disconnected, rejecting, lagging or synced.
-    `remaining` is the traffic per listener, reported only while the cluster is drained. `assignment` is the
-    version of the agent's current assignment, or empty if not reported.
-    """
+    """`clusters/<c>/gateways/<node>`: the configuration that one gateway has applied."""
 
     connected: bool
     applied_digest: str = ""
@@ -215,8 +210,11 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     versions: dict[str, str] = {}
     nacks: tuple[Nack, ...] = ()
     since_s: float = 0.0
+    """The agent's wall time at which the gateway became disconnected, rejecting, lagging or synced."""
     remaining: dict[str, SideTraffic] = {}
+    """The traffic per listener, reported only while the cluster is drained."""
     assignment: str = ""
+    """The version of the agent's current assignment, or empty if not reported."""
     ejected: dict[str, int] = {}
     """By service, the endpoints and peer gateways that outlier detection has ejected (up to 100 services)."""
     old_bootstrap: bool = False

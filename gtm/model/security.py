@@ -66,7 +66,8 @@ class Not:
 
 
 Condition = Check | All | AnyOf | Not
-ALWAYS, NEVER = All(), AnyOf()
+ALWAYS = All()
+NEVER = AnyOf()
 _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-service-cluster"})
 """Headers in which the ingress listener records the caller."""
 
@@ -83,13 +84,13 @@ def any_of_conditions(parts: Iterable[Condition]) -> Condition:
 
 def _simplest(kind: type[All | AnyOf], parts: Iterable[Condition]) -> Condition:
     """Combine parts. An empty part of the same kind is dropped, and one of the other kind is the result."""
-    kept = []
-    for part in parts:
-        if isinstance(part, (Check, Not)) or part.parts:
-            kept.append(part)
-        elif not isinstance(part, kind):
-            return part
-    return kept[0] if len(kept) == 1 else kind(tuple(kept))
+    operands = []
+    for condition in parts:
+        if isinstance(condition, (Check, Not)) or condition.parts:
+            operands.append(condition)
+        elif not isinstance(condition, kind):
+            return condition
+    return operands[0] if len(operands) == 1 else kind(tuple(operands))
 
 
 def negate_condition(part: Condition) -> Condition:
@@ -100,13 +101,13 @@ def negate_condition(part: Condition) -> Condition:
 
 
 def restrict_checks(condition: Condition, of: RequestAttribute, known: Condition = NEVER) -> Condition:
-    """Simplify a condition, given that checks of one attribute can match only if `known` does."""
+    """Simplify a condition, given that checks of one attribute can match only if `precondition` does."""
     if isinstance(condition, Check):
         return all_of_conditions([condition, known]) if condition.of is of else condition
     if isinstance(condition, Not):
         return negate_condition(restrict_checks(condition.part, of, known))
-    parts = [restrict_checks(part, of, known) for part in condition.parts]
-    return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
+    operands = [restrict_checks(operand, of, known) for operand in condition.parts]
+    return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
 def _tests_attribute(condition: Condition, of: RequestAttribute) -> bool:
@@ -114,7 +115,7 @@ def _tests_attribute(condition: Condition, of: RequestAttribute) -> bool:
         return condition.of is of
     if isinstance(condition, Not):
         return _tests_attribute(condition.part, of)
-    return any(_tests_attribute(part, of) for part in condition.parts)
+    return any(_tests_attribute(operand, of) for operand in condition.parts)
 
 
 def resolve_unknown_checks(
@@ -122,11 +123,13 @@ def resolve_unknown_checks(
 ) -> Condition:
     """Simplify a condition by resolving each unknown check in favour of a match, or against one."""
     if isinstance(condition, Check):
-        return (ALWAYS if fits else NEVER) if unknown(condition) else condition
+        if not unknown(condition):
+            return condition
+        return ALWAYS if fits else NEVER
     if isinstance(condition, Not):
         return negate_condition(resolve_unknown_checks(condition.part, unknown, fits=not fits))
-    parts = [resolve_unknown_checks(part, unknown, fits=fits) for part in condition.parts]
-    return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
+    operands = [resolve_unknown_checks(operand, unknown, fits=fits) for operand in condition.parts]
+    return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
 def _needs_caller_data(check: Check) -> bool:
@@ -146,12 +149,9 @@ class AccessPolicy:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JwtIssuer:
-    """JWT settings for one issuer. Exactly one of `keys` (a JWKS) and `keys_url` is set.
+    """JWT settings for one issuer. Exactly one of the inline JWKS and its URL is set.
 
-    Tokens are read from `headers` (name, prefix), `params` and `cookies`, or by default from `Authorization:
-    Bearer` and `access_token`. `claims` are (header, claim) pairs forwarded to endpoints. `lists` are
-    space-delimited claims. `required` rejects requests without a token. `at_entrance` means that no gateway
-    after the public listener validates the token.
+    By default, tokens are read from `Authorization: Bearer` and the query parameter `access_token`.
     """
 
     name: str
@@ -161,22 +161,27 @@ class JwtIssuer:
     keys_url: str = ""
     timeout_s: float = 5.0
     headers: tuple[tuple[str, str], ...] = ()
+    """The (name, prefix) of each header that may carry the token."""
     params: tuple[str, ...] = ()
     cookies: tuple[str, ...] = ()
     forward: bool = False
     payload_header: str = ""
     claims: tuple[tuple[str, str], ...] = ()
+    """The (header, claim) pairs that are forwarded to endpoints."""
     lists: tuple[str, ...] = ()
     required: bool = False
+    """Whether requests without a token are rejected."""
     at_entrance: bool = False
+    """Whether no gateway after the public listener validates the token."""
 
     @property
     def header_names(self) -> frozenset[str]:
         """The headers from which the token is read, in lower case."""
         if self.headers or self.params or self.cookies:
-            return frozenset(
-                (*(name.lower() for name, _ in self.headers), *(["cookie"] if self.cookies else []))
-            )
+            names = [name.lower() for name, _ in self.headers]
+            if self.cookies:
+                names.append("cookie")
+            return frozenset(names)
         return frozenset({"authorization"})
 
 
@@ -184,8 +189,8 @@ class JwtIssuer:
 class ServiceSecurity:
     """A service's security policies. `deny` is evaluated before `allow`, and `audit` only counts.
 
-    An `allow` of None admits everything that is not denied. A token that is sent must be valid, and
-    `required` tokens must be present. With `strict`, local callers must present a certificate.
+    An `allow` of None admits everything that is not denied. A token that is sent must be valid, and required
+    tokens must be present. With strict mutual TLS, local callers must present a certificate.
     """
 
     deny: tuple[AccessPolicy, ...] = ()
@@ -207,23 +212,24 @@ class ServiceSecurity:
     def admits_all_of(self, other: "ServiceSecurity") -> bool:
         """Return whether passing `other` clearly implies passing these: they are empty or the same."""
 
-        def asked(held: "ServiceSecurity") -> object:
-            allow = [each.when for each in held.allow] if held.allow is not None else [ALWAYS]
-            needed = [source for source in held.tokens if source.required]
-            deny = {each.when for each in held.deny} - {NEVER}
-            return deny, {ALWAYS} if ALWAYS in allow else {*allow}, needed
+        def requirements(security: "ServiceSecurity") -> object:
+            allow = [policy.when for policy in security.allow] if security.allow is not None else [ALWAYS]
+            required_issuers = [issuer for issuer in security.tokens if issuer.required]
+            deny = {policy.when for policy in security.deny} - {NEVER}
+            return deny, {ALWAYS} if ALWAYS in allow else {*allow}, required_issuers
 
-        return asked(self) in (asked(ServiceSecurity()), asked(other))
+        return requirements(self) in (requirements(ServiceSecurity()), requirements(other))
 
     def joined(self, other: "ServiceSecurity") -> "ServiceSecurity":
         """Combine two sets of policies: either can deny, and both must allow."""
-        deny, allow = (*self.deny, *other.deny), self.allow if self.allow is not None else other.allow
+        deny = (*self.deny, *other.deny)
+        allow = self.allow if self.allow is not None else other.allow
         if self.allow is not None and other.allow is not None:
-            names = ", ".join(each.name for each in other.allow)
+            names = ", ".join(policy.name for policy in other.allow)
             deny = (
                 *deny,
                 AccessPolicy(
-                    f"not {names}", negate_condition(any_of_conditions(each.when for each in other.allow))
+                    f"not {names}", negate_condition(any_of_conditions(policy.when for policy in other.allow))
                 ),
             )
         return ServiceSecurity(
@@ -240,16 +246,18 @@ class ServiceSecurity:
         """
         if not self.tokens:
             return self._narrowed(RequestAttribute.CLAIM)
-        lost = {source.issuer for source in self.tokens if not source.header_names.isdisjoint(headers)}
-        kept = {source.issuer for source in self.tokens} - lost
-        if not lost:
+        stripped_issuers = {
+            issuer.issuer for issuer in self.tokens if not issuer.header_names.isdisjoint(headers)
+        }
+        remaining_issuers = {issuer.issuer for issuer in self.tokens} - stripped_issuers
+        if not stripped_issuers:
             return self
-        known = any_of_conditions(
-            Check(RequestAttribute.CLAIM, "exact", issuer, ("iss",)) for issuer in sorted(kept)
+        from_remaining_issuer = any_of_conditions(
+            Check(RequestAttribute.CLAIM, "exact", issuer, ("iss",)) for issuer in sorted(remaining_issuers)
         )
-        found = self._narrowed(RequestAttribute.CLAIM, known)
-        required = any(source.required and source.issuer in lost for source in self.tokens)
-        return replace(found, allow=()) if required else found
+        narrowed = self._narrowed(RequestAttribute.CLAIM, from_remaining_issuer)
+        required = any(issuer.required and issuer.issuer in stripped_issuers for issuer in self.tokens)
+        return replace(narrowed, allow=()) if required else narrowed
 
     def for_clients(self) -> "ServiceSecurity":
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
@@ -261,24 +269,34 @@ class ServiceSecurity:
         For `connections`, the ingress listener does not learn the client's address either.
         """
 
-        def unknown(check: Check) -> bool:
+        def is_unknown(check: Check) -> bool:
             return _needs_caller_data(check) or (connections and check.of is RequestAttribute.CLIENT_ADDRESS)
 
-        def each(policies: tuple[AccessPolicy, ...], *, fits: bool = False) -> tuple[AccessPolicy, ...]:
+        def resolve_all(
+            policies: tuple[AccessPolicy, ...], *, fits: bool = False
+        ) -> tuple[AccessPolicy, ...]:
             return tuple(
-                AccessPolicy(one.name, resolve_unknown_checks(one.when, unknown, fits=fits))
-                for one in policies
+                AccessPolicy(policy.name, resolve_unknown_checks(policy.when, is_unknown, fits=fits))
+                for policy in policies
             )
 
-        allow = each(self.allow, fits=True) if self.allow is not None else None
-        return ServiceSecurity(deny=each(self.deny), allow=allow, audit=each(self.audit), tokens=self.tokens)
+        allow = resolve_all(self.allow, fits=True) if self.allow is not None else None
+        return ServiceSecurity(
+            deny=resolve_all(self.deny), allow=allow, audit=resolve_all(self.audit), tokens=self.tokens
+        )
 
     def _narrowed(self, of: RequestAttribute, known: Condition = NEVER) -> "ServiceSecurity":
-        if not any(_tests_attribute(one.when, of) for one in (*self.deny, *(self.allow or ()), *self.audit)):
+        if not any(
+            _tests_attribute(policy.when, of) for policy in (*self.deny, *(self.allow or ()), *self.audit)
+        ):
             return self
 
-        def each(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
-            return tuple(AccessPolicy(one.name, restrict_checks(one.when, of, known)) for one in policies)
+        def restrict_all(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
+            return tuple(
+                AccessPolicy(policy.name, restrict_checks(policy.when, of, known)) for policy in policies
+            )
 
-        allow = each(self.allow) if self.allow is not None else None
-        return ServiceSecurity(deny=each(self.deny), allow=allow, audit=each(self.audit), tokens=self.tokens)
+        allow = restrict_all(self.allow) if self.allow is not None else None
+        return ServiceSecurity(
+            deny=restrict_all(self.deny), allow=allow, audit=restrict_all(self.audit), tokens=self.tokens
+        )

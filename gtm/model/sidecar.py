@@ -11,10 +11,7 @@ InboundProtocol = Literal["http1", "http2", "tcp", "tls"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InboundPort:
-    """A port on which a service's sidecars listen, and the `application` address behind it.
-
-    `plaintext` also admits callers without a certificate.
-    """
+    """A port on which a service's sidecars listen, and the application's address behind it."""
 
     port: int
     protocol: InboundProtocol

@@ -62,13 +62,16 @@ class Format:
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class Log:
-    """An access log. `target` is a file, or the log name at a `collector`. `when` is an optional filter."""
+    """An access log. The `repr` of a record is hashed into its Envoy name, so field names must not change."""
 
     provider: str
     target: str
+    """The path of a file, or the log name at the collector."""
     collector: Collector | None = None
     form: Format = Format()
+    """The log format."""
     when: str = ""
+    """A CEL expression that selects the requests to log. Empty means all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -99,10 +102,7 @@ Record = Log | Metrics | IstioMetrics
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tracer:
-    """The collector to which all gateways send spans, using `protocol`.
-
-    With `by_request_id`, all gateways make the same sampling decision for a request ID.
-    """
+    """The collector to which all gateways send spans, using `protocol`."""
 
     provider: str
     protocol: str
@@ -113,6 +113,7 @@ class Tracer:
     max_tag_length: int = 256
     short_ids: bool = False
     by_request_id: bool = True
+    """Whether all gateways make the same sampling decision for a request ID."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,13 +136,10 @@ class Sampling:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListenerTelemetry:
-    """Telemetry of one service in one workload mode.
-
-    `told` holds the enabled records. `known` also holds the disabled ones, so toggling one changes no
-    listener.
-    """
+    """Telemetry of one service in one workload mode."""
 
     known: frozenset[Record] = frozenset()
+    """The enabled and the disabled records, so that toggling one changes no listener."""
     told: frozenset[Record] = frozenset()
     sampling: Sampling = Sampling()
 
@@ -167,13 +165,15 @@ class FleetTelemetry:
 
     def records(self, way: WorkloadMode) -> frozenset[Record]:
         """Return all records that any service may enable in one workload mode."""
-        return frozenset().union(*(one.of(way).known for one in (*self.services, self.unrouted)))
+        return frozenset().union(*(service.of(way).known for service in (*self.services, self.unrouted)))
 
     def collectors(self) -> Iterator[Collector]:
         """Yield the distinct log collectors, sorted."""
-        found = {record for way in WorkloadMode for record in self.records(way)}
-        yield from sorted(_collectors(found))
+        records = {record for mode in WorkloadMode for record in self.records(mode)}
+        yield from sorted(_collectors(records))
 
 
 def _collectors(records: Iterable[Record]) -> set[Collector]:
-    return {one.collector for one in records if isinstance(one, Log) and one.collector is not None}
+    return {
+        record.collector for record in records if isinstance(record, Log) and record.collector is not None
+    }

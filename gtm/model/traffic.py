@@ -75,11 +75,11 @@ NO_CHANGE = HeaderChange()
 
 
 class PortChoice(NamedTuple):
-    """A destination port, where 0 means the service's first port. If the rule names no port, `follows` lists
-    the caller ports that are kept as the destination port."""
+    """A destination port, where 0 means the service's first port."""
 
     number: int = 0
     follows: tuple[int, ...] = ()
+    """If the rule names no port, the caller ports that are kept as the destination port."""
 
     def at(self, port: int) -> "PortChoice":
         """Return the destination port for callers of `port`."""
@@ -100,7 +100,7 @@ class Destination:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rewrite:
-    """A request rewrite. `prefix` replaces the matched part of the path, and `full` replaces all of it."""
+    """A request rewrite. `prefix` replaces the matched part of the path."""
 
     prefix: str | None = None
     full: str | None = None
@@ -110,17 +110,16 @@ class Rewrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Redirect:
-    """A redirect. `path` replaces the whole path, `prefix` the matched part, and `regex` its matches.
-
-    `own_port` forces the scheme's default port. Ports in `kept` are preserved if the client used them.
-    """
+    """A redirect. `path` replaces the whole path, `prefix` the matched part, and `regex` its matches."""
 
     code: int
     scheme: str = ""
     authority: str = ""
     port: int | None = None
     own_port: bool = False
+    """Whether to force the scheme's default port."""
     kept: tuple[int, ...] = ()
+    """The ports that are preserved if the client used them."""
     path: str = ""
     prefix: str = ""
     regex: tuple[str, str] | None = None
@@ -129,15 +128,15 @@ class Redirect:
         """Limit a scheme-only redirect to requests with the other scheme, to avoid a redirect loop."""
         if not self.scheme or self.authority or self.port or self.path or self.prefix or self.regex:
             return match
-        other = FieldMatch(":scheme", TextMatch("exact", self.scheme), invert=True)
-        return replace(match, headers=(*match.headers, other))
+        other_scheme = FieldMatch(":scheme", TextMatch("exact", self.scheme), invert=True)
+        return replace(match, headers=(*match.headers, other_scheme))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retry:
     """A rule's retry settings. `attempts` excludes the first attempt. Times are in seconds; 0 is no limit.
 
-    Without `conditions` or `codes`, the gateway's default conditions apply together with the `further` ones.
+    Without `conditions` or `codes`, the gateway's default conditions apply together with the extra ones.
     `timeout_only` means that the rule sets `per_try_s` but does not ask for retries.
     """
 
@@ -152,7 +151,7 @@ class Retry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InjectedHttpFault:
-    """Fault injection. `delay_parts` and `abort_parts` are per million requests."""
+    """Fault injection: the delay or error, and how many requests get it."""
 
     delay_s: float = 0.0
     delay_parts: int = 0
@@ -163,7 +162,7 @@ class InjectedHttpFault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mirror:
-    """Fire-and-forget mirroring of `parts` per million requests."""
+    """Fire-and-forget mirroring of a fraction of the requests."""
 
     service: ServiceKey
     subset: str = ""
@@ -200,10 +199,9 @@ class Session:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """The action for requests that match any of `matches`: exactly one of destinations, redirect and answer.
+    """The action for requests that match any of `matches`: destinations, a redirect or a direct response.
 
-    `missing` is the status for destinations that do not exist. A `timeout_s` of None uses the service's
-    timeout, and 0 turns it off.
+    A `timeout_s` of None uses the service's timeout, and 0 turns it off.
     """
 
     name: str
@@ -226,15 +224,17 @@ class Rule:
         """Return the rule as it applies to callers of an additional port."""
         return replace(
             self,
-            destinations=tuple(replace(each, port=each.port.at(port)) for each in self.destinations),
-            mirrors=tuple(replace(each, port=each.port.at(port)) for each in self.mirrors),
+            destinations=tuple(
+                replace(destination, port=destination.port.at(port)) for destination in self.destinations
+            ),
+            mirrors=tuple(replace(mirror, port=mirror.port.at(port)) for mirror in self.mirrors),
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConnectionRule:
-    """A rule for TCP or TLS connections. All of these must match: a server name in `names` (`*.` matches
-    subdomains, empty matches any), a destination CIDR in `to`, and the `source` CIDR.
+    """A rule for TCP or TLS connections. All of these must match: a server name (`*.` matches subdomains,
+    empty matches any), a destination CIDR, and the source CIDR.
 
     `egress` and `public` select the listeners. Connections for a destination without a service are closed.
     """

@@ -16,41 +16,43 @@ class LocalAnswer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, kw_only=True):
-    """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease.
-
-    `round` is the last completed probe round. `connected_round` is the last completed round in which the
-    witness reached a gateway, manager or DNS node at another site. It votes only while the two are equal.
-    `roles` are the process's other roles (`manager`, `dns`); an agent has none. `identity_from_s` and
-    `identity_until_s` are the validity period of its certificate, as Unix times. `identity_fault` says why
-    changed identity files are unusable; the previous ones stay in use. `unserved_since_s` is the Unix time
-    since which no manager has served the agent. `local_answers` holds the first 50 of a DNS node's
-    `local_answer_count` deviations from the plan. `check_error` says why the witness cannot run some
-    health checks of targets. `withheld_assignments` names up to 50 clusters whose assignments a manager
-    cannot build. `secondary_alerts` holds a DNS node's alert for each failing secondary, by address.
-    `task_alerts` describes up to 50 background tasks that failed in the last minute or have unusable input.
-    `removed_names` counts the queries for names that a DNS node has stopped answering and that are in use.
-    `empty_signals` says why an agent's signal queries keep giving no data, for up to 50 services.
-    """
+    """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease."""
 
     instance: str
     sequence: int
     round: int = 0
+    """The last completed probe round."""
     connected_round: int = 0
+    """The last completed round in which the witness reached a gateway, manager or DNS node at another site.
+    The witness votes only while this equals `round`."""
     wall_time_s: float = 0.0
     version: str = ""
     roles: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The process's other roles (`manager`, `dns`). An agent has none."""
     identity_from_s: float | msgspec.UnsetType = msgspec.UNSET
+    """The Unix time from which its certificate is valid."""
     identity_until_s: float | msgspec.UnsetType = msgspec.UNSET
+    """The Unix time at which its certificate expires."""
     identity_fault: str | msgspec.UnsetType = msgspec.UNSET
+    """Why changed identity files are unusable. The previous ones stay in use."""
     unserved_since_s: float | msgspec.UnsetType = msgspec.UNSET
+    """The Unix time since which no manager has served the agent."""
     local_answers: tuple[LocalAnswer, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The first 50 of a DNS node's deviations from the plan."""
     local_answer_count: int | msgspec.UnsetType = msgspec.UNSET
+    """The total number of those deviations."""
     check_error: str | msgspec.UnsetType = msgspec.UNSET
+    """Why the witness cannot run some health checks of targets."""
     withheld_assignments: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Up to 50 clusters whose assignments a manager cannot build."""
     secondary_alerts: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """A DNS node's alert for each failing secondary, by address."""
     task_alerts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Up to 50 background tasks that failed in the last minute or have unusable input."""
     empty_signals: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """Why an agent's signal queries keep giving no data, for up to 50 services."""
     removed_names: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
+    """Query counts of the names that a DNS node has stopped answering and that are still in use."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,8 +75,8 @@ class Vantage(msgspec.Struct, frozen=True, kw_only=True):
 
     def reachable(self, side: Side) -> bool | None:
         """Return whether the listener responds on any gateway, or None if there are no results."""
-        sights = [getattr(sight, side.value) for sight in self.gateways.values()]
-        known = [sight for sight in sights if sight is not None]
+        results = [getattr(gateway, side.value) for gateway in self.gateways.values()]
+        known = [result for result in results if result is not None]
         return any(known) if known else None
 
 

@@ -45,8 +45,8 @@ class WorkloadTrust:
         pattern = check.text if check.kind == "regex" else re.escape(check.text)
         for alias, domains in self.aliases:
             if pattern.startswith(head := f"spiffe://{re.escape(alias)}/"):
-                either = "|".join(map(re.escape, dict.fromkeys((alias, *domains))))
-                text = f"spiffe://(?:{either})/{pattern.removeprefix(head)}"
+                alternatives = "|".join(map(re.escape, dict.fromkeys((alias, *domains))))
+                text = f"spiffe://(?:{alternatives})/{pattern.removeprefix(head)}"
                 return replace(check, kind="regex", text=text)
         return check
 
@@ -57,12 +57,12 @@ def read_workload_trust(
     """Return the settings of a WorkloadIdentity resource, or None without one."""
     if document is None:
         return None
-    domains = {each.metadata.name: each.spec.trust_domain for each in clusters}
+    domains = {cluster.metadata.name: cluster.spec.trust_domain for cluster in clusters}
     aliases = {CLUSTER_LOCAL: set(domains.values())}
     for mesh in document.spec.meshes:
         covered = (domain for name, domain in domains.items() if mesh.covers(name))
         aliases.setdefault(mesh.trust_domain, set()).update(covered)
-    listed = tuple((alias, tuple(sorted(named))) for alias, named in sorted(aliases.items()))
+    listed = tuple((alias, tuple(sorted(alias_domains))) for alias, alias_domains in sorted(aliases.items()))
     return WorkloadTrust(enforce=document.spec.enforce, aliases=listed)
 
 
@@ -74,24 +74,26 @@ def names_gateway(check: Check) -> bool:
 def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceSecurity:
     """Return the policies with each identity check replaced by the result of `bind`."""
 
-    def each(policies: tuple[AccessPolicy, ...], *, admits: bool) -> tuple[AccessPolicy, ...]:
-        return tuple(AccessPolicy(one.name, _bound(one.when, bind, admits=admits)) for one in policies)
+    def bind_all(policies: tuple[AccessPolicy, ...], *, admits: bool) -> tuple[AccessPolicy, ...]:
+        return tuple(
+            AccessPolicy(policy.name, _bind_checks(policy.when, bind, admits=admits)) for policy in policies
+        )
 
-    allow = each(security.allow, admits=True) if security.allow is not None else None
+    allow = bind_all(security.allow, admits=True) if security.allow is not None else None
     return replace(
         security,
-        deny=each(security.deny, admits=False),
+        deny=bind_all(security.deny, admits=False),
         allow=allow,
-        audit=each(security.audit, admits=False),
+        audit=bind_all(security.audit, admits=False),
     )
 
 
-def _bound(condition: Condition, bind: Binder, *, admits: bool) -> Condition:
+def _bind_checks(condition: Condition, bind: Binder, *, admits: bool) -> Condition:
     if isinstance(condition, Check):
         return bind(condition, admits) if condition.of is RequestAttribute.IDENTITY else condition
     if isinstance(condition, Not):
-        return negate_condition(_bound(condition.part, bind, admits=not admits))
-    parts = [_bound(part, bind, admits=admits) for part in condition.parts]
+        return negate_condition(_bind_checks(condition.part, bind, admits=not admits))
+    parts = [_bind_checks(part, bind, admits=admits) for part in condition.parts]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 

@@ -51,7 +51,7 @@ Kind = TypeVar(
     WorkloadIdentity,
 )
 
-_NEW = 1 << 62
+_UNSTORED_REVISION = 1 << 62
 """Later than any revision."""
 
 
@@ -67,19 +67,16 @@ class RegisteredWitness:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class World:
-    """Resources, reports, votes, overrides, ledger and clock.
-
-    `created` has each resource's creation revision; the older resource wins a conflict. `revisions` has the
-    mod revision of every live key (relative to the prefix), for compare-and-swap. `rejected` has the keys
-    whose current value is unreadable, with the reason; their last good record stays in effect. `held` has the
-    bulk-deleted keys that await confirmation, with the revision of the deletion.
-    """
+    """Resources, reports, votes, overrides, ledger and clock."""
 
     position: Position = Position(0, 0)
     epoch_cluster_id: int = 0
+    """The ID of the etcd cluster in which the current epoch began."""
     clock: float = 0.0
+    """Plan time, in seconds."""
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
     created: Map[DocumentKey, int] = field(default_factory=Map)
+    """Each resource's creation revision. The older resource wins a conflict."""
     profiles: Map[str, ClusterProfile] = field(default_factory=Map)
     services: Map[ServiceKey, Map[str, ServiceReport]] = field(default_factory=Map)
     endpoints: Map[ServiceKey, Map[tuple[str, str], EndpointShard]] = field(default_factory=Map)
@@ -89,66 +86,77 @@ class World:
     """The content of `signal_reports` by service, then cluster. Decisions use `current_signals`."""
     gateways: Map[str, Map[str, GatewayStatus]] = field(default_factory=Map)
     bundles: Map[str, str] = field(default_factory=Map)
+    """Each cluster's trust bundle."""
     heartbeats: Map[str, Heartbeat] = field(default_factory=Map)
     vantages: Map[str, Map[str, Vantage]] = field(default_factory=Map)
+    """Gateway probe results, by witness and then by cluster."""
     target_votes: Map[ServiceKey, Map[str, TargetVotes]] = field(default_factory=Map)
     overrides: Map[str, Override] = field(default_factory=Map)
     cleared: Map[str, ClearedOverrides] = field(default_factory=Map)
+    """When each cluster's overrides last ended."""
     cluster_ledgers: Map[str, ClusterLedger] = field(default_factory=Map)
     service_ledgers: Map[ServiceKey, ServiceLedger] = field(default_factory=Map)
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
     trust: Map[str, str] = field(default_factory=Map)
+    """Trust bundles by trust domain."""
     revisions: Map[str, int] = field(default_factory=Map)
+    """The mod revision of every live key (relative to the prefix), for compare-and-swap."""
     rejected: Map[str, str] = field(default_factory=Map)
+    """The keys whose current value is unreadable, with the reason. Their last good record stays in effect."""
     held: Map[str, int] = field(default_factory=Map)
+    """The bulk-deleted keys that await confirmation, with the revision of the deletion."""
     _by_kind: dict[type[Document | RegisteredWitness | ServiceTargetPart], list[Any]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
     """Lazy cache of sorted resources by kind, shared by states that have the same resources."""
-    _apart: dict[type, dict[DocumentKey, Document]] = field(
+    _unsorted_by_kind: dict[type, dict[DocumentKey, Document]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
     """Cache of unsorted resources for all kinds, filled in one pass."""
 
     def evolve(self, **changes: Any) -> "World":
         """Return a copy with some fields replaced."""
-        other = replace(self, **changes)
-        self.share_caches(other)
-        return other
+        evolved = replace(self, **changes)
+        self.share_caches(evolved)
+        return evolved
 
     def share_caches(self, other: "World") -> None:
         """Let `other` use this state's resource caches, if it has the same resources."""
         if other.documents is self.documents:
             object.__setattr__(other, "_by_kind", self._by_kind)
-            object.__setattr__(other, "_apart", self._apart)
+            object.__setattr__(other, "_unsorted_by_kind", self._unsorted_by_kind)
 
     def documents_of(self, *kinds: type) -> dict[DocumentKey, Document]:
         """Return all resources of the given kinds, unordered."""
-        if not self._apart:
-            apart = defaultdict[type, dict[DocumentKey, Document]](dict)
+        if not self._unsorted_by_kind:
+            by_kind = defaultdict[type, dict[DocumentKey, Document]](dict)
             for key, document in self.documents.items():
-                apart[type(document)][key] = document
+                by_kind[type(document)][key] = document
             # Update in one step, because another thread may be reading.
-            self._apart.update(apart)
-        found: dict[DocumentKey, Document] = {}
-        for kind, own in self._apart.items():
+            self._unsorted_by_kind.update(by_kind)
+        documents: dict[DocumentKey, Document] = {}
+        for kind, of_kind in self._unsorted_by_kind.items():
             if issubclass(kind, kinds):
-                found |= own
-        return found
+                documents |= of_kind
+        return documents
 
     def current_signals(self, service: ServiceKey) -> dict[str, Signal]:
         """Return a service's signals by cluster, sorted, without those of agents that have no heartbeat."""
-        found = self.signals.get(service, Map())
-        return {cluster: found[cluster] for cluster in sorted(found) if cluster in self.heartbeats}
+        signals = self.signals.get(service, Map())
+        return {cluster: signals[cluster] for cluster in sorted(signals) if cluster in self.heartbeats}
 
     def clusters(self) -> dict[str, Cluster]:
         """Return all Clusters by name, sorted."""
-        return {doc.metadata.name: doc for doc in self._of(Cluster)}
+        return {doc.metadata.name: doc for doc in self._sorted_documents(Cluster)}
 
     def target_clusters(self) -> frozenset[str]:
         """Return the clusters that any service names in its `targets`."""
         if ServiceTargetPart not in self._by_kind:
-            named = {target.cluster for doc in self._of(GlobalService) for target in doc.spec.targets or ()}
+            named = {
+                target.cluster
+                for doc in self._sorted_documents(GlobalService)
+                for target in doc.spec.targets or ()
+            }
             self._by_kind[ServiceTargetPart] = [frozenset(named)]
         return frozenset(self._by_kind[ServiceTargetPart][0])
 
@@ -166,85 +174,88 @@ class World:
 
     def global_services(self) -> dict[ServiceKey, GlobalService]:
         """Return all GlobalServices by key, sorted, with DestinationRule locality settings applied."""
-        found = {doc.service: doc for doc in self._of(GlobalService)}
-        rules = self._of(DestinationRule)
-        return apply_locality_rules(found, rules) if rules else found
+        services = {doc.service: doc for doc in self._sorted_documents(GlobalService)}
+        rules = self._sorted_documents(DestinationRule)
+        return apply_locality_rules(services, rules) if rules else services
 
     def destination_rules(self) -> list[DestinationRule]:
         """Return all DestinationRules, sorted."""
-        return self._of(DestinationRule)
+        return self._sorted_documents(DestinationRule)
 
     def telemetries(self) -> list[Telemetry]:
         """Return all Telemetry resources, oldest first. Those not yet stored come last."""
-        return sorted(self._of(Telemetry), key=lambda doc: self.created.get(doc.key, _NEW))
+        return sorted(
+            self._sorted_documents(Telemetry), key=lambda doc: self.created.get(doc.key, _UNSTORED_REVISION)
+        )
 
     def telemetry_providers(self) -> list[TelemetryProviders]:
         """Return all TelemetryProviders resources, sorted by name."""
-        return self._of(TelemetryProviders)
+        return self._sorted_documents(TelemetryProviders)
 
     def federations(self) -> list[Federation]:
         """Return the effective Federations by name: the oldest per trust domain, unless a Cluster has it."""
-        bound = {document.spec.trust_domain for document in self.clusters().values()}
+        cluster_domains = {document.spec.trust_domain for document in self.clusters().values()}
         first: dict[str, Federation] = {}
         for document in sorted(
-            self._of(Federation), key=lambda doc: (self.created.get(doc.key, _NEW), doc.key)
+            self._sorted_documents(Federation),
+            key=lambda doc: (self.created.get(doc.key, _UNSTORED_REVISION), doc.key),
         ):
-            if document.spec.trust_domain not in bound:
+            if document.spec.trust_domain not in cluster_domains:
                 first.setdefault(document.spec.trust_domain, document)
         return sorted(first.values(), key=lambda document: document.metadata.name)
 
     def dns_zones(self) -> list[DnsZone]:
         """Return all DnsZones, sorted by name."""
-        return self._of(DnsZone)
+        return self._sorted_documents(DnsZone)
 
     def dns_publications(self) -> list[DnsPublication]:
         """Return all DnsPublications, sorted by name."""
-        return self._of(DnsPublication)
+        return self._sorted_documents(DnsPublication)
 
     def client_map(self) -> ClientMap | None:
         """Return the ClientMap, or the first by name if there are several."""
-        return next(iter(self._of(ClientMap)), None)
+        return next(iter(self._sorted_documents(ClientMap)), None)
 
     def region_table(self) -> RegionTable | None:
         """Return the RegionTable, or the first by name if there are several."""
-        return next(iter(self._of(RegionTable)), None)
+        return next(iter(self._sorted_documents(RegionTable)), None)
 
     def workload_identity(self) -> WorkloadIdentity | None:
         """Return the WorkloadIdentity, or the first by name if there are several."""
-        return next(iter(self._of(WorkloadIdentity)), None)
+        return next(iter(self._sorted_documents(WorkloadIdentity)), None)
 
     def planners(self) -> list[str]:
         """Return the names of the declared managers and DNS nodes, sorted."""
-        return [doc.metadata.name for doc in self._of(Witness)]
+        return [doc.metadata.name for doc in self._sorted_documents(Witness)]
 
     def witnesses(self) -> dict[str, RegisteredWitness]:
         """Return all registered witnesses by name, sorted. An agent's witness has its cluster's name."""
         if RegisteredWitness not in self._by_kind:
-            self._by_kind[RegisteredWitness] = self._register()
+            self._by_kind[RegisteredWitness] = self._build_witnesses()
         with_targets = self.target_clusters()
         return {
-            each.name: each
-            for each in self._by_kind[RegisteredWitness]
-            if each.name not in with_targets
-            or each.name in self.profiles
-            or DocumentKey("Witness", "", each.name) in self.documents
+            witness.name: witness
+            for witness in self._by_kind[RegisteredWitness]
+            if witness.name not in with_targets
+            or witness.name in self.profiles
+            or DocumentKey("Witness", "", witness.name) in self.documents
         }
 
-    def _register(self) -> list[RegisteredWitness]:
-        found = {
+    def _build_witnesses(self) -> list[RegisteredWitness]:
+        witnesses = {
             name: RegisteredWitness(name=name, site=doc.site, region=doc.spec.locality.region)
             for name, doc in self.clusters().items()
             if doc.spec.state == "active"
         }
-        for doc in self._of(Witness):
-            found[doc.metadata.name] = RegisteredWitness(
+        for doc in self._sorted_documents(Witness):
+            witnesses[doc.metadata.name] = RegisteredWitness(
                 name=doc.metadata.name, site=doc.spec.site, region=doc.spec.region, ready=doc.spec.ready
             )
-        return [found[name] for name in sorted(found)]
+        return [witnesses[name] for name in sorted(witnesses)]
 
-    def _of(self, kind: type[Kind]) -> list[Kind]:
-        found = self._by_kind.get(kind)
-        if found is None:
-            chosen = self.documents_of(kind)
-            found = self._by_kind[kind] = [chosen[key] for key in sorted(chosen)]
-        return found.copy()
+    def _sorted_documents(self, kind: type[Kind]) -> list[Kind]:
+        documents = self._by_kind.get(kind)
+        if documents is None:
+            by_key = self.documents_of(kind)
+            documents = self._by_kind[kind] = [by_key[key] for key in sorted(by_key)]
+        return documents.copy()

@@ -312,7 +312,9 @@ def _check_locality(
     ]
     if any(draining) and not all(draining):
         # Envoy does not count draining hosts, so the locality's other hosts get all of its load.
-        yield f"locality {locality}: {sum(draining)} of {len(draining)} endpoints drain, which moves no traffic"
+        yield (
+            f"locality {locality}: {sum(draining)} of {len(draining)} endpoints drain, which moves no traffic"
+        )
 
 
 def _check_policy(policy: endpoint_pb2.ClusterLoadAssignment.Policy) -> Iterator[str]:

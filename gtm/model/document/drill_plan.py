@@ -66,13 +66,13 @@ class ProcessFault(Part):
     supported in a lab."""
 
     @model_validator(mode="after")
-    def _fits(self) -> Self:
-        faults = (
-            ["count: only etcd has a leader"] if self.count == "leader" and self.process != "etcd" else []
-        )
+    def _check_process_fields(self) -> Self:
+        errors = []
+        if self.count == "leader" and self.process != "etcd":
+            errors.append("count: only etcd has a leader")
         if self.service and self.process != "backend":
-            faults.append("service: can only be set with process backend")
-        raise_validation_errors(faults)
+            errors.append("service: can only be set with process backend")
+        raise_validation_errors(errors)
         return self
 
 
@@ -283,11 +283,11 @@ class HttpProvider(Part):
 
     @model_validator(mode="after")
     def _can_be_sent(self) -> Self:
-        broken = [name for name, value in self.headers.items() if not f"{name}{value}".isprintable()]
+        invalid_names = [name for name, value in self.headers.items() if not f"{name}{value}".isprintable()]
         raise_validation_errors(
             [
                 f"headers: {name.strip()}: contains a line break or another unprintable character"
-                for name in broken
+                for name in invalid_names
             ]
         )
         return self
@@ -314,7 +314,7 @@ class ProbePart(Part):
     provider: Annotated[HttpProvider | ServiceProvider, Field(discriminator="type")]
 
     @model_validator(mode="after")
-    def _can_hold(self) -> Self:
+    def _check_tolerance(self) -> Self:
         if isinstance(self.provider, HttpProvider) and isinstance(self.tolerance, bool):
             raise_validation_errors(
                 ["tolerance: an http probe needs a status, such as 200, or a list of them"]
@@ -394,11 +394,13 @@ class SchedulePart(Part):
     """Dates on which the drill never runs."""
 
     @model_validator(mode="after")
-    def _is_sometime(self) -> Self:
-        faults = [] if self.days or self.dates else ["days: set days or dates"]
+    def _check_times(self) -> Self:
+        errors = []
+        if not self.days and not self.dates:
+            errors.append("days: set days or dates")
         if self.earliest >= self.latest:
-            faults.append(f"latest: {self.latest} isn't after earliest ({self.earliest})")
-        raise_validation_errors(faults)
+            errors.append(f"latest: {self.latest} isn't after earliest ({self.earliest})")
+        raise_validation_errors(errors)
         return self
 
 
@@ -423,23 +425,23 @@ class DrillPlanSpec(Part):
     schedule: SchedulePart | None = None
 
     @model_validator(mode="after")
-    def _is_sound(self) -> Self:
+    def _check_phases_and_schedule(self) -> Self:
         shares = [phase.share for phase in self.phases]
-        faults = (
-            [] if shares == sorted(shares) else ["phases: share must not decrease from one phase to the next"]
-        )
+        errors = []
+        if shares != sorted(shares):
+            errors.append("phases: share must not decrease from one phase to the next")
         if self.schedule is not None:
             if not self.steady_state_hypothesis.probes:
-                faults.append(
+                errors.append(
                     "steady-state-hypothesis: a scheduled drill needs a probe that can stop it; add one"
                 )
-            faults += [
+            errors += [
                 f"method: {action.name}: {action.provider.fault} needs a lab; managers can't run it"
                 for action in self.method
                 if not isinstance(action.provider, DrainFault | WithdrawFault)
                 and agent_fault_name(action.provider) is None
             ]
-        raise_validation_errors(faults)
+        raise_validation_errors(errors)
         return self
 
     @property

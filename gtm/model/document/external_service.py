@@ -22,10 +22,12 @@ class ExternalEndpoint(NamedTuple):
 
 
 class ExternalEndpoints(NamedTuple):
-    """The endpoints of one port. If `moving`, connections survive changes to the name's addresses."""
+    """The endpoints of one port."""
 
     found: tuple[ExternalEndpoint, ...]
+    """The endpoints."""
     moving: bool = False
+    """Whether connections survive changes to the name's addresses, as in Envoy's LOGICAL_DNS."""
 
     @property
     def forwarded_port(self) -> int:
@@ -42,8 +44,12 @@ class ExternalHostService(GlobalService):
     @property
     def forwarded_ports(self) -> tuple[tuple[int, int], ...]:
         """Each port that has a `forwarded_port`, with that port. The first port has the number 0."""
-        targets = [(each.port, self.sites[each.port].forwarded_port) for each in self.spec.ports]
-        return tuple((port if index else 0, to) for index, (port, to) in enumerate(targets) if to)
+        targets = [(port.port, self.sites[port.port].forwarded_port) for port in self.spec.ports]
+        return tuple(
+            (port if index else 0, target_port)
+            for index, (port, target_port) in enumerate(targets)
+            if target_port
+        )
 
     @property
     def inner_hosts(self) -> tuple[str, ...]:

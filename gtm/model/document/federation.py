@@ -21,7 +21,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.syntax.quantity import Duration
 
 CALLER_SUFFIX = "federated.gtm.internal"
-_LONGEST_HOST = 253
+_MAX_HOST_LENGTH = 253
 _URL = re.compile(r"https://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[1-9][0-9]{0,4})?(/[^\s#]*)?", re.ASCII)
 SERVICE = rf"{LABEL[:-1]}/{LABEL[1:]}"
 
@@ -61,13 +61,13 @@ class BundleEndpointPart(Part):
     """Follow up to three redirects, each under the same profile. Redirects are not cached."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
-        faults = _bundle_url_errors(self.url)
+    def _check_profile(self) -> Self:
+        errors = _bundle_url_errors(self.url)
         if self.profile == "https_spiffe" and self.spiffe_id is None:
-            faults.append("spiffeId: is missing; https_spiffe needs it to authenticate the server")
+            errors.append("spiffeId: is missing; https_spiffe needs it to authenticate the server")
         if self.profile == "https_web" and self.spiffe_id is not None:
-            faults.append("spiffeId: has no effect with https_web; remove it, or choose https_spiffe")
-        raise_validation_errors([*faults, *_spiffe_id_errors("spiffeId", self.spiffe_id)])
+            errors.append("spiffeId: has no effect with https_web; remove it, or choose https_spiffe")
+        raise_validation_errors([*errors, *_spiffe_id_errors("spiffeId", self.spiffe_id)])
         return self
 
 
@@ -82,11 +82,11 @@ class InboundPart(Part):
     """Namespaces whose current and future services may all be called."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
-        faults = [fault for caller in self.callers for fault in _spiffe_id_errors("callers", caller)]
+    def _check_callers_and_services(self) -> Self:
+        errors = [error for caller in self.callers for error in _spiffe_id_errors("callers", caller)]
         if not (self.services or self.namespaces):
-            faults.append("services: list at least one service or namespace; nothing is exposed by default")
-        raise_validation_errors(faults)
+            errors.append("services: list at least one service or namespace; nothing is exposed by default")
+        raise_validation_errors(errors)
         return self
 
     def opens(self, service: ServiceKey) -> bool:
@@ -131,15 +131,15 @@ class OutboundPart(Part):
     cluster>.federated.gtm.internal`, which a gtm ingress uses to distinguish partners."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
-        faults = _spiffe_id_errors("spiffeId", self.spiffe_id)
+    def _check_gateways_and_services(self) -> Self:
+        errors = _spiffe_id_errors("spiffeId", self.spiffe_id)
         for gateway in self.gateways:
             if not 1 <= int(gateway.rpartition(":")[2]) <= 65535:
-                faults.append(f"gateways: {gateway}: the port is not in 1..65535")
-        named = [(part.namespace, part.name) for part in self.services]
-        for twice in sorted({one for one in named if named.count(one) > 1}):
-            faults.append(f"services: {'/'.join(twice)} is listed twice; keep one")
-        raise_validation_errors(faults)
+                errors.append(f"gateways: {gateway}: the port is not in 1..65535")
+        keys = [(service.namespace, service.name) for service in self.services]
+        for duplicate in sorted({key for key in keys if keys.count(key) > 1}):
+            errors.append(f"services: {'/'.join(duplicate)} is listed twice; keep one")
+        raise_validation_errors(errors)
         return self
 
 
@@ -163,27 +163,26 @@ class FederationSpec(Part):
     connection opens."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
-        faults = [*self._bundle_faults(), *self._domain_faults()]
-        if self.inbound and len(federated_server_name(self.trust_domain)) > _LONGEST_HOST:
-            faults.append("trustDomain: is too long for the server name (SNI) that identifies its callers")
-        raise_validation_errors(faults)
+    def _check_bundle_and_domain(self) -> Self:
+        errors = [*self._bundle_errors(), *self._trust_domain_errors()]
+        if self.inbound and len(federated_server_name(self.trust_domain)) > _MAX_HOST_LENGTH:
+            errors.append("trustDomain: is too long for the server name (SNI) that identifies its callers")
+        raise_validation_errors(errors)
         return self
 
-    def _bundle_faults(self) -> list[str]:
+    def _bundle_errors(self) -> list[str]:
         endpoint = self.bundle_endpoint
         if self.bundle is None:
             if endpoint is None:
                 return [
                     "bundle: is missing, and there is no bundleEndpoint to fetch one from; set at least one"
                 ]
-            own = (
+            if (
                 endpoint.spiffe_id is not None
                 and spiffe_trust_domain(endpoint.spiffe_id) == self.trust_domain
-            )
-            return (
-                ["bundle: is missing; https_spiffe needs it to authenticate the first fetch"] if own else []
-            )
+            ):
+                return ["bundle: is missing; https_spiffe needs it to authenticate the first fetch"]
+            return []
         try:
             document = json.loads(self.bundle)
         except (ValueError, RecursionError) as error:
@@ -192,13 +191,14 @@ class FederationSpec(Part):
             return ["bundle: is not a SPIFFE bundle: it has no `keys` list"]
         return []
 
-    def _domain_faults(self) -> list[str]:
+    def _trust_domain_errors(self) -> list[str]:
         """Return an error for each SPIFFE ID outside this trust domain, which could never authenticate."""
-        named = [("inbound", caller) for part in self.inbound for caller in part.callers]
-        named += [("outbound.spiffeId", self.outbound.spiffe_id)] if self.outbound else []
+        spiffe_ids = [("inbound", caller) for inbound in self.inbound for caller in inbound.callers]
+        if self.outbound:
+            spiffe_ids.append(("outbound.spiffeId", self.outbound.spiffe_id))
         return [
             f"{path}: {spiffe_id} is not in {self.trust_domain}; each trust domain has its own Federation"
-            for path, spiffe_id in named
+            for path, spiffe_id in spiffe_ids
             if spiffe_trust_domain(spiffe_id) != self.trust_domain
         ]
 
@@ -211,7 +211,9 @@ class Federation(ClusterWideBase):
 
     def callers_of(self, service: ServiceKey) -> tuple[str, ...]:
         """Return the SPIFFE IDs that may call a local service."""
-        return tuple(caller for part in self.spec.inbound if part.opens(service) for caller in part.callers)
+        return tuple(
+            caller for inbound in self.spec.inbound if inbound.opens(service) for caller in inbound.callers
+        )
 
     def local_host(self, remote: RemoteServicePart) -> str:
         """Return the host at which local callers reach a partner service."""

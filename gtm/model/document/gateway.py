@@ -45,10 +45,10 @@ TlsMode = Literal["PASSTHROUGH", "SIMPLE", "AUTO_PASSTHROUGH", "ISTIO_MUTUAL"]
 
 
 class AcceptedHost(NamedTuple):
-    """A host that a Gateway accepts for routes of `namespace` ('' means any). `section` is the listener name.
+    """A host that a Gateway accepts for the routes of one namespace ('' means any).
 
     Among listeners on one `port`, the most specific host wins. Port 0 shares its hosts with all listeners.
-    `kinds` are the Gateway API routes that may attach, as `group/kind`; empty means all.
+    The Gateway API route kinds that may attach are written as `group/kind`; empty means all.
     """
 
     host: str
@@ -162,26 +162,28 @@ class Gateway(NamespacedBase):
     spec: GatewaySpec
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
-        of_istio = self.api_version in API_VERSIONS
-        wanted, other = ("servers", "listeners") if of_istio else ("listeners", "servers")
-        if getattr(self.spec, other):
-            raise ValueError(f"spec.{other}: is a field of another apiVersion; write {wanted}")
-        if not getattr(self.spec, wanted):
-            raise ValueError(f"spec.{wanted}: is missing")
+    def _check_fields_of_api_version(self) -> Self:
+        is_istio = self.api_version in API_VERSIONS
+        required_field, forbidden_field = ("servers", "listeners") if is_istio else ("listeners", "servers")
+        if getattr(self.spec, forbidden_field):
+            raise ValueError(
+                f"spec.{forbidden_field}: is a field of another apiVersion; write {required_field}"
+            )
+        if not getattr(self.spec, required_field):
+            raise ValueError(f"spec.{required_field}: is missing")
         return self
 
     @property
     def doors(self) -> Iterator[AcceptedHost]:
         """The hosts that this Gateway accepts."""
-        own = self.metadata.namespace or ""
+        own_namespace = self.metadata.namespace or ""
         for server in self.spec.servers:
-            for written in server.hosts:
-                namespace, _, host = written.rpartition("/")
-                yield AcceptedHost(host, {".": own, "*": ""}.get(namespace, namespace))
-        for part in self.spec.listeners:
-            where = part.allowed_routes.namespaces.source
-            kinds = tuple(f"{each.group}/{each.kind}" for each in part.allowed_routes.kinds or ())
-            if where != "None":
-                namespace = own if where == "Same" else ""
-                yield AcceptedHost(part.hostname or "*", namespace, part.name, part.port, kinds)
+            for server_host in server.hosts:
+                namespace, _, host = server_host.rpartition("/")
+                yield AcceptedHost(host, {".": own_namespace, "*": ""}.get(namespace, namespace))
+        for listener in self.spec.listeners:
+            allowed_from = listener.allowed_routes.namespaces.source
+            kinds = tuple(f"{kind.group}/{kind.kind}" for kind in listener.allowed_routes.kinds or ())
+            if allowed_from != "None":
+                namespace = own_namespace if allowed_from == "Same" else ""
+                yield AcceptedHost(listener.hostname or "*", namespace, listener.name, listener.port, kinds)

@@ -50,7 +50,7 @@ class ServicePortPart(Part):
     conflict."""
 
     @model_validator(mode="after")
-    def _listens(self) -> Self:
+    def _check_gateway_port(self) -> Self:
         if self.gateway_port is not None and self.protocol != "TCP":
             raise ValueError(f"gatewayPort: only applies to TCP; {self.protocol} is routed by host name")
         return self
@@ -116,17 +116,18 @@ class PolicyPart(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         for kind in ("regions", "clusters"):
-            allowed, forbidden = getattr(self, f"allowed_{kind}"), getattr(self, f"forbidden_{kind}")
+            allowed = getattr(self, f"allowed_{kind}")
+            forbidden = getattr(self, f"forbidden_{kind}")
             both = [name for name in allowed if name in forbidden]
-            faults += [f"forbidden{kind.title()}: {name} is also in allowed{kind.title()}" for name in both]
+            errors += [f"forbidden{kind.title()}: {name} is also in allowed{kind.title()}" for name in both]
         for source, regions in self.residency.items():
             if not regions:
-                faults.append(f"residency[{source}]: is empty, so no cluster could serve these callers")
+                errors.append(f"residency[{source}]: is empty, so no cluster could serve these callers")
             elif all(self.forbids_region(region) for region in regions):
-                faults.append(f"residency[{source}]: none of its regions is allowed to serve")
-        raise_validation_errors(faults)
+                errors.append(f"residency[{source}]: none of its regions is allowed to serve")
+        raise_validation_errors(errors)
         return self
 
     def forbids_region(self, region: str) -> bool:
@@ -137,10 +138,10 @@ class PolicyPart(Part):
 
     def forbids(self, cluster: str, region: str) -> bool:
         """Return whether the policy forbids a cluster for all callers."""
-        named = cluster in self.forbidden_clusters or (
+        is_forbidden_by_name = cluster in self.forbidden_clusters or (
             bool(self.allowed_clusters) and cluster not in self.allowed_clusters
         )
-        return named or self.forbids_region(region)
+        return is_forbidden_by_name or self.forbids_region(region)
 
     def residency_allows(self, caller_region: str, region: str) -> bool:
         """Return whether residency allows `region` to serve callers from `caller_region`."""
@@ -170,7 +171,7 @@ class DistributePart(Part):
     """
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
+    def _check_sum(self) -> Self:
         if sum(self.to.values()) != 100:
             raise ValueError(f"to: sums to {sum(self.to.values())}, not to 100")
         return self
@@ -189,7 +190,7 @@ class Strategy(StrEnum):
     @classmethod
     def __get_pydantic_core_schema__(cls, *_: object) -> core_schema.CoreSchema:
         """Validate and dump like a `Literal`: an inline JSON schema, `literal_error`, and plain strings."""
-        values = core_schema.literal_schema([each.value for each in cls])
+        values = core_schema.literal_schema([strategy.value for strategy in cls])
         as_text = core_schema.plain_serializer_function_ser_schema(str, return_schema=values)
         return core_schema.no_info_after_validator_function(cls, values, serialization=as_text)
 
@@ -253,20 +254,20 @@ class Routing(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         if self.strategy == "weighted" and not any(self.weights.values()):
-            faults.append("weights: strategy weighted needs at least one positive weight")
+            errors.append("weights: strategy weighted needs at least one positive weight")
         if self.strategy == "failover" and not self.order:
-            faults.append("order: strategy failover needs the clusters in order")
+            errors.append("order: strategy failover needs the clusters in order")
         if self.strategy != "istioLocality" and self.locality_failover:
-            faults.append("localityFailover: only applies to strategy istioLocality")
+            errors.append("localityFailover: only applies to strategy istioLocality")
         if self.strategy != "istioLocality" and self.failover_priority:
-            faults.append("failoverPriority: only applies to strategy istioLocality")
+            errors.append("failoverPriority: only applies to strategy istioLocality")
         if self.strategy != "istioLocality" and self.distribute:
-            faults.append("distribute: only applies to strategy istioLocality")
+            errors.append("distribute: only applies to strategy istioLocality")
         if len(set(self.order)) != len(self.order):
-            faults.append("order: a cluster is listed twice")
-        raise_validation_errors(faults)
+            errors.append("order: a cluster is listed twice")
+        raise_validation_errors(errors)
         return self
 
 
@@ -349,7 +350,7 @@ class CapacityPart(Part):
     """Load limits per cluster. Unlisted clusters are limited only by their endpoints."""
 
     @model_validator(mode="after")
-    def _known(self) -> Self:
+    def _require_request_rate(self) -> Self:
         if self.requests_per_second_per_endpoint is None and not self.requests_per_second:
             raise ValueError("requestsPerSecondPerEndpoint: set this field or requestsPerSecond")
         return self
@@ -400,38 +401,38 @@ class GlobalServiceSpec(Part):
     The default is all."""
 
     @model_validator(mode="after")
-    def _unique(self) -> Self:
-        faults = list(target_errors(self.targets or (), self.hosts))
+    def _consistent(self) -> Self:
+        errors = list(target_errors(self.targets or (), self.hosts))
         if not self.ports and not self.targets:
             raise ValueError("ports: is missing; a service needs at least one port, or targets")
-        needs_port = not self.ports and any(each.check and not each.port for each in self.targets or ())
+        needs_port = not self.ports and any(target.check and not target.port for target in self.targets or ())
         if needs_port and self.health_check is not None and self.health_check.default_port is None:
-            faults.append(f"healthCheck.port: is missing, and {self.health_check.protocol} has no default")
+            errors.append(f"healthCheck.port: is missing, and {self.health_check.protocol} has no default")
         is_ping = self.health_check is not None and self.health_check.protocol == "ICMP"
         if is_ping and any(target.port for target in self.targets or ()):
-            faults.append("targets: an ICMP health check uses no port; remove port from the targets")
+            errors.append("targets: an ICMP health check uses no port; remove port from the targets")
         if is_ping and any(target.host for target in self.targets or ()):
-            faults.append("targets: an ICMP health check sends no Host header; remove host from the targets")
+            errors.append("targets: an ICMP health check sends no Host header; remove host from the targets")
         if len(set(self.hosts)) != len(self.hosts):
-            faults.append("hosts: a host is listed twice")
+            errors.append("hosts: a host is listed twice")
         if len({port.name for port in self.ports}) != len(self.ports):
-            faults.append("ports: two ports have the same name")
+            errors.append("ports: two ports have the same name")
         if len({port.port for port in self.ports}) != len(self.ports):
-            faults.append("ports: two ports have the same number")
-        opened = [port.listens_at for port in self.ports if port.listens_at]
-        if len(set(opened)) != len(opened):
-            faults.append("ports: two ports have the same gatewayPort")
+            errors.append("ports: two ports have the same number")
+        gateway_ports = [port.listens_at for port in self.ports if port.listens_at]
+        if len(set(gateway_ports)) != len(gateway_ports):
+            errors.append("ports: two ports have the same gatewayPort")
         protocols = {port.protocol for port in self.ports}
         if self.rate_limits is not None and not self.ports:
-            faults.append("rateLimits: gateways enforce them, so the service needs ports")
+            errors.append("rateLimits: gateways enforce them, so the service needs ports")
         elif self.rate_limits is not None and protocols <= {"TCP", "TLS"}:
-            faults.append(
+            errors.append(
                 f"rateLimits: {self.ports[0].protocol} has no requests; write connectionPool in a "
                 "DestinationRule"
             )
         if self.adaptive_concurrency is not None and protocols <= {"TCP", "TLS"}:
-            faults.append("adaptiveConcurrency: needs an HTTP, HTTP2 or GRPC port")
-        raise_validation_errors(faults)
+            errors.append("adaptiveConcurrency: needs an HTTP, HTTP2 or GRPC port")
+        raise_validation_errors(errors)
         return self
 
     @property
@@ -477,5 +478,5 @@ class GlobalService(OwnDocumentBase, NamespacedBase):
     @property
     def inner_hosts(self) -> tuple[str, ...]:
         """The internal host and the Multicluster Services host."""
-        whole = f"{self.metadata.name}.{self.metadata.namespace}.svc.clusterset.local"
-        return self.internal_host, whole
+        clusterset_host = f"{self.metadata.name}.{self.metadata.namespace}.svc.clusterset.local"
+        return self.internal_host, clusterset_host

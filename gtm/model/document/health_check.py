@@ -52,7 +52,7 @@ def status_range(status: int | str) -> range:
 @lru_cache(maxsize=1024)
 def is_expected_status(status: int, expected: tuple[int | str, ...]) -> bool:
     """Return whether `status` is in one of the `expected` statuses and ranges."""
-    return any(status in status_range(one) for one in expected)
+    return any(status in status_range(entry) for entry in expected)
 
 
 def _check_status(status: int | str) -> int | str:
@@ -63,12 +63,14 @@ def _check_status(status: int | str) -> int | str:
 def pem_certificates(text: str) -> list[bytes]:
     """Return the DER form of each certificate in a PEM bundle. Raises ValueError if one is cut short."""
     try:
-        found = [base64.b64decode(block.split("-----")[2]) for block in _CERTIFICATE.findall(text)]
+        certificates = [base64.b64decode(block.split("-----")[2]) for block in _CERTIFICATE.findall(text)]
     except ValueError:
-        found = [b""]
-    if len(found) != text.count("-----BEGIN CERTIFICATE") or not all(map(_is_der_sequence, found)):
+        certificates = [b""]
+    if len(certificates) != text.count("-----BEGIN CERTIFICATE") or not all(
+        map(_is_der_sequence, certificates)
+    ):
         raise ValueError("has a damaged certificate; paste the whole PEM text")
-    return found
+    return certificates
 
 
 def _is_der_sequence(der: bytes) -> bool:
@@ -134,16 +136,16 @@ class HealthCheckHeader(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         if (self.value is None) == (self.value_file is None):
-            faults.append("needs exactly one of value and valueFile")
+            errors.append("needs exactly one of value and valueFile")
         if self.prefix and self.value_file is None:
-            faults.append("prefix: requires valueFile")
+            errors.append("prefix: requires valueFile")
         if self.name.lower() == "host":
-            faults.append("name: set the Host header with the health check's host field")
+            errors.append("name: set the Host header with the health check's host field")
         if self.name.lower() in _MANAGED_HEADERS:
-            faults.append(f"name: gtm manages the {self.name} header; remove it")
-        raise_validation_errors(faults)
+            errors.append(f"name: gtm manages the {self.name} header; remove it")
+        raise_validation_errors(errors)
         return self
 
 
@@ -234,6 +236,10 @@ class HealthCheck(Part):
             ("host", self.host and self.protocol == "ICMP", "HTTP, HTTPS, GRPC or TCP"),
         )
         raise_validation_errors(
-            [f"{name}: requires protocol {needs}, not {self.protocol}" for name, bad, needs in unused if bad]
+            [
+                f"{name}: requires protocol {protocols}, not {self.protocol}"
+                for name, is_misused, protocols in unused
+                if is_misused
+            ]
         )
         return self

@@ -37,8 +37,8 @@ class TrackedTables:
 class Index(TrackedTables, Generic[Subject, Item]):
     """Indexes items by the keys that they require of a subject.
 
-    `asks` gives each item's alternative, non-empty key sets, as a function or by rank. Whenever `fits` is
-    true, the subject's `marks` must include every key of one alternative.
+    `required_keys` gives each item's alternative, non-empty key sets, as a function or by rank. Whenever
+    `matches` is true, the result of `subject_keys` must include every key of one alternative.
     """
 
     def __init__(
@@ -49,29 +49,32 @@ class Index(TrackedTables, Generic[Subject, Item]):
         marks: Callable[[Subject], Iterable[Hashable]],
         fits: Callable[[Subject, Item], bool],
     ) -> None:
-        self._items, self._marks, self._fits = key_by_rank(items), marks, fits
+        self._items = key_by_rank(items)
+        self._subject_keys = marks
+        self._matches = fits
         if callable(asks):
             asks = {rank: asks(item) for rank, item in self._items.items()}
-        asked = [(rank, each) for rank, alternatives in asks.items() for each in alternatives]
-        counts = Counter(mark for _, each in asked for mark in each)
-        self._filed: dict[Hashable, list[Rank]] = {}
-        for rank, each in asked:
+        requirements = [(rank, keys) for rank, alternatives in asks.items() for keys in alternatives]
+        counts = Counter(key for _, keys in requirements for key in keys)
+        self._ranks_by_key: dict[Hashable, list[Rank]] = {}
+        for rank, keys in requirements:
             # Index by the rarest key, because it narrows the search most.
-            mark = min(each, key=counts.__getitem__) if len(each) > 1 else each[0]
-            self._filed.setdefault(mark, []).append(rank)
+            rarest_key = min(keys, key=counts.__getitem__) if len(keys) > 1 else keys[0]
+            self._ranks_by_key.setdefault(rarest_key, []).append(rank)
 
     def of(self, subject: Subject) -> tuple[Item, ...]:
         """Return the items that match a subject, in rank order."""
-        return tuple(map(self._items.__getitem__, self._ranks(subject))) if self._filed else ()
+        return tuple(map(self._items.__getitem__, self._ranks(subject))) if self._ranks_by_key else ()
 
     def among(self, subjects: Iterable[Subject]) -> list[tuple[Item, list[Subject]]]:
         """Return each item with its matching subjects, both in input order."""
-        found: dict[Rank, list[Subject]] = {rank: [] for rank in self._items}
-        for subject in subjects if self._filed else ():
-            for rank in self._ranks(subject):
-                found[rank].append(subject)
-        return [(self._items[rank], fitting) for rank, fitting in found.items()]
+        subjects_by_rank: dict[Rank, list[Subject]] = {rank: [] for rank in self._items}
+        if self._ranks_by_key:
+            for subject in subjects:
+                for rank in self._ranks(subject):
+                    subjects_by_rank[rank].append(subject)
+        return [(self._items[rank], matching) for rank, matching in subjects_by_rank.items()]
 
     def _ranks(self, subject: Subject) -> list[Rank]:
-        near = {rank for mark in self._marks(subject) for rank in self._filed.get(mark, ())}
-        return [rank for rank in sorted(near) if self._fits(subject, self._items[rank])]
+        candidates = {rank for key in self._subject_keys(subject) for rank in self._ranks_by_key.get(key, ())}
+        return [rank for rank in sorted(candidates) if self._matches(subject, self._items[rank])]

@@ -48,7 +48,7 @@ class EachClientPart(Part):
     """Identify clients by the IP address that the first gateway saw. IPv6 clients are grouped by /64."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_client_key(self) -> Self:
         if (self.header is None) is not self.address:
             raise ValueError("header: set either header or address: true")
         return self
@@ -92,6 +92,6 @@ class RateLimitsPart(Part):
     @model_validator(mode="after")
     def _unique(self) -> Self:
         names = [rule.name for rule in self.rules]
-        twice = sorted({name for name in names if names.count(name) > 1})
-        raise_validation_errors([f"rules: two have the name {name}" for name in twice])
+        duplicates = sorted({name for name in names if names.count(name) > 1})
+        raise_validation_errors([f"rules: two have the name {name}" for name in duplicates])
         return self

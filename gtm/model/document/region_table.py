@@ -32,16 +32,16 @@ class RegionTableSpec(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         seen: set[tuple[str, str]] = set()
         for index, pair in enumerate(self.pairs):
-            where = f"pairs[{index}]: {pair.source} to {pair.destination}"
+            subject = f"pairs[{index}]: {pair.source} to {pair.destination}"
             if (pair.source, pair.destination) in seen:
-                faults.append(f"{where} is listed twice")
+                errors.append(f"{subject} is listed twice")
             if pair.round_trip is None and pair.egress_price is None:
-                faults.append(f"{where} has no values; set roundTrip, egressPrice or both")
+                errors.append(f"{subject} has no values; set roundTrip, egressPrice or both")
             seen.add((pair.source, pair.destination))
-        raise_validation_errors(faults)
+        raise_validation_errors(errors)
         return self
 
 

@@ -39,20 +39,20 @@ _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
 def log_format_error(text: str, *, wary: bool = False) -> str | None:
-    """Return why a gateway cannot use this format, or None if it can. `wary` applies to CEL expressions."""
-    for found in _PART.finditer(text):
-        operator = found[1] or found[2] or found[3]
-        if found[0] == "%%":
+    """Return why a gateway cannot use this format, or None. `check_size` applies to CEL expressions."""
+    for match in _PART.finditer(text):
+        operator = match[1] or match[2] or match[3]
+        if match[0] == "%%":
             continue
-        if operator is None or not found[0].endswith("%") or len(found[0]) < 2:
+        if operator is None or not match[0].endswith("%") or len(match[0]) < 2:
             return "has a single %; write %% for a literal percent sign"
-        fault = _operator_fault(operator, wary=wary)
-        if fault is not None:
-            return fault
+        error = _operator_error(operator, wary=wary)
+        if error is not None:
+            return error
     return None
 
 
-def _operator_fault(operator: str, *, wary: bool) -> str | None:
+def _operator_error(operator: str, *, wary: bool) -> str | None:
     if "\n" in operator or _TIME_IN_LINES.match(operator):
         return "has a line break within an operator; write it in one line"
     if operator.startswith("CEL(") and operator.endswith(")"):
@@ -64,8 +64,8 @@ def _operator_fault(operator: str, *, wary: bool) -> str | None:
             return "has a % within an expression"
         if _ALL_HEADERS.search(inner):
             return "would log all headers, some of which carry secrets"
-        fault = cel.cel_error(inner, wary=wary)
-        return f"has an expression that {fault}" if fault is not None else None
+        error = cel.cel_error(inner, wary=wary)
+        return f"has an expression that {error}" if error is not None else None
     if header := _HEADER.fullmatch(operator):
         secret = next((name for name in header.groups() if name and name.lower() in SECRET_HEADERS), None)
         return f"would log {secret}, which carries secrets" if secret is not None else None

@@ -59,7 +59,7 @@ _BINARY = (("||",), ("&&",), ("<", "<=", ">=", ">", "==", "!=", "in"), ("+", "-"
 
 
 def cel_error(expression: str, *, wary: bool = False) -> str | None:
-    """Return why a gateway would reject the expression, or None. `wary` also checks estimated sizes."""
+    """Return why a gateway would reject the expression, or None. `check_size` adds estimated size limits."""
     if len(expression) > MAX_LENGTH:
         return f"has {len(expression)} characters, at most {MAX_LENGTH} are allowed"
     try:
@@ -72,57 +72,60 @@ def cel_error(expression: str, *, wary: bool = False) -> str | None:
 def strip_string_conversion(expression: str) -> str:
     """Strip an enclosing `string(…)`, because logged values are converted to text anyway."""
     inner = expression.strip().removeprefix("string(").removesuffix(")")
-    whole = f"string({inner})" == expression.strip() and cel_error(inner) is None
-    return inner if whole else expression
+    is_wrapped = f"string({inner})" == expression.strip() and cel_error(inner) is None
+    return inner if is_wrapped else expression
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:
-    found, at = [], 0
-    while at < len(text.rstrip(_SPACE)):
-        match = _TOKEN.match(text, at)
+    tokens = []
+    position = 0
+    while position < len(text.rstrip(_SPACE)):
+        match = _TOKEN.match(text, position)
         if match is None:
-            raise ValueError(f"can't be read from {text[at:].strip(_SPACE)[:20]!r} on")
+            raise ValueError(f"can't be read from {text[position:].strip(_SPACE)[:20]!r} on")
         kind = str(match.lastgroup)
-        found.append((kind, match[kind]))
-        at = match.end()
-    return [*found, ("end", "")]
+        tokens.append((kind, match[kind]))
+        position = match.end()
+    return [*tokens, ("end", "")]
 
 
 class _CelParser:
     """A recursive descent parser. Each method parses one grammar rule and returns the height of its tree."""
 
     def __init__(self, text: str, *, wary: bool) -> None:
-        self._tokens, self._at, self._depth = _tokens(text), 0, 0
-        self._wary = wary
+        self._tokens = _tokens(text)
+        self._position = 0
+        self._depth = 0
+        self._check_size = wary
 
     def run(self) -> None:
-        if self._expression() > _MAX_HEIGHT and self._wary:
+        if self._expression() > _MAX_HEIGHT and self._check_size:
             raise ValueError(f"has more than {_MAX_HEIGHT} nested operations; simplify it")
-        if self._tokens[self._at][0] != "end":
-            raise ValueError(f"has an unexpected {self._tokens[self._at][1]!r}")
+        if self._tokens[self._position][0] != "end":
+            raise ValueError(f"has an unexpected {self._tokens[self._position][1]!r}")
 
-    def _take(self, *wanted: str) -> str:
+    def _accept(self, *expected: str) -> str:
         """Consume and return the next token if it is one of `wanted`, or else return ''."""
-        kind, text = self._tokens[self._at]
-        if kind in {"sign", "name"} and text in wanted:
-            self._at += 1
+        kind, text = self._tokens[self._position]
+        if kind in {"sign", "name"} and text in expected:
+            self._position += 1
             return text
         return ""
 
-    def _need(self, wanted: str) -> None:
-        if not self._take(wanted):
-            found = self._tokens[self._at][1]
-            raise ValueError(f"lacks a {wanted!r} before {found!r}" if found else f"lacks a {wanted!r}")
+    def _expect(self, expected: str) -> None:
+        if not self._accept(expected):
+            actual = self._tokens[self._position][1]
+            raise ValueError(f"lacks a {expected!r} before {actual!r}" if actual else f"lacks a {expected!r}")
 
     def _expression(self) -> int:
         self._depth += 1
         if self._depth > _MAX_DEPTH:
             raise ValueError("is nested too deep")
         height = self._binary(0)
-        if self._take("?"):
-            chosen = self._binary(0)
-            self._need(":")
-            height = max(height, chosen, self._expression()) + 1
+        if self._accept("?"):
+            true_branch = self._binary(0)
+            self._expect(":")
+            height = max(height, true_branch, self._expression()) + 1
         self._depth -= 1
         return height
 
@@ -130,37 +133,37 @@ class _CelParser:
         if level == len(_BINARY):
             return self._unary()
         heights = [self._binary(level + 1)]
-        while self._take(*_BINARY[level]):
+        while self._accept(*_BINARY[level]):
             heights.append(self._binary(level + 1))
         steps = len(heights) - 1
         return max(heights) + (min(steps, 1) if _BINARY[level][0] in {"||", "&&"} else steps)
 
     def _unary(self) -> int:
-        sign = self._take("!", "-")
-        while sign and self._take(sign):
+        sign = self._accept("!", "-")
+        while sign and self._accept(sign):
             pass
         return self._members() + bool(sign)
 
     def _members(self) -> int:
         height = self._primary()
         while True:
-            if self._take("."):
+            if self._accept("."):
                 height = max(height, self._member()) + 1
-            elif self._take("["):
+            elif self._accept("["):
                 height = max(height, self._expression()) + 1
-                self._need("]")
+                self._expect("]")
             else:
                 return height
 
     def _primary(self) -> int:
-        if self._take("("):
+        if self._accept("("):
             height = self._expression()
-            self._need(")")
+            self._expect(")")
             return height + 1
-        if self._take("["):
+        if self._accept("["):
             return max(self._values("]"), default=0) + 1
-        kind, text = self._tokens[self._at]
-        self._at += 1
+        kind, text = self._tokens[self._position]
+        self._position += 1
         if kind == "name":
             return self._name(text) + 1
         if kind == "text":
@@ -172,57 +175,63 @@ class _CelParser:
     def _name(self, name: str) -> int:
         if name in _CONSTANTS:
             return 0
-        if self._take("("):
-            return self._presence() if name == "has" else self._called(name, _FUNCTIONS)
+        if self._accept("("):
+            return self._presence() if name == "has" else self._call(name, _FUNCTIONS)
         if name not in ROOTS:
             raise ValueError(f"uses the unknown attribute {name}; known: {', '.join(ROOTS)}")
         return 0
 
     def _member(self) -> int:
-        kind, name = self._tokens[self._at]
+        kind, name = self._tokens[self._position]
         if kind != "name" or name in (_RESERVED | _CONSTANTS):
             raise ValueError(f"has no name after a dot, but {name!r}")
-        self._at += 1
-        return self._called(name, _METHODS) if self._take("(") else 0
+        self._position += 1
+        return self._call(name, _METHODS) if self._accept("(") else 0
 
     def _presence(self) -> int:
         """Parse the argument of `has(a.b)`, which must end in a field name."""
-        first = self._at
+        first = self._position
         height = self._members()
-        last = self._tokens[self._at - 2 : self._at]
-        if self._at - first < 3 or last[0][1] != "." or last[1][0] != "name":
+        last = self._tokens[self._position - 2 : self._position]
+        if self._position - first < 3 or last[0][1] != "." or last[1][0] != "name":
             raise ValueError("has() requires a field, as in has(request.headers)")
-        self._need(")")
+        self._expect(")")
         return height
 
-    def _called(self, name: str, known: dict[str, int]) -> int:
-        if name not in known:
-            raise ValueError(f"calls {name}(), which gateways don't know; known: {', '.join(sorted(known))}")
-        first = self._at
+    def _call(self, name: str, argument_counts: dict[str, int]) -> int:
+        if name not in argument_counts:
+            raise ValueError(
+                f"calls {name}(), which gateways don't know; known: {', '.join(sorted(argument_counts))}"
+            )
+        first = self._position
         heights = self._values(")")
-        if len(heights) != known[name]:
-            raise ValueError(f"calls {name}() with {len(heights)} arguments instead of {known[name]}")
+        if len(heights) != argument_counts[name]:
+            raise ValueError(
+                f"calls {name}() with {len(heights)} arguments instead of {argument_counts[name]}"
+            )
         if name == "matches":
-            *before, (kind, text) = (one for one in self._tokens[first : self._at] if one[1] not in "()")
+            *before, (kind, text) = (
+                token for token in self._tokens[first : self._position] if token[1] not in "()"
+            )
             if kind == "text" and (not before or before[-1][1] == ","):
                 self._pattern(_read_text(text))
         return max(heights, default=0)
 
     def _pattern(self, pattern: str) -> None:
-        fault = re2.re2_error(pattern)
-        if fault is None and self._wary and (size := re2.estimate_program_size(pattern)) > _MAX_PROGRAM:
-            fault = (
+        error = re2.re2_error(pattern)
+        if error is None and self._check_size and (size := re2.estimate_program_size(pattern)) > _MAX_PROGRAM:
+            error = (
                 f"compiles to about {size} instructions, and gateways accept {_MAX_PROGRAM}; join "
                 "shorter patterns with ||, or use startsWith() and contains()"
             )
-        if fault:
-            raise ValueError(f"has an expression in matches() that {fault}")
+        if error:
+            raise ValueError(f"has an expression in matches() that {error}")
 
     def _values(self, end: str) -> list[int]:
         heights: list[int] = []
-        while not self._take(end):
+        while not self._accept(end):
             if heights:
-                self._need(",")
+                self._expect(",")
             heights.append(self._expression())
         return heights
 
@@ -233,4 +242,4 @@ def _read_text(text: str) -> str:
         return text[2:-1]
     if "\\" in _ESCAPE.sub("", text):
         raise ValueError(f"has an unknown escape in {text}")
-    return _ESCAPE.sub(lambda found: found[0].encode().decode("unicode_escape"), text[1:-1])
+    return _ESCAPE.sub(lambda match: match[0].encode().decode("unicode_escape"), text[1:-1])

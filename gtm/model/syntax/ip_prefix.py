@@ -22,11 +22,11 @@ def is_address(text: str) -> bool:
 
 def parse_prefix(text: str) -> Prefix:
     """Parse a prefix. Accepts the same texts as `ipaddress.ip_network` and raises the same ValueError."""
-    found = _short_v6(text) if ":" in text else _dotted_v4(text)
-    if found is not None:
-        bits, start, length = found
+    prefix = _short_v6(text) if ":" in text else _dotted_v4(text)
+    if prefix is not None:
+        bits, start, length = prefix
         if length <= bits and not start & ((1 << (bits - length)) - 1):
-            return found
+            return prefix
     network = ip_network(text)
     return network.max_prefixlen, int(network.network_address), network.prefixlen
 

@@ -7,7 +7,6 @@ https://istio.io/v1.5/docs/reference/config/policy-and-telemetry/expression-lang
 
 import re
 from dataclasses import dataclass
-from typing import Literal
 
 from gtm.model.document_base import require_single_line
 from gtm.model.traffic import TextMatch
@@ -33,7 +32,7 @@ Value = tuple[Attribute | str, ...]
 
 @dataclass(frozen=True, slots=True)
 class AttributeComparison:
-    """A test that a value matches `text`, or does not if `wanted` is false."""
+    """A test that a value matches `text`, or that it does not."""
 
     value: Value
     text: TextMatch
@@ -42,50 +41,53 @@ class AttributeComparison:
 
 def parse_value(text: str) -> Value:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
-    found: list[Attribute | str] = []
-    for part in _split(_strip_parentheses(text), "|"):
-        literal, attribute = _LITERAL.fullmatch(part), _ATTRIBUTE.fullmatch(part)
+    alternatives: list[Attribute | str] = []
+    for operand in _split(_strip_parentheses(text), "|"):
+        literal, attribute = _LITERAL.fullmatch(operand), _ATTRIBUTE.fullmatch(operand)
         if literal is not None:
-            found.append(literal[1] if literal[1] is not None else literal[2])
+            alternatives.append(literal[1] if literal[1] is not None else literal[2])
         elif attribute is not None:
-            found.append(Attribute(attribute[1], require_single_line(attribute[2] or "").lower()))
+            alternatives.append(Attribute(attribute[1], require_single_line(attribute[2] or "").lower()))
         else:
-            raise ValueError(f"{part!r} is neither an attribute nor a string; write it as a local rate limit")
-    return tuple(found)
+            raise ValueError(
+                f"{operand!r} is neither an attribute nor a string; write it as a local rate limit"
+            )
+    return tuple(alternatives)
 
 
 def parse_condition(text: str) -> tuple[AttributeComparison, ...]:
     """Parse a condition into tests that must all pass. Raises ValueError if gateways cannot evaluate it."""
     return tuple(
         test
-        for part in _split(_strip_parentheses(text), "&&")
-        if (test := _parse_comparison(_strip_parentheses(part), wanted=True)) is not None
+        for clause in _split(_strip_parentheses(text), "&&")
+        if (test := _parse_comparison(_strip_parentheses(clause), wanted=True)) is not None
     )
 
 
 def _parse_comparison(text: str, *, wanted: bool) -> AttributeComparison | None:
     while text.startswith("!"):
-        text, wanted = _strip_parentheses(text[1:]), not wanted
+        text = _strip_parentheses(text[1:])
+        wanted = not wanted
     if text in {"", "true"} and wanted:
         return None
     called = _MATCH.fullmatch(text) or _METHOD.fullmatch(text)
     if called is not None:
         pattern = called["text"][1:-1]
-        how = called.groupdict().get("how")
-        glob = {"startsWith": f"{pattern}*", "endsWith": f"*{pattern}"}.get(how or "", pattern)
+        method = called.groupdict().get("how")
+        glob = {"startsWith": f"{pattern}*", "endsWith": f"*{pattern}"}.get(method or "", pattern)
         return AttributeComparison(parse_value(called["value"]), read_glob(glob), wanted)
     compared = _COMPARED.fullmatch(text)
     if compared is None:
         raise ValueError(
             f"{text!r} cannot be evaluated at a gateway; write match(…), startsWith, endsWith, == or !="
         )
-    same = wanted is (compared["sign"] == "==")
+    expects_equal = wanted is (compared["sign"] == "==")
     if compared["text"] in {"true", "false"}:
         return _parse_comparison(
-            _strip_parentheses(compared["value"]), wanted=same is (compared["text"] == "true")
+            _strip_parentheses(compared["value"]), wanted=expects_equal is (compared["text"] == "true")
         )
     return AttributeComparison(
-        parse_value(compared["value"]), TextMatch("exact", compared["text"][1:-1]), same
+        parse_value(compared["value"]), TextMatch("exact", compared["text"][1:-1]), expects_equal
     )
 
 
@@ -95,8 +97,9 @@ def read_glob(text: str) -> TextMatch:
         return TextMatch("present")
     if text.endswith("*"):
         return TextMatch("prefix", text[:-1])
-    kind: Literal["regex", "exact"] = "regex" if text.startswith("*") else "exact"
-    return TextMatch(kind, f".*{re.escape(text[1:])}" if kind == "regex" else text)
+    if text.startswith("*"):
+        return TextMatch("regex", f".*{re.escape(text[1:])}")
+    return TextMatch("exact", text)
 
 
 def _strip_parentheses(text: str) -> str:
@@ -106,22 +109,24 @@ def _strip_parentheses(text: str) -> str:
     return text
 
 
-def _split(text: str, sign: str | None) -> list[str]:
-    """Split at `sign` outside quotes and brackets. Without a sign, two parts mean unbalanced brackets."""
-    parts, depth, quote, start, index = [], 0, "", 0, 0
+def _split(text: str, separator: str | None) -> list[str]:
+    """Split outside quotes and brackets. Without a separator, two parts mean unbalanced brackets."""
+    parts = []
+    quote = ""
+    depth = start = index = 0
     while index < len(text):
-        letter = text[index]
+        character = text[index]
         if quote:
-            quote = "" if letter == quote else quote
-        elif letter in '"`':
-            quote = letter
+            quote = "" if character == quote else quote
+        elif character in '"`':
+            quote = character
         else:
-            depth += (letter in "([") - (letter in ")]")
+            depth += (character in "([") - (character in ")]")
             if depth < 0:
                 return [text, ""]
-            if sign is not None and depth == 0 and text.startswith(sign, index):
+            if separator is not None and depth == 0 and text.startswith(separator, index):
                 parts.append(text[start:index].strip())
-                index += len(sign)
+                index += len(separator)
                 start = index
                 continue
         index += 1

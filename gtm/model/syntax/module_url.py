@@ -40,8 +40,8 @@ def parse_module_url(url: str) -> ImageReference | PurePosixPath | str:
     return url
 
 
-def _has_valid_port(found: re.Match[str] | None) -> bool:
-    return found is not None and 0 < int(found["port"] or 443) < 1 << 16
+def _has_valid_port(match: re.Match[str] | None) -> bool:
+    return match is not None and 0 < int(match["port"] or 443) < 1 << 16
 
 
 def _parse_image(text: str) -> ImageReference:
@@ -49,10 +49,12 @@ def _parse_image(text: str) -> ImageReference:
     registry, slash, name = text.partition("/")
     if not slash or not ("." in registry or ":" in registry or registry == "localhost"):
         registry, name = "docker.io", text
-    found = _IMAGE.fullmatch(name)
-    if found is None or not _has_valid_port(re.fullmatch(_AUTHORITY, registry)):
+    match = _IMAGE.fullmatch(name)
+    if match is None or not _has_valid_port(re.fullmatch(_AUTHORITY, registry)):
         raise ValueError("is not a valid image; use oci://REGISTRY/REPOSITORY[:TAG][@sha256:DIGEST]")
-    repository = found["repository"]
+    repository = match["repository"]
     if registry in {"docker.io", "index.docker.io"}:
-        registry, repository = _DOCKER_HUB, repository if "/" in repository else f"library/{repository}"
-    return ImageReference(registry, repository, found["tag"] or "latest", found["digest"] or "")
+        registry = _DOCKER_HUB
+        if "/" not in repository:
+            repository = f"library/{repository}"
+    return ImageReference(registry, repository, match["tag"] or "latest", match["digest"] or "")

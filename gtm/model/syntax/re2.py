@@ -63,14 +63,14 @@ def _compile(pattern: str, *, max_size: int) -> int:
     import re2  # most commands never see a regular expression
 
     # Stored resources may have ranges such as [\0-\d], which RE2 rejects. They must still load.
-    pattern = _ESCAPE.sub(lambda found: r"\d" if found[0] == r"\0" else found[0], pattern)
+    pattern = _ESCAPE.sub(lambda match: r"\d" if match[0] == r"\0" else match[0], pattern)
     options = re2.Options()
     options.log_errors = False
     options.max_mem = 12 * max_size  # two thirds go to the program, at 8 bytes for each instruction
     try:
         return int(re2.compile(pattern.encode("utf-8", "surrogatepass"), options).programsize)
     except re2.error as error:
-        reason, _, part = error.args[0].decode(errors="replace").partition(": ")
+        reason, _, fragment = error.args[0].decode(errors="replace").partition(": ")
     if reason.startswith("pattern too large"):
         return max_size
-    raise ValueError(_MESSAGES.get(reason, f"is not valid RE2: {reason}: {{}}").format(part))
+    raise ValueError(_MESSAGES.get(reason, f"is not valid RE2: {reason}: {{}}").format(fragment))

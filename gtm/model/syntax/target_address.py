@@ -7,14 +7,14 @@ from ipaddress import IPv6Address, ip_address
 from gtm.model.syntax.ip_prefix import is_address
 
 _NAME = re.compile(r"([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-_LONGEST_NAME = 253
+_MAX_NAME_LENGTH = 253
 
 
 def canonical_host_name(text: str, expected: str) -> str:
     name = text.lower().removesuffix(".")
-    if len(name) > _LONGEST_NAME or not _NAME.fullmatch(name) or name.rpartition(".")[2].isdecimal():
+    if len(name) > _MAX_NAME_LENGTH or not _NAME.fullmatch(name) or name.rpartition(".")[2].isdecimal():
         hint = "; write it without a scheme, port, path or brackets" if {*":/"} & {*text} else ""
-        raise ValueError(f"{text[:_LONGEST_NAME]!r} is not {expected}{hint}")
+        raise ValueError(f"{text[:_MAX_NAME_LENGTH]!r} is not {expected}{hint}")
     return name
 
 

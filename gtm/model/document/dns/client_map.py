@@ -49,45 +49,47 @@ class ClientMapSpec(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        count = sum(len(part.cidrs) for part in self.localities)
+        count = sum(len(locality.cidrs) for locality in self.localities)
         if count > MAX_PREFIXES:
             raise_validation_errors(
                 [f"localities: there are {count} prefixes; the limit is {MAX_PREFIXES}. Use a maxmind file"]
             )
-        faults = []
-        names = [part.name for part in self.localities]
+        errors = []
+        names = [locality.name for locality in self.localities]
         if len(set(names)) != len(names):
-            faults.append("localities: names must be unique")
+            errors.append("localities: names must be unique")
         if self.default not in names:
-            faults.append(f"default: {self.default!r} isn't among the localities ({', '.join(names)})")
+            errors.append(f"default: {self.default!r} isn't among the localities ({', '.join(names)})")
         seen: dict[Prefix, str] = {}
-        faults += self._place_faults()
-        for part in self.localities:
-            for cidr in part.cidrs:
+        errors += self._geoip_errors()
+        for locality in self.localities:
+            for cidr in locality.cidrs:
                 try:
                     network = parse_prefix(cidr)
                 except ValueError as error:
-                    faults.append(f"localities[{part.name}].cidrs: {error}")
+                    errors.append(f"localities[{locality.name}].cidrs: {error}")
                     continue
                 if network in seen:
-                    faults.append(f"localities[{part.name}].cidrs: {cidr} already belongs to {seen[network]}")
-                seen[network] = part.name
-        raise_validation_errors(faults)
+                    errors.append(
+                        f"localities[{locality.name}].cidrs: {cidr} already belongs to {seen[network]}"
+                    )
+                seen[network] = locality.name
+        raise_validation_errors(errors)
         return self
 
-    def _place_faults(self) -> list[str]:
-        faults = []
-        known: dict[tuple[str, str], str] = {}
-        for part in self.localities:
+    def _geoip_errors(self) -> list[str]:
+        errors = []
+        owners: dict[tuple[str, str], str] = {}
+        for locality in self.localities:
             for field in ("continents", "countries", "subdivisions"):
-                for place in getattr(part, field):
-                    where = f"localities[{part.name}].{field}: {place}"
+                for code in getattr(locality, field):
+                    subject = f"localities[{locality.name}].{field}: {code}"
                     if not self.maxmind:
-                        faults.append(f"{where} needs a GeoIP database; set maxmind")
-                    elif (field, place) in known:
-                        faults.append(f"{where} already belongs to {known[field, place]}")
-                    known[field, place] = part.name
-        return faults
+                        errors.append(f"{subject} needs a GeoIP database; set maxmind")
+                    elif (field, code) in owners:
+                        errors.append(f"{subject} already belongs to {owners[field, code]}")
+                    owners[field, code] = locality.name
+        return errors
 
 
 class ClientMap(ClusterWideBase):

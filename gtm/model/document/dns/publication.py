@@ -8,7 +8,7 @@ from pydantic import Field, StringConstraints, model_validator
 from gtm.model.document_base import ClusterWideBase, Host, HostPort, Label, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration, Fraction
 
-_ABSOLUTE = Annotated[str, StringConstraints(pattern=r"^/", max_length=4096)]
+_AbsolutePath = Annotated[str, StringConstraints(pattern=r"^/", max_length=4096)]
 _LOOPBACK = ("127.", "[::1]:", "localhost:")
 
 CLOUDFLARE_MIN_TTL_S = 60
@@ -23,7 +23,7 @@ class TsigPart(Part):
         "hmac-sha256"
     )
     """Algorithm of the key."""
-    secret_file: _ABSOLUTE
+    secret_file: _AbsolutePath
     """Path of the secret on every manager: base64 on the first line, or `tsig-keygen` output. The file is
     read again on each use."""
 
@@ -39,7 +39,7 @@ class Rfc2136Part(Part):
     """Timeout of one exchange with the server."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
+    def _require_key_for_remote_server(self) -> Self:
         if self.tsig is None and not self.server.startswith(_LOOPBACK):
             raise_validation_errors(
                 [f"tsig: is missing; a key is required because {self.server} is not on this machine"]
@@ -56,13 +56,13 @@ class Rfc2136Part(Part):
 class KubernetesTargetPart(Part):
     """The cluster that runs external-dns. `{}` selects the service account of the manager's pod."""
 
-    kubeconfig: _ABSOLUTE | None = None
+    kubeconfig: _AbsolutePath | None = None
     """Path of a kubeconfig on every manager. It is read again for each update, so credentials can rotate."""
     context: str | None = Field(default=None, min_length=1, max_length=1024)
     """Context in the kubeconfig. The default is its current context."""
 
     @model_validator(mode="after")
-    def _checked(self) -> Self:
+    def _require_kubeconfig(self) -> Self:
         if self.context is not None and self.kubeconfig is None:
             raise_validation_errors(["context: needs kubeconfig"])
         return self
@@ -72,7 +72,7 @@ class DnsEndpointPart(Part):
     """One DNSEndpoint object for each host, for external-dns (`--source=crd`). Set exactly one of `folder`
     and `kubernetes`."""
 
-    folder: _ABSOLUTE | None = None
+    folder: _AbsolutePath | None = None
     """Directory on the managers that gets one file for each object. gtm changes only its own files."""
     kubernetes: KubernetesTargetPart | None = None
     """Write and delete the objects through the Kubernetes API. gtm changes only its own objects."""
@@ -110,7 +110,7 @@ class Route53Part(HostedPart):
 
     hosted_zone_id: str | None = Field(default=None, pattern=r"^[A-Z0-9]{1,32}$")
     """ID of the hosted zone. Required if the account has several zones of this name."""
-    credentials_file: _ABSOLUTE | None = None
+    credentials_file: _AbsolutePath | None = None
     """Path of a file with access keys in the format of `~/.aws/credentials`, on every manager. It is read
     again for each request. The default is the environment, `~/.aws`, then the machine's role."""
     profile: str | None = Field(default=None, min_length=1, max_length=256)
@@ -120,7 +120,7 @@ class Route53Part(HostedPart):
 class CloudflarePart(HostedPart):
     """A zone at Cloudflare. `{}` takes the API token from `CLOUDFLARE_API_TOKEN`."""
 
-    token_file: _ABSOLUTE | None = None
+    token_file: _AbsolutePath | None = None
     """Path of a file with the API token, on every manager. It is read again for each request."""
 
 
@@ -163,15 +163,15 @@ class DnsPublicationSpec(Part):
 
     @model_validator(mode="after")
     def _one_target(self) -> Self:
-        faults = []
+        errors = []
         targets = (self.rfc2136, self.dns_endpoint, self.route53, self.cloudflare)
         if sum(target is not None for target in targets) != 1:
-            faults.append("rfc2136: set exactly one of rfc2136, dnsEndpoint, route53 and cloudflare")
+            errors.append("rfc2136: set exactly one of rfc2136, dnsEndpoint, route53 and cloudflare")
         if self.rfc2136 is None and self.static_records:
-            faults.append("staticRecords: needs rfc2136; other targets get only the records of services")
+            errors.append("staticRecords: needs rfc2136; other targets get only the records of services")
         if self.cloudflare is not None and self.ttl is not None and not 30 <= self.ttl <= 86400:
-            faults.append("ttl: Cloudflare accepts 60s to 24h, and from 30s in Enterprise zones")
-        raise_validation_errors(faults)
+            errors.append("ttl: Cloudflare accepts 60s to 24h, and from 30s in Enterprise zones")
+        raise_validation_errors(errors)
         return self
 
     @property

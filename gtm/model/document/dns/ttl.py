@@ -20,17 +20,17 @@ class TtlPart(Part):
 
     @model_validator(mode="before")
     @classmethod
-    def _complete(cls, value: object) -> object:
+    def _fill_defaults(cls, value: object) -> object:
         if isinstance(value, int | str):
             parse_seconds(value)  # reports an invalid value once, and not for each limit
             return {"min": value, "max": value}
         if not isinstance(value, dict):
             return value
-        given = set(value)
+        set_fields = set(value)
         with suppress(ValueError):  # the field reports an invalid value
-            if given == {"max"} and parse_seconds(value["max"]) < cls.model_fields["min"].default:
+            if set_fields == {"max"} and parse_seconds(value["max"]) < cls.model_fields["min"].default:
                 return {**value, "min": value["max"]}
-            if given == {"min"} and parse_seconds(value["min"]) > cls.model_fields["max"].default:
+            if set_fields == {"min"} and parse_seconds(value["min"]) > cls.model_fields["max"].default:
                 return {**value, "max": value["min"]}
         return value
 

@@ -80,7 +80,7 @@ class TransferClientPart(Part):
     """Name of the TSIG key that must sign the query. By default no signature is required."""
 
     @model_validator(mode="after")
-    def _named(self) -> Self:
+    def _require_address_or_key(self) -> Self:
         if not self.address and not self.key:
             raise_validation_errors(["set address, key or both; otherwise anybody could transfer the zone"])
         if self.address:
@@ -103,7 +103,7 @@ class NotifyPart(Part):
     for an address that accepts NOTIFY but answers no queries."""
 
     @model_validator(mode="after")
-    def _reachable(self) -> Self:
+    def _check_server(self) -> Self:
         try:
             ip_address(self.pair[0])
         except ValueError as error:
@@ -169,13 +169,13 @@ class DnsZoneSpec(Part):
     """Sign the zone with DNSSEC on every node that has its keys. By default the zone is unsigned."""
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
-        faults = []
+    def _require_soa_and_ns(self) -> Self:
+        errors = []
         if self.soa is None and not self.zone_file:
-            faults.append("soa: is missing; give it, or a zoneFile with a SOA record")
+            errors.append("soa: is missing; give it, or a zoneFile with a SOA record")
         if not self.ns and not self.zone_file:
-            faults.append("ns: is missing; name the zone's servers, or give a zoneFile with NS records")
-        raise_validation_errors(faults)
+            errors.append("ns: is missing; name the zone's servers, or give a zoneFile with NS records")
+        raise_validation_errors(errors)
         return self
 
 

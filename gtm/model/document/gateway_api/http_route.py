@@ -82,7 +82,7 @@ class BackendRefPart(Part):
         return self.kind in _GROUPS
 
     @model_validator(mode="after")
-    def _grouped(self) -> Self:
+    def _check_group(self) -> Self:
         groups = _GROUPS.get(self.kind, (self.group,))
         if self.group not in groups:
             raise ValueError(f"group: must be {groups[-1] or 'empty'} for a {self.kind}")
@@ -100,12 +100,12 @@ class PathReplacementPart(Part):
     """Replacement for the matched prefix."""
 
     @model_validator(mode="after")
-    def _as_typed(self) -> Self:
-        full = self.type == "ReplaceFullPath"
-        if (self.replace_full_path is None) == full:
-            raise ValueError(f"replaceFullPath: {'is missing' if full else 'is of another type'}")
-        if (self.replace_prefix_match is None) == (not full):
-            raise ValueError(f"replacePrefixMatch: {'is of another type' if full else 'is missing'}")
+    def _check_field_of_type(self) -> Self:
+        is_full_path = self.type == "ReplaceFullPath"
+        if (self.replace_full_path is None) == is_full_path:
+            raise ValueError(f"replaceFullPath: {'is missing' if is_full_path else 'is of another type'}")
+        if (self.replace_prefix_match is None) == (not is_full_path):
+            raise ValueError(f"replacePrefixMatch: {'is of another type' if is_full_path else 'is missing'}")
         return self
 
 
@@ -226,7 +226,7 @@ class FilterPart(Part):
     """CORS policy."""
 
     @model_validator(mode="after")
-    def _as_typed(self) -> Self:
+    def _check_field_of_type(self) -> Self:
         fields = {
             "RequestHeaderModifier": "request_header_modifier",
             "ResponseHeaderModifier": "response_header_modifier",
@@ -235,12 +235,12 @@ class FilterPart(Part):
             "RequestMirror": "request_mirror",
             "CORS": "cors",
         }
-        faults = []
+        errors = []
         for kind, field in fields.items():
             alias = type(self).model_fields[field].alias
             if (getattr(self, field) is None) == (kind == self.type):
-                faults.append(f"{alias}: {'is missing' if kind == self.type else 'is of another type'}")
-        raise_validation_errors(faults)
+                errors.append(f"{alias}: {'is missing' if kind == self.type else 'is of another type'}")
+        raise_validation_errors(errors)
         return self
 
 
@@ -253,12 +253,12 @@ class WeightedBackendPart(BackendRefPart):
     """Filters for this backend only. Only header modifiers are supported."""
 
     @model_validator(mode="after")
-    def _headers_alone(self) -> Self:
+    def _allow_only_header_modifiers(self) -> Self:
         raise_validation_errors(
             [
-                f"filters: {each.type} isn't supported for one backend alone"
-                for each in self.filters
-                if not each.type.endswith("HeaderModifier")
+                f"filters: {backend_filter.type} isn't supported for one backend alone"
+                for backend_filter in self.filters
+                if not backend_filter.type.endswith("HeaderModifier")
             ]
         )
         return self
@@ -311,9 +311,9 @@ class PathMatchPart(Part):
 def _validate_regex_match(kind: str, value: str, field: str = "value") -> None:
     if kind != "RegularExpression":
         return
-    fault = re2_error(value) if value else "is empty; write .* for anything, ^$ for nothing"
-    if fault is not None:
-        raise ValueError(f"{field}: the expression {fault}")
+    error = re2_error(value) if value else "is empty; write .* for anything, ^$ for nothing"
+    if error is not None:
+        raise ValueError(f"{field}: the expression {error}")
 
 
 class MethodMatchPart(Part):
@@ -327,7 +327,7 @@ class MethodMatchPart(Part):
     """Name of the method."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _check_service_and_method(self) -> Self:
         if not self.service and not self.method:
             raise ValueError("service: set service, method or both")
         if self.service:
@@ -394,11 +394,11 @@ class _RulePart(Part):
 
     @model_validator(mode="after")
     def _filters_once(self) -> Self:
-        kinds = [each.type for each in self.filters if each.type != "RequestMirror"]
-        faults = [f"filters: {kind} is listed twice" for kind in sorted({*kinds}) if kinds.count(kind) > 1]
+        kinds = [rule_filter.type for rule_filter in self.filters if rule_filter.type != "RequestMirror"]
+        errors = [f"filters: {kind} is listed twice" for kind in sorted({*kinds}) if kinds.count(kind) > 1]
         if "RequestRedirect" in kinds and ("URLRewrite" in kinds or self.backend_refs):
-            faults.append("filters: RequestRedirect cannot be combined with URLRewrite or backendRefs")
-        raise_validation_errors(faults)
+            errors.append("filters: RequestRedirect cannot be combined with URLRewrite or backendRefs")
+        raise_validation_errors(errors)
         return self
 
 

@@ -16,7 +16,7 @@ GrantVersion = Literal[
 
 
 class Grant(NamedTuple):
-    """Lets routes of `kind` in namespace `source` reference service `name` in `target` ('' means any)."""
+    """Lets routes of one kind and namespace reference a service in another namespace ('' means any)."""
 
     kind: str
     source: str
@@ -66,7 +66,7 @@ class ReferenceGrant(NamespacedBase):
     def grants(self) -> Iterator[Grant]:
         """The references that this resource allows."""
         for source in self.spec.source:
-            for to in self.spec.to:
-                if to.kind in {"Service", "ServiceImport", "GlobalService"}:
-                    own = self.metadata.namespace or ""
-                    yield Grant(source.kind, source.namespace, own, to.name or "")
+            for target in self.spec.to:
+                if target.kind in {"Service", "ServiceImport", "GlobalService"}:
+                    own_namespace = self.metadata.namespace or ""
+                    yield Grant(source.kind, source.namespace, own_namespace, target.name or "")

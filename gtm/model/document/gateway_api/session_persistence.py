@@ -57,14 +57,14 @@ class SessionPersistencePart(Part):
     @property
     def name(self) -> str | None:
         """The name of the cookie or header, if one is set."""
-        part = self.cookie or self.header
-        return (part.name if part else None) or self.session_name
+        settings = self.cookie or self.header
+        return (settings.name if settings else None) or self.session_name
 
     @property
     def is_permanent(self) -> bool:
         """Whether the cookie outlives the browser session."""
-        part = self.cookie or self.cookie_config
-        return part is not None and part.lifetime_type == "Permanent"
+        cookie = self.cookie or self.cookie_config
+        return cookie is not None and cookie.lifetime_type == "Permanent"
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:

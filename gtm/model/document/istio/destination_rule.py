@@ -41,7 +41,7 @@ def uppercase_protocol(text: object) -> object:
 RuleHost = Annotated[
     str, BeforeValidator(lowercase_host), Field(pattern=r"^(\*|(\*\.)?[a-z0-9][a-z0-9.-]*)$", max_length=253)
 ]
-_WHOLE = "*"
+_ANY_HOST = "*"
 ROOT_NAMESPACE = "istio-system"
 """Resources in this namespace apply to services in all namespaces."""
 
@@ -102,8 +102,8 @@ def apply_locality_rules(
     services: Mapping[ServiceKey, GlobalService], rules: Iterable[DestinationRule]
 ) -> dict[ServiceKey, GlobalService]:
     """Return the services, with DestinationRule locality settings merged into `istioLocality` services."""
-    found = index_rules_by_host(rule for rule in rules if rule.setting is not None)
-    return {key: _with_locality_settings(document, found) for key, document in services.items()}
+    index = index_rules_by_host(rule for rule in rules if rule.setting is not None)
+    return {key: _with_locality_settings(document, index) for key, document in services.items()}
 
 
 def rule_for(document: GlobalService, rules: Iterable[DestinationRule]) -> DestinationRule | None:
@@ -117,12 +117,12 @@ def rules_for(document: GlobalService, rules: Iterable[DestinationRule]) -> list
     As in Istio, rules in other namespaces apply only to callers there. Gateways cannot identify callers, so
     those rules are skipped.
     """
-    own = document.metadata.namespace
-    near = (rule for rule in rules if _is_in_scope(document, rule))
-    named = [(rank, rule) for rule in near if (rank := host_match_rank(document, rule)) is not None]
-    if len(named) > 1:
-        named.sort(key=lambda each: (each[0], each[1].metadata.namespace != own, each[1].key))
-    return [rule for _, rule in named]
+    own_namespace = document.metadata.namespace
+    in_scope = (rule for rule in rules if _is_in_scope(document, rule))
+    ranked = [(rank, rule) for rule in in_scope if (rank := host_match_rank(document, rule)) is not None]
+    if len(ranked) > 1:
+        ranked.sort(key=lambda entry: (entry[0], entry[1].metadata.namespace != own_namespace, entry[1].key))
+    return [rule for _, rule in ranked]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,14 +144,14 @@ class MergedTrafficPolicy:
 
 def merge_traffic_policies(document: GlobalService, rules: Iterable[DestinationRule]) -> MergedTrafficPolicy:
     """Merge rules as Istio does: the first traffic policy and the first subset of each name win."""
-    named = rules_for(document, rules)
-    if not named or not document.spec.ports:
+    matching = rules_for(document, rules)
+    if not matching or not document.spec.ports:
         return MergedTrafficPolicy()
     port = document.spec.ports[0].port
-    acting = (rule.spec.traffic_policy for rule in named if has_endpoint_policy(rule))
-    general = next(acting, None) or TrafficPolicyPart()
+    policies = (rule.spec.traffic_policy for rule in matching if has_endpoint_policy(rule))
+    general = next(policies, None) or TrafficPolicyPart()
     subsets: dict[str, SubsetPart] = {}
-    for rule in named:
+    for rule in matching:
         for subset in rule.spec.subsets or ():
             subsets.setdefault(subset.name, subset)
     return MergedTrafficPolicy(
@@ -175,8 +175,8 @@ def has_endpoint_policy(rule: DestinationRule) -> bool:
 
 def uses_destination_rule_locality(routing: Routing) -> bool:
     """Return whether a service uses `istioLocality` and has no locality settings of its own."""
-    own = routing.locality_failover or routing.failover_priority or routing.distribute
-    return routing.strategy == "istioLocality" and not own
+    own_settings = routing.locality_failover or routing.failover_priority or routing.distribute
+    return routing.strategy == "istioLocality" and not own_settings
 
 
 def _with_locality_settings(
@@ -196,7 +196,7 @@ def _routing_updates(setting: LocalityLbSettingPart) -> dict[str, object]:
     if setting.enabled is False:
         return {"strategy": "spray"}
     return {
-        "locality_failover": {each.source: each.to for each in setting.failover},
+        "locality_failover": {failover.source: failover.to for failover in setting.failover},
         "failover_priority": setting.failover_priority,
         "distribute": setting.distribute,
     }
@@ -204,16 +204,17 @@ def _routing_updates(setting: LocalityLbSettingPart) -> dict[str, object]:
 
 def host_match_rank(document: GlobalService, rule: DestinationRule) -> int | None:
     """Return 0 for an exact host match, more for wider wildcards, and None if the rule does not match."""
-    host, own = rule.spec.host, document.metadata
+    host = rule.spec.host
+    metadata = document.metadata
     names = _names(document)
-    if rule.metadata.namespace == own.namespace:
-        names += (own.name,)
+    if rule.metadata.namespace == metadata.namespace:
+        names += (metadata.name,)
     if host in names:
         return 0
-    if host == _WHOLE:
+    if host == _ANY_HOST:
         return 1000
-    is_wide = host.startswith("*.") and any(name.endswith(host[1:]) for name in names)
-    return 999 - len(host) if is_wide else None
+    matches_wildcard = host.startswith("*.") and any(name.endswith(host[1:]) for name in names)
+    return 999 - len(host) if matches_wildcard else None
 
 
 def index_rules_by_host(
@@ -222,11 +223,13 @@ def index_rules_by_host(
     *,
     anywhere: bool = False,
 ) -> Index[GlobalService, DestinationRule]:
-    """Index rules by the services that they name. `asked` holds precomputed `rule_index_keys` results. With
-    `anywhere`, include rules that apply only to some callers."""
+    """Index rules by the services that they name. `keys_by_rank` holds precomputed `rule_index_keys` results.
+
+    `include_caller_scoped` adds the rules that apply only to some callers.
+    """
     if anywhere:
-        return Index(rules, asks=lambda rule: [[rule.spec.host]], marks=_marks, fits=_is_named)
-    return Index(rules, asks=asked or rule_index_keys, marks=_marks, fits=_rule_applies)
+        return Index(rules, asks=lambda rule: [[rule.spec.host]], marks=_service_index_keys, fits=_is_named)
+    return Index(rules, asks=asked or rule_index_keys, marks=_service_index_keys, fits=_rule_applies)
 
 
 def rule_index_keys(rule: DestinationRule) -> list[IndexKeys]:
@@ -253,10 +256,10 @@ def _names(document: GlobalService) -> tuple[str, ...]:
     return short, f"{short}.svc", f"{short}.svc.cluster.local", *document.inner_hosts, *document.spec.hosts
 
 
-def _marks(document: GlobalService) -> IndexKeys:
+def _service_index_keys(document: GlobalService) -> IndexKeys:
     names = (document.metadata.name, *_names(document))
     patterns = [pattern for name in names for pattern in _patterns(name.partition(".")[2])]
-    return (document.metadata.namespace,), _WHOLE, *names, *patterns
+    return (document.metadata.namespace,), _ANY_HOST, *names, *patterns
 
 
 @lru_cache(maxsize=1 << 12)

@@ -221,26 +221,30 @@ class ConfigPatchPart(Part):
     """The change to make."""
 
     @model_validator(mode="after")
-    def _fits(self) -> Self:
-        match, faults = self.match, []
-        kind = next((k for k, of in _MATCHES.items() if self.apply_to in of), "")
+    def _check_match_and_value(self) -> Self:
+        match = self.match
+        errors = []
+        kind = next(
+            (match_field for match_field, object_types in _MATCHES.items() if self.apply_to in object_types),
+            "",
+        )
         for name in ("listener", "routeConfiguration", "cluster"):
-            given = getattr(match, {"routeConfiguration": "route_configuration"}.get(name, name))
-            if given is not None and kind != name:
-                remedy = f"write match.{kind}" if kind else "remove it"
-                faults.append(f"match.{name}: cannot be used with applyTo {self.apply_to}; {remedy}")
+            field_value = getattr(match, {"routeConfiguration": "route_configuration"}.get(name, name))
+            if field_value is not None and kind != name:
+                fix = f"write match.{kind}" if kind else "remove it"
+                errors.append(f"match.{name}: cannot be used with applyTo {self.apply_to}; {fix}")
         if self.patch.value is None and self.patch.operation != "REMOVE":
-            faults.append(f"patch.value: is missing, {self.patch.operation} needs it")
+            errors.append(f"patch.value: is missing, {self.patch.operation} needs it")
         chain = match.listener.filter_chain if match.listener is not None else None
-        inner = chain.filter if chain is not None else None
-        if inner is not None and not inner.name:
-            faults.append("match.listener.filterChain.filter.name: is missing")
-        if inner is not None and inner.sub_filter is not None:
+        filter_match = chain.filter if chain is not None else None
+        if filter_match is not None and not filter_match.name:
+            errors.append("match.listener.filterChain.filter.name: is missing")
+        if filter_match is not None and filter_match.sub_filter is not None:
             if self.apply_to != "HTTP_FILTER":
-                faults.append("match.listener.filterChain.filter.subFilter: needs applyTo HTTP_FILTER")
-            if not inner.sub_filter.name:
-                faults.append("match.listener.filterChain.filter.subFilter.name: is missing")
-        raise_validation_errors(faults)
+                errors.append("match.listener.filterChain.filter.subFilter: needs applyTo HTTP_FILTER")
+            if not filter_match.sub_filter.name:
+                errors.append("match.listener.filterChain.filter.subFilter.name: is missing")
+        raise_validation_errors(errors)
         return self
 
 
@@ -261,7 +265,7 @@ class EnvoyFilterSpec(Part):
     """Patches, applied in order."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_selector(self) -> Self:
         if self.workload_selector is not None and self.target_refs:
             raise ValueError("workloadSelector: cannot be combined with targetRefs")
         return self

@@ -149,24 +149,24 @@ class HttpRoutePart(Part):
     """Header modifications."""
 
     @model_validator(mode="after")
-    def _one_thing(self) -> Self:
-        faults = []
+    def _one_action(self) -> Self:
+        errors = []
         actions = {
             "route": self.route,
             "redirect": self.redirect,
             "directResponse": self.direct_response,
             "delegate": self.delegate,
         }
-        done = [name for name, part in actions.items() if part]
-        if not done:
-            faults.append("route: is missing")
-        if len(done) > 1:
-            faults.append(f"{done[1]}: cannot be combined with {done[0]}")
+        set_actions = [name for name, action in actions.items() if action]
+        if not set_actions:
+            errors.append("route: is missing")
+        if len(set_actions) > 1:
+            errors.append(f"{set_actions[1]}: cannot be combined with {set_actions[0]}")
         if self.rewrite is not None and self.redirect is not None:
-            faults.append("rewrite: cannot be combined with redirect")
+            errors.append("rewrite: cannot be combined with redirect")
         if self.mirror is not None and self.mirrors:
-            faults.append("mirrors: cannot be combined with mirror")
-        if len(self.route) > 1 and not any(each.weight for each in self.route):
-            faults.append("route: all weights are 0, so no destination would get a request")
-        raise_validation_errors(faults)
+            errors.append("mirrors: cannot be combined with mirror")
+        if len(self.route) > 1 and not any(destination.weight for destination in self.route):
+            errors.append("route: all weights are 0, so no destination would get a request")
+        raise_validation_errors(errors)
         return self

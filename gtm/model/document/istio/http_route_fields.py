@@ -31,9 +31,9 @@ def render_go_duration(seconds: float) -> str:
 
 
 def _expression(value: str) -> str:
-    fault = re2_error(value)
-    if fault is not None:
-        raise ValueError(f"the expression {fault}")
+    error = re2_error(value)
+    if error is not None:
+        raise ValueError(f"the expression {error}")
     return value
 
 
@@ -105,9 +105,9 @@ class StringMatchPart(Part):
 
     @model_validator(mode="after")
     def _at_most_one(self) -> Self:
-        given = [name for name in ("exact", "prefix", "regex") if getattr(self, name) is not None]
-        if len(given) > 1:
-            raise ValueError(f"{given[1]}: cannot be combined with {given[0]}")
+        set_fields = [name for name in ("exact", "prefix", "regex") if getattr(self, name) is not None]
+        if len(set_fields) > 1:
+            raise ValueError(f"{set_fields[1]}: cannot be combined with {set_fields[0]}")
         return self
 
 
@@ -156,10 +156,10 @@ class RegexRewritePart(Part):
 
     @model_validator(mode="after")
     def _known_groups(self) -> Self:
-        named = [int(number) for number in re.findall(r"\\(\d)", self.rewrite)]
+        references = [int(number) for number in re.findall(r"\\(\d)", self.rewrite)]
         groups = len(re.findall(r"(?<!\\)\((?!\?)|\(\?P?<", self.match))
-        if max(named, default=0) > groups:
-            raise ValueError(f"rewrite: names group {max(named)}, the expression has {groups}")
+        if max(references, default=0) > groups:
+            raise ValueError(f"rewrite: names group {max(references)}, the expression has {groups}")
         if re.search(r"\\(?![\d\\])", self.rewrite):
             raise ValueError("rewrite: has a backslash that names no group")
         return self
@@ -216,7 +216,7 @@ class BodyPart(Part):
     """The body as base64-encoded bytes."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_encoding(self) -> Self:
         if self.string and self.bytes is not None:
             raise ValueError("bytes: cannot be combined with string")
         if self.bytes is not None and len(self.bytes) > 4096:
@@ -247,7 +247,7 @@ class RetriesPart(Part):
     """Delay before the first retry. Later delays grow to at most ten times this value."""
 
     @model_validator(mode="after")
-    def _known(self) -> Self:
+    def _known_conditions(self) -> Self:
         words = [word.strip() for word in self.retry_on.split(",") if word.strip()]
         raise_validation_errors(
             [
@@ -292,7 +292,7 @@ class AbortPart(Part):
     """Percentage of requests to abort. As in Istio, the default is none."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_status(self) -> Self:
         if (self.http_status is None) == (self.grpc_status is None):
             raise ValueError("httpStatus: set exactly one of httpStatus and grpcStatus")
         if self.grpc_status is not None and grpc_code(self.grpc_status) is None:

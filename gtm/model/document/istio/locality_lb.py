@@ -12,7 +12,7 @@ from pydantic import Field, model_validator
 from gtm.model.document.global_service import DistributePart, LabelKey
 from gtm.model.document_base import Part, reject_duplicates
 
-_WHOLE = "*"
+_WILDCARD = "*"
 
 
 class FailoverPart(Part):
@@ -24,10 +24,10 @@ class FailoverPart(Part):
     """The preferred failover region."""
 
     @model_validator(mode="after")
-    def _elsewhere(self) -> Self:
+    def _check_regions(self) -> Self:
         if self.source == self.to:
             raise ValueError("to: must differ from the source region")
-        if _WHOLE in self.source + self.to:
+        if _WILDCARD in self.source + self.to:
             raise ValueError("from: a region can't be a pattern here")
         return self
 
@@ -46,5 +46,5 @@ class LocalityLbSettingPart(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        reject_duplicates("failover", (each.source for each in self.failover))
+        reject_duplicates("failover", (failover.source for failover in self.failover))
         return self

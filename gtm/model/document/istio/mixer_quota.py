@@ -128,7 +128,7 @@ class ClausePart(Part):
     """Matches on `request.path`, `request.method`, `request.host` or `request.headers[…]`."""
 
     @model_validator(mode="after")
-    def _known(self) -> Self:
+    def _known_attributes(self) -> Self:
         others = (name for name in self.clause if name not in _QUOTA_CLAUSES)
         unknown = [name for name in others if not name.startswith("request.headers[")]
         if unknown:
@@ -181,7 +181,7 @@ class BoundServicePart(Part):
     """Ignored."""
 
     @model_validator(mode="after")
-    def _given(self) -> Self:
+    def _require_name(self) -> Self:
         if not (self.name or self.service):
             raise ValueError("name: is missing")
         return self

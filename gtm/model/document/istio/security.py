@@ -47,7 +47,7 @@ _TRUE = frozenset({"1", "t", "T", "true", "True", "TRUE"})
 """Annotation values that Istio treats as true."""
 
 
-def _block(value: str, info: ValidationInfo) -> str:
+def _check_ip_block(value: str, info: ValidationInfo) -> str:
     if info.context == APPLY_CONTEXT and "%" in value:
         raise ValueError(f"{value!r} names an interface; write the address alone")
     try:
@@ -73,7 +73,7 @@ def _check_jwks_uri(value: str) -> str:
     return value
 
 
-Block = Annotated[str, AfterValidator(_block), Field(max_length=64)]
+Block = Annotated[str, AfterValidator(_check_ip_block), Field(max_length=64)]
 
 
 class SelectorPart(Part):
@@ -105,7 +105,7 @@ class TargetedSpec(Part):
     """Several targets, by name."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_selector(self) -> Self:
         if self.selector is not None and (self.target_ref is not None or self.target_refs):
             raise ValueError("selector: cannot be combined with targetRefs")
         return self
@@ -224,7 +224,7 @@ class WhenPart(Part):
     """The attribute must match none of these values."""
 
     @model_validator(mode="after")
-    def _known(self, info: ValidationInfo) -> Self:
+    def _check_key_and_values(self, info: ValidationInfo) -> Self:
         if not _KEY.fullmatch(self.key):
             known = ", ".join(KNOWN_KEYS)
             raise ValueError(f"key: {self.key} isn't supported; known: {known}")
@@ -232,7 +232,7 @@ class WhenPart(Part):
             raise ValueError("values: set values or notValues")
         if self.key in {"source.ip", "remote.ip"}:
             for value in (*self.values, *self.not_values):
-                _block(value, info)
+                _check_ip_block(value, info)
         return self
 
 
@@ -326,14 +326,14 @@ class TokenRulePart(Part):
     """With REQUIRED, a request without a token from this issuer gets a 401."""
 
     @model_validator(mode="after")
-    def _keys(self) -> Self:
+    def _check_jwks(self) -> Self:
         if (self.jwks is None) == (self.jwks_uri is None):
             raise ValueError("jwks: set exactly one of jwks and jwksUri")
         try:
-            found = json.loads(self.jwks) if self.jwks is not None else {"keys": [{}]}
+            jwks = json.loads(self.jwks) if self.jwks is not None else {"keys": [{}]}
         except ValueError as error:
             raise ValueError("jwks: is not valid JSON") from error
-        if not isinstance(found, dict) or not isinstance(found.get("keys"), list) or not found["keys"]:
+        if not isinstance(jwks, dict) or not isinstance(jwks.get("keys"), list) or not jwks["keys"]:
             raise ValueError("jwks: has no keys")
         return self
 

@@ -15,13 +15,13 @@ from gtm.model.document_base import HOST_OR_WILDCARD, Part, Port, raise_validati
 from gtm.model.syntax.ip_prefix import is_address
 
 
-def _reject_mesh_internal(place: object) -> object:
-    if place == "MESH_INTERNAL":
+def _reject_mesh_internal(location: object) -> object:
+    if location == "MESH_INTERNAL":
         raise ValueError(
             "MESH_INTERNAL is not supported; write a GlobalService and list its endpoints in an "
             "agent's services.yaml"
         )
-    return place
+    return location
 
 
 def _check_wildcard(host: object) -> object:
@@ -86,25 +86,25 @@ class ServiceEntrySpec(Part):
     The default is all."""
 
     @model_validator(mode="after")
-    def _reachable(self) -> Self:
-        faults = []
+    def _check_endpoints_and_ports(self) -> Self:
+        errors = []
         if self.resolution == "STATIC" and not self.endpoints:
-            faults.append("endpoints: are missing; write their addresses, or resolution: DNS")
-        for index, each in enumerate(self.endpoints):
-            if self.resolution == "STATIC" and not is_address(each.address):
-                faults.append(
-                    f"endpoints[{index}]: {each.address} is not an IP address; write resolution: DNS"
+            errors.append("endpoints: are missing; write their addresses, or resolution: DNS")
+        for index, endpoint in enumerate(self.endpoints):
+            if self.resolution == "STATIC" and not is_address(endpoint.address):
+                errors.append(
+                    f"endpoints[{index}]: {endpoint.address} is not an IP address; write resolution: DNS"
                 )
         if self.resolution == "DNS_ROUND_ROBIN" and len(self.endpoints) > 1:
-            faults.append("endpoints: DNS_ROUND_ROBIN allows at most one; write resolution: DNS")
+            errors.append("endpoints: DNS_ROUND_ROBIN allows at most one; write resolution: DNS")
         wildcard = next((host for host in self.hosts if host.startswith("*")), None)
-        for index, port in enumerate(self.ports if wildcard else ()):
-            if port.protocol in {"TCP", "MONGO", "MYSQL", "REDIS"}:
-                faults.append(
+        for index, port in enumerate(self.ports):
+            if wildcard and port.protocol in {"TCP", "MONGO", "MYSQL", "REDIS"}:
+                errors.append(
                     f"ports[{index}]: {wildcard} is a wildcard, but {port.protocol} carries no host name; "
                     "use HTTP or TLS, or list each host in full"
                 )
-        raise_validation_errors(faults)
+        raise_validation_errors(errors)
         return self
 
 

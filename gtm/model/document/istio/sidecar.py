@@ -21,8 +21,8 @@ def _check_egress_host(host: str) -> str:
 
 
 def _check_endpoint(endpoint: str) -> str:
-    found = _ENDPOINT.fullmatch(endpoint)
-    if endpoint and not endpoint.startswith(_UNIX) and not (found and 0 < int(found[2]) < 1 << 16):
+    match = _ENDPOINT.fullmatch(endpoint)
+    if endpoint and not endpoint.startswith(_UNIX) and not (match and 0 < int(match[2]) < 1 << 16):
         raise ValueError(f"{endpoint!r} is not an address of the workload; write it like 127.0.0.1:8080")
     return endpoint
 
@@ -64,8 +64,10 @@ class SidecarIngressPart(Part):
     @property
     def application(self) -> tuple[str, int] | None:
         """The application's loopback address and port, or None if it is unset or a Unix socket."""
-        found = _ENDPOINT.fullmatch(self.default_endpoint)
-        return ("::1" if "[" in found[1] else "127.0.0.1", int(found[2])) if found else None
+        match = _ENDPOINT.fullmatch(self.default_endpoint)
+        if match is None:
+            return None
+        return "::1" if "[" in match[1] else "127.0.0.1", int(match[2])
 
 
 class SidecarEgressPart(Part):
@@ -93,7 +95,7 @@ class SidecarSpec(Part):
 
     @model_validator(mode="after")
     def _unique(self) -> Self:
-        numbers = [each.port.number for each in self.ingress]
+        numbers = [ingress.port.number for ingress in self.ingress]
         raise_validation_errors(
             [
                 f"ingress[{index}].port.number: {number} is listed twice"

@@ -10,14 +10,14 @@ from gtm.model.document.istio.http_route import DestinationPart, Weight
 from gtm.model.document_base import Part, Port
 
 
-def _block(text: str) -> str:
+def _canonical_cidr(text: str) -> str:
     block = str(ip_network(text, strict=False))
     if "%" in block:
         raise ValueError(f"{text!r} names an interface; write the address alone")
     return block
 
 
-Block = Annotated[str, AfterValidator(_block)]
+Block = Annotated[str, AfterValidator(_canonical_cidr)]
 ServerName = Annotated[str, Field(pattern=r"^(\*|(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*)$", max_length=253)]
 
 
@@ -64,8 +64,8 @@ class TcpRoutePart(Part):
     """Destinations of matching connections."""
 
     @model_validator(mode="after")
-    def _somewhere(self) -> Self:
-        if len(self.route) > 1 and not any(each.weight for each in self.route):
+    def _require_positive_weight(self) -> Self:
+        if len(self.route) > 1 and not any(destination.weight for destination in self.route):
             raise ValueError("route: all weights are 0, so no destination would get a connection")
         return self
 

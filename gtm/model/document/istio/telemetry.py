@@ -31,9 +31,9 @@ TagName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
 
 
 def _expression(value: str, info: ValidationInfo) -> str:
-    fault = cel.cel_error(value, wary=info.context == APPLY_CONTEXT)
-    if fault is not None:
-        raise ValueError(f"the expression {fault}")
+    error = cel.cel_error(value, wary=info.context == APPLY_CONTEXT)
+    if error is not None:
+        raise ValueError(f"the expression {error}")
     return value
 
 
@@ -43,9 +43,9 @@ def _check_label_expression(value: str, info: ValidationInfo) -> str:
 
 
 def _format(value: str, info: ValidationInfo) -> str:
-    fault = access_log_format.log_format_error(value, wary=info.context == APPLY_CONTEXT)
-    if fault is not None:
-        raise ValueError(f"the format {fault}")
+    error = access_log_format.log_format_error(value, wary=info.context == APPLY_CONTEXT)
+    if error is not None:
+        raise ValueError(f"the format {error}")
     return value
 
 
@@ -136,8 +136,8 @@ class CustomTagPart(Part):
         return value
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
-        if sum(part is not None for part in (self.literal, self.environment, self.header)) != 1:
+    def _one_source(self) -> Self:
+        if sum(source is not None for source in (self.literal, self.environment, self.header)) != 1:
             raise ValueError("needs exactly one of literal, environment and header")
         return self
 
@@ -195,12 +195,12 @@ class TagOverridePart(Part):
     """Label value, as a CEL expression over Envoy's attributes. Each distinct value creates a time series."""
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
+    def _check_value(self) -> Self:
         if (self.operation == "UPSERT") != bool(self.value):
             raise ValueError("value: is required with UPSERT and not allowed with REMOVE")
         operator = f"%CEL({cel.strip_string_conversion(self.value)})%" if self.value else ""
-        if operator and (fault := access_log_format.log_format_error(operator)) is not None:
-            raise ValueError(f"value: {fault}")
+        if operator and (error := access_log_format.log_format_error(operator)) is not None:
+            raise ValueError(f"value: {error}")
         return self
 
 
@@ -254,7 +254,7 @@ class LogFormatPart(Part):
     """Fields of a JSON log line."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_format(self) -> Self:
         if self.text is not None and self.labels:
             raise ValueError("labels: cannot be combined with text")
         return self
@@ -350,9 +350,9 @@ class ProviderPart(Part):
     """Serves Prometheus metrics."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_type(self) -> Self:
         kinds = (self.envoy_file_access_log, self.envoy_otel_als, self.opentelemetry, self.zipkin)
-        if sum(part is not None for part in (*kinds, self.prometheus)) > 1:
+        if sum(provider is not None for provider in (*kinds, self.prometheus)) > 1:
             raise ValueError("is of more than one type")
         return self
 

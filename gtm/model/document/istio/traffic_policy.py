@@ -88,15 +88,15 @@ class ConsistentHashPart(Part):
     """Deprecated form of `ringHash.minimumRingSize`."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_hash_key(self) -> Self:
         keys = {
             "httpHeaderName": self.http_header_name,
             "httpCookie": self.http_cookie,
             "useSourceIp": self.use_source_ip or None,
             "httpQueryParameterName": self.http_query_parameter_name,
         }
-        given = [name for name, value in keys.items() if value is not None]
-        if len(given) != 1:
+        set_keys = [name for name, value in keys.items() if value is not None]
+        if len(set_keys) != 1:
             raise ValueError(f"httpHeaderName: give exactly one of {', '.join(keys)}")
         if self.maglev is not None and (self.ring_hash is not None or self.minimum_ring_size is not None):
             raise ValueError("maglev: cannot be combined with ringHash")
@@ -131,7 +131,7 @@ class LoadBalancerPart(Part):
     """Ramp up traffic to new endpoints gradually."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _one_algorithm(self) -> Self:
         if self.simple is not None and self.consistent_hash is not None:
             raise ValueError("consistentHash: cannot be combined with simple")
         return self
@@ -249,8 +249,12 @@ class OutlierDetectionPart(Part):
     @property
     def gateway_errors(self) -> int | None:
         """The consecutive gateway error threshold, from whichever field is set. They are 5xx errors too."""
-        found = self.consecutive_gateway_errors
-        return found if found is not None else self.consecutive_errors or self.consecutive5xx_errors or None
+        threshold = self.consecutive_gateway_errors
+        return (
+            threshold
+            if threshold is not None
+            else self.consecutive_errors or self.consecutive5xx_errors or None
+        )
 
 
 class ClientTlsPart(Part):
@@ -273,7 +277,7 @@ class ClientTlsPart(Part):
     """Do not verify the endpoint's certificate."""
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
+    def _require_client_key_pair(self) -> Self:
         if self.mode == "MUTUAL" and not (self.client_certificate and self.private_key):
             raise ValueError("clientCertificate: MUTUAL needs both clientCertificate and privateKey")
         return self
@@ -344,26 +348,28 @@ class SubsetPart(Part):
 
 def policy_for_port(policy: TrafficPolicyPart, port: int) -> EndpointPolicyPart:
     """Return the port's own policy if it has one, or else the general policy."""
-    own = (part for part in policy.port_level_settings or () if part.port.number == port)
-    return next(own, policy)
+    matching = (
+        port_policy for port_policy in policy.port_level_settings or () if port_policy.port.number == port
+    )
+    return next(matching, policy)
 
 
 def policy_for_subset(general: TrafficPolicyPart, subset: SubsetPart, port: int) -> EndpointPolicyPart:
     """Return a subset's policy: its port-level policy, or else its own parts over the general policy."""
-    own = subset.traffic_policy
-    if own is None:
+    subset_policy = subset.traffic_policy
+    if subset_policy is None:
         return policy_for_port(general, port)
-    if any(part.port.number == port for part in own.port_level_settings or ()):
-        return policy_for_port(own, port)
+    if any(port_policy.port.number == port for port_policy in subset_policy.port_level_settings or ()):
+        return policy_for_port(subset_policy, port)
     base = policy_for_port(general, port)
-    given = {
+    overrides = {
         name: value
         for name in ("connection_pool", "outlier_detection", "tls", "retry_budget")
-        if (value := getattr(own, name)) is not None
+        if (value := getattr(subset_policy, name)) is not None
     }
-    if own.load_balancer != LoadBalancerPart():
-        given["load_balancer"] = own.load_balancer
-    return base.model_copy(update=given)
+    if subset_policy.load_balancer != LoadBalancerPart():
+        overrides["load_balancer"] = subset_policy.load_balancer
+    return base.model_copy(update=overrides)
 
 
 def check_subsets(subsets: tuple[SubsetPart, ...]) -> None:

@@ -78,21 +78,21 @@ class WasmPluginSpec(TargetedSpec):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         try:
             source = parse_module_url(self.url)
         except ValueError as error:
             raise ValueError(f"url: {error}") from None
         if isinstance(source, ImageReference):
             if self.sha256 and source.digest not in {"", self.sha256}:
-                faults.append("sha256: differs from the digest in url; remove one of them")
+                errors.append("sha256: differs from the digest in url; remove one of them")
         elif isinstance(source, str) and not self.sha256:
-            faults.append("sha256: is missing; it is required for https:// and http:// URLs")
+            errors.append("sha256: is missing; it is required for https:// and http:// URLs")
         if (size := len(self.config_json.encode())) > MAX_PLUGIN_CONFIG_BYTES:
-            faults.append(f"pluginConfig: has {size} bytes as JSON; the limit is {MAX_PLUGIN_CONFIG_BYTES}")
-        if len({each.name for each in self.vm_config.env}) < len(self.vm_config.env):
-            faults.append("vmConfig.env: two variables have the same name")
-        raise_validation_errors(faults)
+            errors.append(f"pluginConfig: has {size} bytes as JSON; the limit is {MAX_PLUGIN_CONFIG_BYTES}")
+        if len({variable.name for variable in self.vm_config.env}) < len(self.vm_config.env):
+            errors.append("vmConfig.env: two variables have the same name")
+        raise_validation_errors(errors)
         return self
 
 
