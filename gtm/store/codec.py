@@ -43,6 +43,7 @@ class Confirm(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     reason: str
     at: int
+    """The etcd revision up to which deletions are approved."""
 
 
 class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +51,7 @@ class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     instance: str
+    """A random ID that distinguishes the leader from an earlier process with the same name."""
     notes: tuple[str, ...] = ()
 
 
@@ -110,7 +112,7 @@ class ParsedKey:
     names: tuple[str, ...]
 
 
-# The pattern, kind and JSON type of each key. `_read` decodes the kinds that have no type here.
+# The pattern, kind and JSON type of each key. `_decode_record` decodes the kinds that have no type here.
 _RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
     ("config/*/*/*", KeyKind.DOCUMENT, None),
     ("witnesses/*/heartbeat", KeyKind.HEARTBEAT, Heartbeat),
@@ -137,7 +139,7 @@ _RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
 )
 
 _DECODERS: dict[KeyKind, msgspec.json.Decoder[Record]] = {
-    slot: msgspec.json.Decoder(record) for _, slot, record in _RULES if record
+    kind: msgspec.json.Decoder(record_type) for _, kind, record_type in _RULES if record_type
 }
 
 MAX_ENDPOINTS_PER_SHARD = 500
@@ -148,53 +150,58 @@ MAX_WHOLE_BYTES = 500_000
 store request.
 """
 
-_LARGE: dict[int, bytes] = {}
+_LARGE_DOCUMENT_CACHE: dict[int, bytes] = {}
 """Encoded large resources by `id`, while they exist. Every save of the state encodes all resources, and
 encoding a large one blocks the other threads."""
 
 _LABEL = re.compile("[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-_HOST, _LONGEST_HOST = re.compile(HOST), 253
+_HOST = re.compile(HOST)
+_MAX_HOST_LENGTH = 253
 
-_SHORTEST_WINDOW_S, _MAX_COUNT = 0.001, 1 << 53
+_MIN_WINDOW_S = 0.001
+_MAX_COUNT = 1 << 53
 
 _T = TypeVar("_T")
 _KIND_BY_SEGMENT = {kind.lower(): kind for kind in KINDS}
 
 
-def _by_shape() -> dict[tuple[str, int], tuple[tuple[tuple[str, ...], KeyKind], ...]]:
+def _index_patterns_by_shape() -> dict[tuple[str, int], tuple[tuple[tuple[str, ...], KeyKind], ...]]:
     shapes: dict[tuple[str, int], tuple[tuple[tuple[str, ...], KeyKind], ...]] = {}
-    for pattern, slot, _ in _RULES:
+    for pattern, kind, _ in _RULES:
         segments = tuple(pattern.split("/"))
         shape = (segments[0], len(segments))
-        shapes[shape] = (*shapes.get(shape, ()), (segments, slot))
+        shapes[shape] = (*shapes.get(shape, ()), (segments, kind))
     return shapes
 
 
-_SHAPES = _by_shape()
+_SHAPES = _index_patterns_by_shape()
 
 
 def parse_store_key(key: str) -> ParsedKey | None:
     """Parse a relative key. Returns None for other keys (audit, drills, a newer release's keys)."""
-    parts = key.split("/")
-    for segments, slot in _SHAPES.get((parts[0], len(parts)), ()):
-        names = _match(segments, parts)
+    segments = key.split("/")
+    for pattern, key_kind in _SHAPES.get((segments[0], len(segments)), ()):
+        names = _match(pattern, segments)
         if names is None:
             continue
-        if slot is KeyKind.DOCUMENT:
-            kind = _KIND_BY_SEGMENT.get(names[0])
-            return ParsedKey(slot, (kind, "" if names[1] == "_" else names[1], names[2])) if kind else None
-        return ParsedKey(slot, names)
+        if key_kind is KeyKind.DOCUMENT:
+            resource_kind = _KIND_BY_SEGMENT.get(names[0])
+            if not resource_kind:
+                return None
+            namespace = "" if names[1] == "_" else names[1]
+            return ParsedKey(key_kind, (resource_kind, namespace, names[2]))
+        return ParsedKey(key_kind, names)
     return None
 
 
-def _match(segments: tuple[str, ...], parts: list[str]) -> tuple[str, ...] | None:
+def _match(pattern: tuple[str, ...], segments: list[str]) -> tuple[str, ...] | None:
     names = []
-    for segment, part in zip(segments, parts, strict=True):
-        if segment == "*":
-            if not part:
+    for expected, segment in zip(pattern, segments, strict=True):
+        if expected == "*":
+            if not segment:
                 return None
-            names.append(part)
-        elif segment != part:
+            names.append(segment)
+        elif expected != segment:
             return None
     return tuple(names)
 
@@ -209,22 +216,24 @@ def encode(record: Record) -> bytes:
 
 
 def _encode_document(document: DocumentBase) -> bytes:
-    if (known := _LARGE.get(id(document))) is not None:
-        return known
-    whole = document.model_dump_json(exclude_none=True).encode()
-    if len(whole) <= MAX_WHOLE_BYTES:
-        return whole
-    short = _LARGE[id(document)] = document.model_dump_json(exclude_none=True, exclude_defaults=True).encode()
-    weakref.finalize(document, _LARGE.pop, id(document), None)
-    return short
+    if (cached := _LARGE_DOCUMENT_CACHE.get(id(document))) is not None:
+        return cached
+    with_defaults = document.model_dump_json(exclude_none=True).encode()
+    if len(with_defaults) <= MAX_WHOLE_BYTES:
+        return with_defaults
+    without_defaults = _LARGE_DOCUMENT_CACHE[id(document)] = document.model_dump_json(
+        exclude_none=True, exclude_defaults=True
+    ).encode()
+    weakref.finalize(document, _LARGE_DOCUMENT_CACHE.pop, id(document), None)
+    return without_defaults
 
 
 def decode(key: str, value: bytes) -> Record:
     """Decode the record at a relative key. Raises RecordError with the key, field and reason."""
-    place = parse_store_key(key)
-    if place is None:
+    parsed_key = parse_store_key(key)
+    if parsed_key is None:
         raise RecordError(f"{key}: unknown kind of key")
-    return decode_at(place, key, value)
+    return decode_at(parsed_key, key, value)
 
 
 def decode_if_valid(entry: Entry | None, kind: type[_T]) -> _T | None:
@@ -238,59 +247,60 @@ def decode_if_valid(entry: Entry | None, kind: type[_T]) -> _T | None:
 def decode_at(place: ParsedKey, key: str, value: bytes) -> Record:
     """Like `decode`, for a key that is already parsed."""
     try:
-        record = _read(place, value)
+        record = _decode_record(place, value)
     except pydantic.ValidationError as error:
-        raise RecordError(f"{key}: {_findings(error)}") from error
+        raise RecordError(f"{key}: {_describe_errors(error)}") from error
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise RecordError(f"{key}: {error}") from error
-    fault = _fault(place, record)
-    if fault:
-        raise RecordError(f"{key}: {fault}")
+    problem = _validate_record(place, record)
+    if problem:
+        raise RecordError(f"{key}: {problem}")
     return record
 
 
-def _read(place: ParsedKey, value: bytes) -> Record:
-    match place.slot:
+def _decode_record(parsed_key: ParsedKey, value: bytes) -> Record:
+    match parsed_key.slot:
         case KeyKind.DOCUMENT:
-            return KINDS[place.names[0]].model_validate_json(value)
+            return KINDS[parsed_key.names[0]].model_validate_json(value)
         case KeyKind.TRUST | KeyKind.OVERRIDES_REVISION:
-            return value.decode("ascii" if place.slot is KeyKind.OVERRIDES_REVISION else "utf-8")
+            return value.decode("ascii" if parsed_key.slot is KeyKind.OVERRIDES_REVISION else "utf-8")
         case KeyKind.BUNDLE:
-            msgspec.json.decode(
-                value, type=dict[str, msgspec.Raw]
-            )  # must be a JSON object; gtm.federation interprets it
+            # The value must be a JSON object; gtm.federation interprets it.
+            msgspec.json.decode(value, type=dict[str, msgspec.Raw])
             return value.decode()
-        case slot:
-            return _DECODERS[slot].decode(value)
+        case kind:
+            return _DECODERS[kind].decode(value)
 
 
-def _findings(error: pydantic.ValidationError) -> str:
+def _describe_errors(error: pydantic.ValidationError) -> str:
     return "; ".join(
-        f"{'.'.join(str(part) for part in finding['loc']) or 'document'}: {finding['msg']}"
-        for finding in error.errors(include_url=False, include_input=False, include_context=False)
+        f"{'.'.join(str(segment) for segment in detail['loc']) or 'document'}: {detail['msg']}"
+        for detail in error.errors(include_url=False, include_input=False, include_context=False)
     )
 
 
-def _fault(place: ParsedKey, record: Record) -> str | None:
+def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
     """Return a validation error that types cannot catch, such as a mismatched key or impossible counts."""
     if isinstance(record, DocumentBase):
-        written = record.key
+        document_key = record.key
         return (
-            None if written == place.names else (f"metadata: names {written}, which does not match the key")
+            None
+            if document_key == parsed_key.names
+            else (f"metadata: names {document_key}, which does not match the key")
         )
     if isinstance(record, ServiceReport):
-        return _report_fault(record)
+        return _validate_service_report(record)
     if isinstance(record, EndpointShard):
-        return _endpoint_fault(record)
+        return _validate_endpoints(record)
     if isinstance(record, SignalReport):
-        return _signals_fault(record, place.names[1])
+        return _validate_signals(record, parsed_key.names[1])
     if isinstance(record, TargetVotes):
-        return _vote_fault(record)
+        return _validate_votes(record)
     if isinstance(record, LoadReport):
         for load in record.loads:
             if load.requests_per_second < 0:
                 return f"loads: {load.service} from {load.source}: requests_per_second is negative"
-    if place.slot is KeyKind.OVERRIDES_REVISION and not (isinstance(record, str) and record.isdecimal()):
+    if parsed_key.slot is KeyKind.OVERRIDES_REVISION and not (isinstance(record, str) and record.isdecimal()):
         return "is not a change counter; the next override change repairs it"
     if isinstance(record, float) and not (math.isfinite(record) and record >= 0):
         return "is not a time in seconds"
@@ -299,19 +309,20 @@ def _fault(place: ParsedKey, record: Record) -> str | None:
     return None
 
 
-def _report_fault(record: ServiceReport) -> str | None:
+def _validate_service_report(record: ServiceReport) -> str | None:
     """Check that the counts are consistent and that the hosts are valid DNS names."""
-    for part in record.localities:
-        counts = (part.healthy, part.degraded, part.draining)
-        if min(counts) < 0 or sum(counts) > part.total:
-            return f"localities: {part.locality}: healthy, degraded and draining are negative or exceed total"
+    for locality in record.localities:
+        counts = (locality.healthy, locality.degraded, locality.draining)
+        if min(counts) < 0 or sum(counts) > locality.total:
+            problem = "healthy, degraded and draining are negative or exceed total"
+            return f"localities: {locality.locality}: {problem}"
     for host in record.hosts:
-        if len(host) > _LONGEST_HOST or not _HOST.fullmatch(host.removeprefix("*.")):
-            return f"exposure: hosts: {host[:_LONGEST_HOST]!r} is not a valid host name"
+        if len(host) > _MAX_HOST_LENGTH or not _HOST.fullmatch(host.removeprefix("*.")):
+            return f"exposure: hosts: {host[:_MAX_HOST_LENGTH]!r} is not a valid host name"
     return None
 
 
-def _signals_fault(record: SignalReport, shard: str) -> str | None:
+def _validate_signals(record: SignalReport, shard: str) -> str | None:
     """Check that each service is in its own shard and that its counts are possible."""
     for service, signal in record.services.items():
         try:
@@ -328,23 +339,23 @@ def _signals_fault(record: SignalReport, shard: str) -> str | None:
 def _is_possible(signal: Signal) -> bool:
     counts = ((signal.attempts, signal.errors), *signal.callers.values())
     return (
-        signal.window_s >= _SHORTEST_WINDOW_S
+        signal.window_s >= _MIN_WINDOW_S
         and all(0 <= errors <= attempts < _MAX_COUNT for attempts, errors in counts)
         and len(signal.latency) <= len(LATENCY_BOUNDS_MS) + 1
         and all(0 <= count < _MAX_COUNT for count in (*signal.latency, *signal.statuses.values()))
     )
 
 
-def _vote_fault(record: TargetVotes) -> str | None:
+def _validate_votes(record: TargetVotes) -> str | None:
     """Check the addresses that host names resolved to, because DNS returns them."""
     for target, results in record.targets.items():
         for address in results:
             if address not in {UNRESOLVED, target} and not is_address(address):
-                return f"targets: {address[:_LONGEST_HOST]!r} is not an IP address"
+                return f"targets: {address[:_MAX_HOST_LENGTH]!r} is not an IP address"
     return None
 
 
-def _endpoint_fault(record: EndpointShard) -> str | None:
+def _validate_endpoints(record: EndpointShard) -> str | None:
     """Check the shard size, and that each endpoint has a valid DNS label and IP address."""
     if len(record.endpoints) > MAX_ENDPOINTS_PER_SHARD:
         return f"endpoints: has {len(record.endpoints)}, more than {MAX_ENDPOINTS_PER_SHARD}"

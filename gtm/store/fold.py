@@ -18,7 +18,7 @@ Pending deletions (`World.held` maps each key to the revision at which it was fo
 - A hold ends when its key is written again. The record is deleted when a `confirm` record arrives that was
   written after the hold's revision and whose `at` is not below it. A restored `confirm` has no effect.
 
-A held key has no entry in `revisions`, and a compare-and-swap on it expects it to be absent.
+A key that is pending deletion has no entry in `revisions`, so a compare-and-swap expects it to be absent.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -39,21 +39,21 @@ def fold_batch(world: World, changes: Sequence[Change], revision: int, *, confir
     """Return the state after the changes of one revision. Unconfirmed bulk deletions become pending."""
     if revision <= world.position.revision:
         return world
-    draft = WorldBuilder(world)
+    builder = WorldBuilder(world)
     deleted = [change.key for change in changes if change.value is None]
     for change in changes:
         if change.value is not None:
-            draft.put(change.key, change.value, change.mod_revision)
-    held = frozenset() if confirmed else _bulk_deletions(draft, deleted)
+            builder.put(change.key, change.value, change.mod_revision)
+    pending_deletions = frozenset() if confirmed else _bulk_deletions(builder, deleted)
     for key in deleted:
-        if key in held:
-            draft.hold(key, revision)
+        if key in pending_deletions:
+            builder.hold(key, revision)
         else:
-            draft.remove(key)
+            builder.remove(key)
     for change in changes:
         if change.key == keys.CONFIRM and change.value is not None:
-            draft.confirm(change.value, change.mod_revision)
-    return draft.finish(revision)
+            builder.confirm(change.value, change.mod_revision)
+    return builder.finish(revision)
 
 
 def fold_listing(world: World, listing: Listing) -> World:
@@ -61,106 +61,116 @@ def fold_listing(world: World, listing: Listing) -> World:
     entries = {entry.key: entry for entry in listing.entries}
     epoch = listed_epoch(listing)
     lost_history = epoch is not None and 0 < world.position.epoch < epoch.number
-    if not lost_history and _outdated(world, listing):
+    if not lost_history and _is_outdated(world, listing):
         return world
-    draft = WorldBuilder(world)
+    builder = WorldBuilder(world)
     for entry in listing.entries:
         if lost_history or world.revisions.get(entry.key) != entry.mod_revision:
-            draft.put(entry.key, entry.value, entry.mod_revision, entry.create_revision)
+            builder.put(entry.key, entry.value, entry.mod_revision, entry.create_revision)
     absent = [key for key in world.revisions if key not in entries]
     if lost_history:
-        since = entries[keys.EPOCH].mod_revision
+        epoch_revision = entries[keys.EPOCH].mod_revision
         for key in (*absent, *(key for key in world.held if key not in entries)):
-            draft.hold(key, since)
+            builder.hold(key, epoch_revision)
     else:
-        held = _bulk_deletions(draft, absent)
+        pending_deletions = _bulk_deletions(builder, absent)
         for key in absent:
-            if key in held:
-                draft.hold(key, listing.revision)
+            if key in pending_deletions:
+                builder.hold(key, listing.revision)
             else:
-                draft.remove(key)
+                builder.remove(key)
     if keys.CONFIRM in entries:
-        draft.confirm(entries[keys.CONFIRM].value, entries[keys.CONFIRM].mod_revision)
-    return draft.finish(listing.revision)
+        builder.confirm(entries[keys.CONFIRM].value, entries[keys.CONFIRM].mod_revision)
+    return builder.finish(listing.revision)
 
 
 def restore_world(world: World, records: Mapping[str, Record]) -> World:
     """Return the state with these records added. Revisions, holds and position do not change."""
-    draft = WorldBuilder(world)
+    builder = WorldBuilder(world)
     for key, record in records.items():
-        place = codec.parse_store_key(key)
-        if place is not None:
-            draft.store(place, record)
-    return draft.finish(world.position.revision)
+        parsed_key = codec.parse_store_key(key)
+        if parsed_key is not None:
+            builder.store(parsed_key, record)
+    return builder.finish(world.position.revision)
 
 
 def listed_epoch(listing: Listing) -> Epoch | None:
     """Return the listing's `epoch` record, or None if it is missing or unreadable."""
     return codec.decode_if_valid(
-        next((each for each in listing.entries if each.key == keys.EPOCH), None), Epoch
+        next((entry for entry in listing.entries if entry.key == keys.EPOCH), None), Epoch
     )
 
 
 def changed_keys(before: World, after: World) -> frozenset[str]:
     """Return the keys whose revision, rejection or hold differs between two states."""
-    return frozenset(
-        key
-        for old, new in (
-            (before.revisions, after.revisions),
-            (before.rejected, after.rejected),
-            (before.held, after.held),
-        )
-        if old is not new
-        for key in {*old, *new}
-        if old.get(key) != new.get(key)
-    )
+    changed: set[str] = set()
+    for old, new in (
+        (before.revisions, after.revisions),
+        (before.rejected, after.rejected),
+        (before.held, after.held),
+    ):
+        if old is not new:
+            changed.update(key for key in {*old, *new} if old.get(key) != new.get(key))
+    return frozenset(changed)
 
 
-def _outdated(world: World, listing: Listing) -> bool:
+def _is_outdated(world: World, listing: Listing) -> bool:
     if world.epoch_cluster_id and listing.cluster_id != world.epoch_cluster_id:
         return True
     return listing.revision < world.position.revision
 
 
-def _too_many(removed: int, of: int) -> bool:
-    return removed > BULK_COUNT and removed > BULK_FRACTION * of
+def _too_many(removed: int, total: int) -> bool:
+    return removed > BULK_COUNT and removed > BULK_FRACTION * total
 
 
-def _bulk_deletions(draft: WorldBuilder, deleted: Iterable[str]) -> frozenset[str]:
+def _bulk_deletions(builder: WorldBuilder, deleted: Iterable[str]) -> frozenset[str]:
     """Return the deleted resource keys to hold: all of them for a bulk deletion, otherwise none."""
-    gone: dict[str, DocumentKey] = {}
+    deleted_documents: dict[str, DocumentKey] = {}
     for key in deleted:
-        place = codec.parse_store_key(key)
-        if place and place.slot is KeyKind.DOCUMENT and draft.has(place):
-            gone[key] = DocumentKey(*place.names)
-    if not gone:
+        parsed_key = codec.parse_store_key(key)
+        if parsed_key and parsed_key.slot is KeyKind.DOCUMENT and builder.has(parsed_key):
+            deleted_documents[key] = DocumentKey(*parsed_key.names)
+    if not deleted_documents:
         return frozenset()
-    going = set(gone.values())
-    live = _live_documents(draft) if len(gone) > BULK_COUNT or len(_hosts(draft, going)) > BULK_COUNT else []
-    too_many = (
-        _too_many(len(going), len(live))
-        or _too_many(_clusters(going), _clusters(live))
-        or _removes_hosts(draft, live, going)
+    deleted_keys = set(deleted_documents.values())
+    live = (
+        _live_documents(builder)
+        if len(deleted_documents) > BULK_COUNT or len(_hosts(builder, deleted_keys)) > BULK_COUNT
+        else []
     )
-    return frozenset(gone) if too_many else frozenset()
+    too_many = (
+        _too_many(len(deleted_keys), len(live))
+        or _too_many(_count_clusters(deleted_keys), _count_clusters(live))
+        or _removes_hosts(builder, live, deleted_keys)
+    )
+    return frozenset(deleted_documents) if too_many else frozenset()
 
 
-def _live_documents(draft: WorldBuilder) -> list[DocumentKey]:
-    places = [codec.parse_store_key(str(key)) for key in draft.whole("held")]
-    held = {place.names for place in places if place and place.slot is KeyKind.DOCUMENT}
-    return [key for key in draft.whole("documents") if isinstance(key, DocumentKey) and key not in held]
+def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
+    parsed_keys = [codec.parse_store_key(str(key)) for key in builder.whole("held")]
+    pending_deletions = {
+        parsed_key.names for parsed_key in parsed_keys if parsed_key and parsed_key.slot is KeyKind.DOCUMENT
+    }
+    return [
+        key
+        for key in builder.whole("documents")
+        if isinstance(key, DocumentKey) and key not in pending_deletions
+    ]
 
 
-def _clusters(documents: Iterable[DocumentKey]) -> int:
+def _count_clusters(documents: Iterable[DocumentKey]) -> int:
     return sum(1 for key in documents if key.kind == Cluster.__name__)
 
 
-def _hosts(draft: WorldBuilder, documents: Iterable[DocumentKey]) -> set[str]:
-    found = (draft.view("documents").get(key) for key in documents)
-    return {host for document in found if isinstance(document, GlobalService) for host in document.spec.hosts}
+def _hosts(builder: WorldBuilder, document_keys: Iterable[DocumentKey]) -> set[str]:
+    documents = (builder.view("documents").get(key) for key in document_keys)
+    return {
+        host for document in documents if isinstance(document, GlobalService) for host in document.spec.hosts
+    }
 
 
-def _removes_hosts(draft: WorldBuilder, live: list[DocumentKey], going: set[DocumentKey]) -> bool:
-    staying = _hosts(draft, (key for key in live if key not in going))
-    removed = _hosts(draft, going) - staying
-    return _too_many(len(removed), len(removed) + len(staying))
+def _removes_hosts(builder: WorldBuilder, live: list[DocumentKey], deleted_keys: set[DocumentKey]) -> bool:
+    remaining = _hosts(builder, (key for key in live if key not in deleted_keys))
+    removed = _hosts(builder, deleted_keys) - remaining
+    return _too_many(len(removed), len(removed) + len(remaining))

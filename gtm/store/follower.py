@@ -27,12 +27,13 @@ from gtm.store.protocol import Batch, Change, Compare, Entry, Listing, Put, Stor
 
 OnWorld = Callable[[World, frozenset[str]], None]
 
-_QUEUE = 1024
-_BURST = 256
+_QUEUE_SIZE = 1024
+_MAX_BURST = 256
 """Maximum revisions folded into one `on_world` call."""
 
-_SKIPPED = (*keys.HISTORY_PREFIXES, UNDO)
-_INLINE_KEYS, _INLINE_BYTES = 256, 256 * 1024
+_SKIPPED_PREFIXES = (*keys.HISTORY_PREFIXES, UNDO)
+_INLINE_KEYS = 256
+_INLINE_BYTES = 256 * 1024
 """More than this is folded in a thread, because validating it would stall the event loop."""
 
 _log = structlog.get_logger()
@@ -41,7 +42,7 @@ _log = structlog.get_logger()
 class Follower:
     """This process's copy of the store's state.
 
-    `initial` is the saved state, which is used until the store has been listed.
+    It starts from the saved state, which is used until the store has been listed.
     """
 
     def __init__(self, store: Store, *, initial: World | None = None, registry: CollectorRegistry) -> None:
@@ -56,7 +57,7 @@ class Follower:
 
     @property
     def world(self) -> World:
-        """The current state; `initial` until the first listing arrives."""
+        """The current state; the saved state until the first listing arrives."""
         return self._world
 
     @property
@@ -79,38 +80,39 @@ class Follower:
         Calls `on_world(world, changed_keys)` after every listing, and after every batch that changes a known
         key. Batches that are already queued are combined into one call.
         """
-        queue: asyncio.Queue[Listing | Batch | None] = asyncio.Queue(_QUEUE)
+        queue: asyncio.Queue[Listing | Batch | None] = asyncio.Queue(_QUEUE_SIZE)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._pump(queue))
             while (item := await queue.get()) is not None:
-                changed, report = await self._take(item)
-                for _ in range(_BURST):
+                changed, should_notify = await self._fold_item(item)
+                for _ in range(_MAX_BURST):
                     if queue.empty():
                         break
-                    following = queue.get_nowait()
-                    if following is None:
+                    next_item = queue.get_nowait()
+                    if next_item is None:
                         return
-                    more, report_too = await self._take(following)
-                    changed, report = changed | more, report or report_too
+                    next_changed, next_should_notify = await self._fold_item(next_item)
+                    changed |= next_changed
+                    should_notify = should_notify or next_should_notify
                 self._metrics.show(self._world)
-                if report:
+                if should_notify:
                     on_world(self._world, changed)
 
     async def _pump(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
-        async with aclosing(self._store.follow(skip=_SKIPPED)) as items:
+        async with aclosing(self._store.follow(skip=_SKIPPED_PREFIXES)) as items:
             async for item in items:
                 await queue.put(item)
         await queue.put(None)
 
-    async def _take(self, item: Listing | Batch) -> tuple[frozenset[str], bool]:
+    async def _fold_item(self, item: Listing | Batch) -> tuple[frozenset[str], bool]:
         """Fold one item. Returns the changed keys and whether to notify the caller."""
         before = self._world
         if isinstance(item, Listing):
-            handled, self._await_listing = self._await_listing, False
+            is_regression_handled, self._await_listing = self._await_listing, False
             self._metrics.relists.inc()
-            await self._reconcile(item, regressed=item.regressed and not handled)
+            await self._reconcile(item, regressed=item.regressed and not is_regression_handled)
             self._listed = True
-            self._warn(before)
+            self._log_changes(before)
             return changed_keys(before, self._world), True
         if self._await_listing:
             return frozenset(), False  # a batch from the lost history
@@ -124,9 +126,9 @@ class Follower:
             # Another process detected a regression that this connection did not show.
             self._world = before
             await self._reconcile(await self._list(), regressed=False)
-            self._warn(before)
+            self._log_changes(before)
             return changed_keys(before, self._world), True
-        self._warn(before)
+        self._log_changes(before)
         changed = frozenset(change.key for change in item.changes if codec.parse_store_key(change.key))
         if before.held is not self._world.held:
             changed |= {*before.held, *self._world.held}
@@ -135,7 +137,8 @@ class Follower:
     async def _reconcile(self, listing: Listing, *, regressed: bool) -> None:
         """Write a new epoch if needed, retrying until that succeeds, and then fold the listing."""
         backoff = Backoff()
-        cluster_id, revision = listing.cluster_id, listing.revision
+        cluster_id = listing.cluster_id
+        revision = listing.revision
         while (epoch := _next_epoch(self._world, listing, regressed=regressed)) is not None:
             entry = next((entry for entry in listing.entries if entry.key == keys.EPOCH), None)
             compare = Compare(keys.EPOCH, entry.mod_revision if entry else 0)
@@ -165,22 +168,24 @@ class Follower:
         backoff = Backoff()
         while True:
             try:
-                return await self._store.list(skip=_SKIPPED)
+                return await self._store.list(skip=_SKIPPED_PREFIXES)
             except StoreUnavailable:
                 self._metrics.list_failures.inc()
                 await backoff.wait()
 
-    def _warn(self, before: World) -> None:
+    def _log_changes(self, before: World) -> None:
         """Log each change in the rejected records and pending deletions."""
-        now = self._world
-        if now.rejected is not before.rejected:
-            for key, reason in now.rejected.items():
+        after = self._world
+        if after.rejected is not before.rejected:
+            for key, reason in after.rejected.items():
                 if before.rejected.get(key) != reason:
                     self._metrics.rejections.inc()
                     _log.warning("record_rejected", key=key, reason=reason)
-        if now.held is not before.held and len(now.held) != len(before.held):
-            if now.held:
-                _log.warning("deletions_held", keys=len(now.held), remedy="gtm confirm, or apply them again")
+        if after.held is not before.held and len(after.held) != len(before.held):
+            if after.held:
+                _log.warning(
+                    "deletions_held", keys=len(after.held), remedy="gtm confirm, or apply them again"
+                )
             else:
                 _log.info("no_deletions_held")
 
@@ -193,30 +198,32 @@ async def _fold(fold: Callable[[], World], items: Sequence[Change | Entry]) -> W
 
 def _next_epoch(world: World, listing: Listing, *, regressed: bool) -> Epoch | None:
     """Return the epoch record that must be written before folding this listing, if any."""
-    known, listed, following = world.position.epoch, listed_epoch(listing), world.position.next_epoch
+    known_number = world.position.epoch
+    listed = listed_epoch(listing)
+    next_number = world.position.next_epoch
     if listed is None:
-        return Epoch(number=following, cluster_id=listing.cluster_id)
-    bumped = Epoch(number=max(following, listed.number + 1), cluster_id=listing.cluster_id)
+        return Epoch(number=next_number, cluster_id=listing.cluster_id)
+    bumped = Epoch(number=max(next_number, listed.number + 1), cluster_id=listing.cluster_id)
     if listed.cluster_id != listing.cluster_id:
         return bumped
-    if listed.number > known:
+    if listed.number > known_number:
         return None
-    lost = (
+    lost_history = (
         regressed
-        or listed.number < known
+        or listed.number < known_number
         or world.epoch_cluster_id not in (0, listing.cluster_id)
         or listing.revision < world.position.revision
     )
-    return bumped if lost else None
+    return bumped if lost_history else None
 
 
 class _Metrics:
     def __init__(self, registry: CollectorRegistry) -> None:
-        def gauge(name: str, text: str) -> Gauge:
-            return Gauge(f"gtm_follower_{name}", text, registry=registry)
+        def gauge(name: str, description: str) -> Gauge:
+            return Gauge(f"gtm_follower_{name}", description, registry=registry)
 
-        def counter(name: str, text: str) -> Counter:
-            return Counter(f"gtm_follower_{name}", text, registry=registry)
+        def counter(name: str, description: str) -> Counter:
+            return Counter(f"gtm_follower_{name}", description, registry=registry)
 
         self.connected = gauge("connected", "1 while the state is synced with etcd")
         self.revision = gauge("revision", "etcd revision of the in-memory state")

@@ -23,7 +23,8 @@ from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 LEASE_S = 9
-_MOST_NOTES, _LONGEST_NOTE = 20, 1000
+_MAX_NOTES = 20
+_MAX_NOTE_LENGTH = 1000
 
 
 def leading_gauge(registry: CollectorRegistry) -> Gauge:
@@ -42,26 +43,28 @@ class Election:
         """The last known leader."""
         self.changed = asyncio.Event()
         """Set when a `step` changes `leading`. The waiter clears it."""
-        self._store, self._name, self._lease_s = store, name, lease_s
+        self._store = store
+        self._name = name
+        self._lease_s = lease_s
         self._instance = uuid.uuid4().hex
         self._key = keys.election(role)
         self._lease = 0
-        self._until = 0.0
+        self._leader_until_s = 0.0
         self._notes: tuple[str, ...] = ()
-        self._spoken = asyncio.Event()
+        self._notes_changed = asyncio.Event()
         gauge.labels(role).set_function(lambda: float(self.leading))
 
     @property
     def leading(self) -> bool:
         """Whether this process is certainly the leader, by the local monotonic clock."""
-        return time.monotonic() < self._until
+        return time.monotonic() < self._leader_until_s
 
     def say(self, *notes: str) -> None:
         """Share these lines with other processes while leading. Only the first 20 are stored."""
-        shown = tuple(note[:_LONGEST_NOTE] for note in notes[:_MOST_NOTES])
-        if shown != self._notes:
-            self._notes = shown
-            self._spoken.set()
+        truncated = tuple(note[:_MAX_NOTE_LENGTH] for note in notes[:_MAX_NOTES])
+        if truncated != self._notes:
+            self._notes = truncated
+            self._notes_changed.set()
 
     async def run(self) -> None:
         """Campaign until cancelled, then resign so that the next leader need not wait for the lease."""
@@ -69,37 +72,37 @@ class Election:
             while True:
                 with suppress(StoreUnavailable):  # `leading` expires by itself
                     await self.step()
-                await wait_for_event(self._spoken, self._lease_s / 3 * random.uniform(0.8, 1.0))  # noqa: S311
-                self._spoken.clear()
+                await wait_for_event(self._notes_changed, self._lease_s / 3 * random.uniform(0.8, 1.0))  # noqa: S311
+                self._notes_changed.clear()
         finally:
             await self._resign()
 
     async def step(self) -> bool:
         """Renew or acquire leadership, and return whether this process leads. Raises StoreUnavailable."""
-        before = self.leading
-        started = time.monotonic()
-        held = await self._renew() or await self._take()
+        was_leader = self.leading
+        started_s = time.monotonic()
+        is_leader = await self._renew() or await self._acquire()
         # Use only two thirds of the lease, to allow for request latency and clock drift.
-        self._until = started + self._lease_s * 2 / 3 if held else 0.0
-        if before != self.leading:
+        self._leader_until_s = started_s + self._lease_s * 2 / 3 if is_leader else 0.0
+        if was_leader != self.leading:
             self.changed.set()
-            _log.info("role_taken" if held else "role_lost", role=self.role, name=self._name)
-        return held
+            _log.info("role_taken" if is_leader else "role_lost", role=self.role, name=self._name)
+        return is_leader
 
     async def _renew(self) -> bool:
         if not self._lease or not await self._store.keep_alive(self._lease):
             self._lease = 0
             return False
         entry = await self._entry()
-        held = _read(entry)
-        if entry is None or held is None or held.instance != self._instance:
-            await self._give_back()
+        leader = _decode_leader(entry)
+        if entry is None or leader is None or leader.instance != self._instance:
+            await self._revoke_lease()
             return False
-        return await self._write(entry.mod_revision) if held.notes != self._notes else True
+        return await self._write(entry.mod_revision) if leader.notes != self._notes else True
 
-    async def _take(self) -> bool:
+    async def _acquire(self) -> bool:
         entry = await self._entry()
-        self.holder = _read(entry)
+        self.holder = _decode_leader(entry)
         if entry is not None and entry.lease:
             return False
         # Overwrite a key without a lease: it was written by hand and would block the election forever.
@@ -107,34 +110,34 @@ class Election:
         return await self._write(entry.mod_revision if entry else 0)
 
     async def _write(self, revision: int) -> bool:
-        mine = LeaderRecord(name=self._name, instance=self._instance, notes=self._notes)
+        record = LeaderRecord(name=self._name, instance=self._instance, notes=self._notes)
         try:
             await self._store.commit(
-                [Compare(self._key, revision)], [Put(self._key, codec.encode(mine), self._lease)]
+                [Compare(self._key, revision)], [Put(self._key, codec.encode(record), self._lease)]
             )
         except StaleWrite:
-            await self._give_back()
+            await self._revoke_lease()
             return False
-        self.holder = mine
+        self.holder = record
         return True
 
     async def _entry(self) -> Entry | None:
         listing = await self._store.list(self._key)
         return next((entry for entry in listing.entries if entry.key == self._key), None)
 
-    async def _give_back(self) -> None:
+    async def _revoke_lease(self) -> None:
         lease, self._lease = self._lease, 0
         if lease:
             with suppress(StoreUnavailable):  # the lease expires by itself
                 await self._store.revoke(lease)
 
     async def _resign(self) -> None:
-        self._until = 0.0
+        self._leader_until_s = 0.0
         with suppress(TimeoutError):
             async with asyncio.timeout(1.0):
-                await self._give_back()
+                await self._revoke_lease()
 
 
-def _read(entry: Entry | None) -> LeaderRecord | None:
+def _decode_leader(entry: Entry | None) -> LeaderRecord | None:
     """Decode the leader. An unreadable value gives None, but still holds the role until its lease expires."""
     return codec.decode_if_valid(entry, LeaderRecord)

@@ -36,8 +36,8 @@ class MemoryStore:
         self._keys: list[str] = []  # sorted, so that a listing costs only what it covers
         self._revision = 1
         self._history: list[Batch] = []
-        self._compacted = 0
-        self._content = 0
+        self._compacted_revision = 0
+        self._restore_count = 0
         self._leases: dict[int, tuple[int, asyncio.TimerHandle]] = {}
         self._lease_ids = count(1)
         self._interrupted = False
@@ -54,57 +54,69 @@ class MemoryStore:
         keys_only: bool = False,
         skip: Sequence[str] = (),
     ) -> Listing:
-        self._require()
+        self._require_reachable()
         keys = self._range(prefix, start, skip)
         if limit:
             keys = keys[-limit:] if reverse else keys[:limit]
         entries = [self._entries[key] for key in keys]
         if keys_only:
-            entries = [Entry(e.key, b"", e.mod_revision, e.create_revision, e.lease) for e in entries]
+            entries = [
+                Entry(entry.key, b"", entry.mod_revision, entry.create_revision, entry.lease)
+                for entry in entries
+            ]
         return Listing(tuple(entries), self._revision, self._cluster_id)
 
     async def follow(
         self, prefix: str = "", after: int | None = None, *, skip: Sequence[str] = ()
     ) -> AsyncGenerator[Listing | Batch, None]:
-        last, content = after, self._content
+        last_revision = after
+        restore_count = self._restore_count
         while not self._closed:
             wake = self._wake
             if self._interrupted:
                 await wake.wait()
                 continue
-            if last is None or last < self._compacted or last > self._revision or content != self._content:
-                listing = replace(self._listing(prefix, skip), regressed=content != self._content)
-                last, content = listing.revision, self._content
+            if (
+                last_revision is None
+                or last_revision < self._compacted_revision
+                or last_revision > self._revision
+                or restore_count != self._restore_count
+            ):
+                listing = replace(self._listing(prefix, skip), regressed=restore_count != self._restore_count)
+                last_revision = listing.revision
+                restore_count = self._restore_count
                 yield listing
                 continue
-            batch = self._after(last, prefix)
+            batch = self._next_batch(last_revision, prefix)
             if batch is None:
                 await wake.wait()
                 continue
-            last = batch.revision
+            last_revision = batch.revision
             yield batch
 
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
         check_operations(operations)
-        self._require()
+        self._require_reachable()
         for compare in compares:
             entry = self._entries.get(compare.key)
             if (entry.mod_revision if entry else 0) != compare.mod_revision:
                 raise StaleWrite(f"{compare.key}: changed by a concurrent write; read again and retry")
-        unknown = {op.lease for op in operations if isinstance(op, Put) and op.lease} - self._leases.keys()
-        if unknown:
-            raise StaleWrite(f"lease {min(unknown)} is gone; take a new one and write again")
+        unknown_leases = {
+            operation.lease for operation in operations if isinstance(operation, Put) and operation.lease
+        } - self._leases.keys()
+        if unknown_leases:
+            raise StaleWrite(f"lease {min(unknown_leases)} is gone; take a new one and write again")
         self._apply(operations)
         return Committed(self._revision, self._cluster_id)
 
     async def grant(self, ttl_s: int) -> int:
-        self._require()
+        self._require_reachable()
         lease = next(self._lease_ids)
         self._leases[lease] = (ttl_s, self._timer(lease, ttl_s))
         return lease
 
     async def keep_alive(self, lease: int) -> bool:
-        self._require()
+        self._require_reachable()
         if lease not in self._leases:
             return False
         ttl_s, timer = self._leases[lease]
@@ -113,11 +125,11 @@ class MemoryStore:
         return True
 
     async def revoke(self, lease: int) -> None:
-        self._require()
+        self._require_reachable()
         self._expire(lease)
 
     async def members(self) -> tuple[Member, ...]:
-        self._require()
+        self._require_reachable()
         return ()
 
     def reachable(self) -> bool:
@@ -141,21 +153,21 @@ class MemoryStore:
 
     def compact(self, revision: int | None = None) -> None:
         """Forget history up to a revision (default: all); followers that need it get a Listing."""
-        self._compacted = self._revision if revision is None else revision
-        self._history = [batch for batch in self._history if batch.revision > self._compacted]
+        self._compacted_revision = self._revision if revision is None else revision
+        self._history = [batch for batch in self._history if batch.revision > self._compacted_revision]
         self._notify()
 
     def replace(self, listing: Listing) -> None:
         """Simulate a restore: take the entries, revision and cluster ID from `listing`."""
         self._entries = {entry.key: entry for entry in listing.entries}
         self._keys = sorted(self._entries)
-        self._revision = self._compacted = listing.revision
+        self._revision = self._compacted_revision = listing.revision
         self._cluster_id = listing.cluster_id
         self._history.clear()
-        self._content += 1
+        self._restore_count += 1
         self._notify()
 
-    def _require(self) -> None:
+    def _require_reachable(self) -> None:
         if not self.reachable():
             raise StoreUnavailable("the in-memory store is interrupted or closed")
 
@@ -166,10 +178,11 @@ class MemoryStore:
     def _range(self, prefix: str, start: str = "", skip: Sequence[str] = ()) -> Sequence[str]:
         low = bisect_left(self._keys, max(prefix, start))
         high = bisect_left(self._keys, True, low, key=lambda key: not key.startswith(prefix))
-        keys, skipped = self._keys[low:high], tuple(skip)
+        keys = self._keys[low:high]
+        skipped = tuple(skip)
         return [key for key in keys if not key.startswith(skipped)] if skipped else keys
 
-    def _after(self, revision: int, prefix: str) -> Batch | None:
+    def _next_batch(self, revision: int, prefix: str) -> Batch | None:
         for batch in self._history[max(0, len(self._history) - (self._revision - revision)) :]:
             changes = tuple(change for change in batch.changes if change.key.startswith(prefix))
             if batch.revision > revision and changes:
@@ -182,9 +195,9 @@ class MemoryStore:
         for operation in operations:
             match operation:
                 case Put(key, value, lease):
-                    present = self._entries.get(key)
-                    created = present.create_revision if present else revision
-                    if present is None:
+                    existing = self._entries.get(key)
+                    created = existing.create_revision if existing else revision
+                    if existing is None:
                         insort(self._keys, key)
                     self._entries[key] = Entry(key, value, revision, created, lease)
                     changes.append(Change(key, value, revision))

@@ -183,9 +183,9 @@ def check_operations(operations: Sequence[Operation]) -> None:
     prefixes = [operation.prefix for operation in operations if isinstance(operation, DeletePrefix)]
     if not all(prefixes):
         raise ValueError("cannot delete every key; specify a prefix")
-    twice = sorted(key for key, count in Counter(touched).items() if count > 1)
-    twice += sorted(key for key in touched if key.startswith(tuple(prefixes)))
-    if twice:
+    duplicates = sorted(key for key, count in Counter(touched).items() if count > 1)
+    duplicates += sorted(key for key in touched if key.startswith(tuple(prefixes)))
+    if duplicates:
         raise ValueError(
-            f"a transaction touches {', '.join(twice)} twice; a key can change only once per revision"
+            f"a transaction touches {', '.join(duplicates)} twice; a key can change only once per revision"
         )

@@ -19,14 +19,14 @@ async def read_range(
     prefix = start
     while not end.startswith(prefix):
         prefix = prefix[:-1]
-    found: list[Entry] = []
+    in_range: list[Entry] = []
     while start < end:
         entries = (await store.list(prefix, start=start, limit=page, keys_only=keys_only)).entries
-        found += (entry for entry in entries if entry.key < end)
+        in_range += (entry for entry in entries if entry.key < end)
         if len(entries) < page:
             break
         start = key_after(entries[-1].key)
-    return found
+    return in_range
 
 
 async def read_values(
@@ -38,10 +38,10 @@ async def read_values(
     """
     for stop in range(len(listed), 0, -_VALUES_PER_READ):
         chunk = [entry.key for entry in listed[max(0, stop - _VALUES_PER_READ) : stop]]
-        if wanted := [key for key in chunk if key not in known]:
-            count = chunk.index(wanted[-1]) - chunk.index(wanted[0]) + 1
-            entries = await read_range(store, wanted[0], key_after(wanted[-1]), count)
-            yield chunk[0], [entry for entry in entries if entry.key in wanted]
+        if unread_keys := [key for key in chunk if key not in known]:
+            count = chunk.index(unread_keys[-1]) - chunk.index(unread_keys[0]) + 1
+            entries = await read_range(store, unread_keys[0], key_after(unread_keys[-1]), count)
+            yield chunk[0], [entry for entry in entries if entry.key in unread_keys]
 
 
 def key_after(key: str) -> str:

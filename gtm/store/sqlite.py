@@ -21,7 +21,8 @@ from gtm.store.protocol import Batch, Committed, Compare, DeletePrefix, Operatio
 from gtm.store.sqlite_file import SqliteFile
 from gtm.waiting import wait_for_event
 
-MAX_HISTORY_REVISIONS, MAX_HISTORY_BYTES = 2048, 16 * 1024 * 1024
+MAX_HISTORY_REVISIONS = 2048
+MAX_HISTORY_BYTES = 16 * 1024 * 1024
 """Limits of the history, which is only in memory. A follower that falls further behind gets a listing."""
 _RETRY_S = 1.0
 
@@ -31,7 +32,7 @@ _log = structlog.get_logger()
 class SqliteStore(MemoryStore):
     """A Store in the file `path`, for one process. Create it inside the event loop.
 
-    `commit` returns once the change is on disk, unless all of its keys start with one of the `deferred`
+    `commit` returns once the change is on disk, unless all of its keys start with one of the deferred
     prefixes. Leases start again with their whole TTL when the file is opened, as in etcd.
 
     Raises ConfigError if the file is in use, corrupt, of a newer format or cannot be created.
@@ -47,11 +48,11 @@ class SqliteStore(MemoryStore):
         self.replace(listing)
         self._leases = {lease: (ttl_s, self._timer(lease, ttl_s)) for lease, ttl_s in leases.items()}
         self._lease_ids = count(max(leases, default=0) + 1)
-        self._deferred = tuple(deferred)
+        self._deferred_prefixes = tuple(deferred)
         self._history_bytes = 0
         self._unsaved: set[str] = set()
         self._waiters: list[asyncio.Future[str]] = []
-        self._due = asyncio.Event()
+        self._save_needed = asyncio.Event()
         self._thread = ThreadPoolExecutor(1, "sqlite")
         self._saving = asyncio.create_task(self._save_until_closed())
         self.fault = ""
@@ -60,13 +61,18 @@ class SqliteStore(MemoryStore):
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
         """See Store. Raises NotSaved if the disk rejects the write."""
         committed = await super().commit(compares, operations)
-        keys = (each.prefix if isinstance(each, DeletePrefix) else each.key for each in operations)
-        if not all(key.startswith(self._deferred) for key in keys):
+        keys = (
+            operation.prefix if isinstance(operation, DeletePrefix) else operation.key
+            for operation in operations
+        )
+        if not all(key.startswith(self._deferred_prefixes) for key in keys):
             saved = asyncio.get_running_loop().create_future()
             self._waiters.append(saved)
-            self._due.set()
-            if fault := await saved:
-                raise NotSaved(f"{fault}. The change is in effect, but until then a restart would undo it")
+            self._save_needed.set()
+            if save_error := await saved:
+                raise NotSaved(
+                    f"{save_error}. The change is in effect, but until then a restart would undo it"
+                )
         return committed
 
     async def close(self) -> None:
@@ -74,14 +80,14 @@ class SqliteStore(MemoryStore):
         leases = dict(self._leases)
         await super().close()
         self._leases = leases  # the last write needs their TTLs
-        self._due.set()
+        self._save_needed.set()
         await asyncio.shield(self._saving)
 
     def _record(self, batch: Batch) -> None:
         super()._record(batch)
         self._unsaved.update(change.key for change in batch.changes)
         if not self.fault:
-            self._due.set()
+            self._save_needed.set()
         self._history_bytes += _size(batch)
         if len(self._history) > MAX_HISTORY_REVISIONS or self._history_bytes > MAX_HISTORY_BYTES:
             self.compact(self._revision - (len(self._history) + 1) // 2)
@@ -89,11 +95,11 @@ class SqliteStore(MemoryStore):
 
     async def _save_until_closed(self) -> None:
         try:
-            last = False
-            while not last:
-                await wait_for_event(self._due, _RETRY_S if self.fault else None)
-                self._due.clear()
-                last = self._closed
+            is_last_save = False
+            while not is_last_save:
+                await wait_for_event(self._save_needed, _RETRY_S if self.fault else None)
+                self._save_needed.clear()
+                is_last_save = self._closed
                 await self._save()
         finally:
             self._thread.submit(self._file.close)
@@ -103,25 +109,26 @@ class SqliteStore(MemoryStore):
         """Write everything that changed since the last write, in one transaction."""
         changed = {key: self._entries.get(key) for key in self._unsaved}
         leases = {lease: ttl_s for lease, (ttl_s, _) in self._leases.items()}
-        waiters, self._waiters, self._unsaved = self._waiters, [], set()
-        fault = ""
+        waiters, self._waiters = self._waiters, []
+        self._unsaved = set()
+        save_error = ""
         try:
             if changed:
                 write = self._thread.submit(self._file.write, changed, self._revision, leases)
                 await asyncio.wrap_future(write)
         except StoreUnavailable as error:
-            fault = str(error)
+            save_error = str(error)
             self._unsaved.update(changed)
-        if fault and fault != self.fault:
-            _log.error("state_not_saved", reason=fault)
-        elif self.fault and not fault:
+        if save_error and save_error != self.fault:
+            _log.error("state_not_saved", reason=save_error)
+        elif self.fault and not save_error:
             _log.info("state_saved_again")
-        self.fault = fault
-        if self._unsaved and not fault:
-            self._due.set()
+        self.fault = save_error
+        if self._unsaved and not save_error:
+            self._save_needed.set()
         for waiter in waiters:
             if not waiter.done():
-                waiter.set_result(fault)
+                waiter.set_result(save_error)
 
 
 def _size(batch: Batch) -> int:

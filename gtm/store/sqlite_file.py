@@ -58,7 +58,8 @@ class SqliteFile:
 
     def read(self) -> tuple[Listing, dict[int, int]]:
         """Return all entries, and the TTL of each lease that they use. Raises ConfigError."""
-        entries, leases = [], {}
+        entries = []
+        leases = {}
         try:
             (cluster_id, revision), *_ = self._db.execute("SELECT * FROM store").fetchall()
             for *fields, ttl_s, checksum in self._db.execute("SELECT * FROM entries ORDER BY key").fetchall():
@@ -75,9 +76,17 @@ class SqliteFile:
     def write(self, changed: Mapping[str, Entry | None], revision: int, leases: Mapping[int, int]) -> None:
         """Write and delete keys in one transaction, and sync it to disk. Raises StoreUnavailable."""
         rows = (
-            (e.key, e.value, e.mod_revision, e.create_revision, e.lease, leases.get(e.lease, 0), _checksum(e))
-            for e in changed.values()
-            if e is not None
+            (
+                entry.key,
+                entry.value,
+                entry.mod_revision,
+                entry.create_revision,
+                entry.lease,
+                leases.get(entry.lease, 0),
+                _checksum(entry),
+            )
+            for entry in changed.values()
+            if entry is not None
         )
         deleted = ((key,) for key, entry in changed.items() if entry is None)
         try:
@@ -112,11 +121,11 @@ class SqliteFile:
     def _check(self) -> None:
         if self._pragma("application_id") != _APPLICATION_ID:
             raise ConfigError([f"{self._path}: is another program's database; use another state directory"])
-        if (found := self._pragma("user_version")) != FORMAT:
-            what = f"{self._path}: has format version {found}, and this release reads version {FORMAT}"
-            raise ConfigError([f"{what}; run the newer gtm that wrote it, or use another state directory"])
-        if (verdict := self._pragma("quick_check(1)")) != "ok":
-            raise self._corrupt(" ".join(str(verdict).split()))
+        if (version := self._pragma("user_version")) != FORMAT:
+            problem = f"{self._path}: has format version {version}, and this release reads version {FORMAT}"
+            raise ConfigError([f"{problem}; run the newer gtm that wrote it, or use another state directory"])
+        if (result := self._pragma("quick_check(1)")) != "ok":
+            raise self._corrupt(" ".join(str(result).split()))
 
     def _pragma(self, name: str) -> object:
         return self._db.execute(f"PRAGMA {name}").fetchall()[0][0]

@@ -31,6 +31,7 @@ class _Body(msgspec.Struct, frozen=True, kw_only=True):
     revisions: dict[str, int]
     rejected: dict[str, str]
     held: dict[str, int]
+    """The keys that are pending deletion, each with the revision of its deletion."""
     created: dict[str, int] = {}
 
 
@@ -56,11 +57,12 @@ def dump_world(world: World) -> bytes:
 
 def without_signals(world: World) -> World:
     """Return the state without signals, which are out of date after a restart. The next listing adds them."""
-    stored = {
+    signal_keys = {
         keys.signals(cluster, shard) for cluster, shards in world.signal_reports.items() for shard in shards
     }
-    revisions, rejected = world.revisions.mutate(), world.rejected.mutate()
-    for key in stored:
+    revisions = world.revisions.mutate()
+    rejected = world.rejected.mutate()
+    for key in signal_keys:
         revisions.pop(key, None)
         rejected.pop(key, None)
     return world.evolve(
@@ -107,8 +109,12 @@ def load_world(data: bytes) -> World:
 
 
 def _by_document(created: dict[str, int]) -> dict[DocumentKey, int]:
-    places = ((codec.parse_store_key(key), revision) for key, revision in created.items())
-    return {DocumentKey(*place.names): revision for place, revision in places if place is not None}
+    parsed_keys = ((codec.parse_store_key(key), revision) for key, revision in created.items())
+    return {
+        DocumentKey(*parsed_key.names): revision
+        for parsed_key, revision in parsed_keys
+        if parsed_key is not None
+    }
 
 
 def records_of(world: World) -> Iterator[tuple[str, Record]]:
@@ -135,7 +141,7 @@ def records_of(world: World) -> Iterator[tuple[str, Record]]:
         yield from ((keys.signals(cluster, shard), report) for shard, report in signals.items())
     for cluster, gateways in world.gateways.items():
         yield from ((keys.gateway_status(cluster, node), status) for node, status in gateways.items())
-    for witness, sights in world.vantages.items():
-        yield from ((keys.vantage(witness, cluster), sight) for cluster, sight in sights.items())
+    for witness, vantages in world.vantages.items():
+        yield from ((keys.vantage(witness, cluster), vantage) for cluster, vantage in vantages.items())
     for service, votes in world.target_votes.items():
         yield from ((keys.target_votes(witness, service), vote) for witness, vote in votes.items())

@@ -37,10 +37,10 @@ _FIELDS: dict[KeyKind, str] = {
 _Path = tuple[object] | tuple[object, object]
 
 
-def _path(place: ParsedKey) -> _Path:
+def _path(parsed_key: ParsedKey) -> _Path:
     """Return the map keys of a record within its `World` field."""
-    names = place.names
-    match place.slot:
+    names = parsed_key.names
+    match parsed_key.slot:
         case KeyKind.DOCUMENT:
             return (DocumentKey(*names),)
         case KeyKind.SERVICE | KeyKind.TARGET_VOTES:
@@ -60,51 +60,51 @@ class WorldBuilder:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._open: dict[str, MapMutation[object, object]] = {}
-        self._done: dict[str, Map[object, object]] = {}
+        self._mutations: dict[str, MapMutation[object, object]] = {}
+        self._finished_maps: dict[str, Map[object, object]] = {}
         self._epoch = world.position.epoch
         self._epoch_cluster_id = world.epoch_cluster_id
         self._clock = world.clock
 
     def put(self, key: str, value: bytes, mod_revision: int, create_revision: int = 0) -> None:
         """Apply a value. Without `create_revision`, a new key counts as created at `mod_revision`."""
-        place = codec.parse_store_key(key)
-        if place is None:
+        parsed_key = codec.parse_store_key(key)
+        if parsed_key is None:
             return
-        if place.slot is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
-            self._set("created", _path(place), create_revision or mod_revision)
+        if parsed_key.slot is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
+            self._set("created", _path(parsed_key), create_revision or mod_revision)
         self._edit("revisions")[key] = mod_revision
         self._discard("held", key)
         try:
-            record = codec.decode_at(place, key, value)
+            record = codec.decode_at(parsed_key, key, value)
         except RecordError as error:
             self._edit("rejected")[key] = str(error)
             return
         self._discard("rejected", key)
-        self.store(place, record)
+        self.store(parsed_key, record)
 
     def remove(self, key: str) -> None:
-        place = codec.parse_store_key(key)
-        if place is None:
+        parsed_key = codec.parse_store_key(key)
+        if parsed_key is None:
             return
         for field in ("revisions", "rejected", "held"):
             self._discard(field, key)
-        if place.slot is KeyKind.SIGNALS:
-            self._index_signals(place, SignalReport())
-        field_name = _FIELDS.get(place.slot)
+        if parsed_key.slot is KeyKind.SIGNALS:
+            self._index_signals(parsed_key, SignalReport())
+        field_name = _FIELDS.get(parsed_key.slot)
         if field_name is not None:
-            self._drop(field_name, _path(place))
-        if place.slot is KeyKind.DOCUMENT:
-            self._drop("created", _path(place))
+            self._drop(field_name, _path(parsed_key))
+        if parsed_key.slot is KeyKind.DOCUMENT:
+            self._drop("created", _path(parsed_key))
 
     def hold(self, key: str, revision: int) -> None:
         """Mark a deletion as pending. Heartbeats, signals and keys without a valid record are removed."""
-        place = codec.parse_store_key(key)
+        parsed_key = codec.parse_store_key(key)
         if (
-            place is None
-            or place.slot not in _FIELDS
-            or place.slot in {KeyKind.HEARTBEAT, KeyKind.SIGNALS}
-            or not self.has(place)
+            parsed_key is None
+            or parsed_key.slot not in _FIELDS
+            or parsed_key.slot in {KeyKind.HEARTBEAT, KeyKind.SIGNALS}
+            or not self.has(parsed_key)
         ):
             self.remove(key)
             return
@@ -119,18 +119,22 @@ class WorldBuilder:
         except RecordError:
             return
         if isinstance(record, Confirm):
-            for key, since in self.whole("held").items():
-                if isinstance(since, int) and since < mod_revision and since <= record.at:
+            for key, deleted_revision in self.whole("held").items():
+                if (
+                    isinstance(deleted_revision, int)
+                    and deleted_revision < mod_revision
+                    and deleted_revision <= record.at
+                ):
                     self.remove(str(key))
 
     def finish(self, revision: int) -> World:
-        for field in list(self._open):
+        for field in list(self._mutations):
             self.whole(field)
         return self._world.evolve(
             position=Position(self._epoch, revision),
             epoch_cluster_id=self._epoch_cluster_id,
             clock=self._clock,
-            **self._done,
+            **self._finished_maps,
         )
 
     def store(self, place: ParsedKey, record: Record) -> None:
@@ -144,9 +148,9 @@ class WorldBuilder:
                 self._index_signals(place, record)
             self._set(_FIELDS[place.slot], _path(place), record)
 
-    def _index_signals(self, place: ParsedKey, report: SignalReport) -> None:
+    def _index_signals(self, parsed_key: ParsedKey, report: SignalReport) -> None:
         """Update `World.signals` for a shard that is about to be replaced by `report`."""
-        cluster, shard = place.names
+        cluster, shard = parsed_key.names
         shards = self.view("signal_reports").get(cluster)
         before = shards[shard].services if isinstance(shards, Map) and shard in shards else {}
         for service in before.keys() - report.services.keys():
@@ -156,12 +160,12 @@ class WorldBuilder:
                 self._set("signals", (ServiceKey.parse(service), cluster), signal)
 
     def _set(self, field: str, path: _Path, record: object) -> None:
-        present = self.view(field).get(path[0])
+        existing = self.view(field).get(path[0])
         if len(path) == 1:
-            if present != record:
+            if existing != record:
                 self._edit(field)[path[0]] = record
             return
-        inner: Map[object, object] = present if isinstance(present, Map) else Map()
+        inner: Map[object, object] = existing if isinstance(existing, Map) else Map()
         if inner.get(path[1]) != record:
             self._edit(field)[path[0]] = inner.set(path[1], record)
 
@@ -179,26 +183,28 @@ class WorldBuilder:
 
     def has(self, place: ParsedKey) -> bool:
         path = _path(place)
-        present = self.view(_FIELDS[place.slot]).get(path[0])
-        return path[1] in present if len(path) > 1 and isinstance(present, Map) else present is not None
+        existing = self.view(_FIELDS[place.slot]).get(path[0])
+        if len(path) > 1 and isinstance(existing, Map):
+            return path[1] in existing
+        return existing is not None
 
     def view(self, field: str) -> Map[object, object] | MapMutation[object, object]:
         """Return a field's current value, for lookups."""
-        return self._open[field] if field in self._open else self.whole(field)
+        return self._mutations[field] if field in self._mutations else self.whole(field)
 
     def whole(self, field: str) -> Map[object, object]:
         """Return a field's current value, for iteration."""
-        if field in self._open:
-            self._done[field] = self._open.pop(field).finish()
-        present: Map[object, object] = (
-            self._done[field] if field in self._done else getattr(self._world, field)
+        if field in self._mutations:
+            self._finished_maps[field] = self._mutations.pop(field).finish()
+        finished: Map[object, object] = (
+            self._finished_maps[field] if field in self._finished_maps else getattr(self._world, field)
         )
-        return present
+        return finished
 
     def _edit(self, field: str) -> MapMutation[object, object]:
-        if field not in self._open:
-            self._open[field] = self.whole(field).mutate()
-        return self._open[field]
+        if field not in self._mutations:
+            self._mutations[field] = self.whole(field).mutate()
+        return self._mutations[field]
 
     def _discard(self, field: str, key: object) -> None:
         if key in self.view(field):

@@ -87,14 +87,16 @@ async def stage(
     try:
         claim = [Put(LEASES + change_id, b"", lease), _put_manifest(change_id, layout.manifest)]
         claimed = await store.commit([Compare(LEASES + change_id, 0)], claim)
-        alive = Compare(LEASES + change_id, claimed.revision)
+        lease_exists = Compare(LEASES + change_id, claimed.revision)
         batches = list(stored_format.batches((put.key, put.value) for put in layout.staged))
         for number, batch in enumerate(batches, start=1):
             # The second compare lets the store repeat the write safely after a timeout.
-            await store.commit([alive, Compare(batch[0][0], 0)], _operations(batch))
+            await store.commit([lease_exists, Compare(batch[0][0], 0)], _operations(batch))
             progress(number / len(batches))
         committed = _put_manifest(change_id, replace(layout.manifest, committed=True))
-        yield Staged(id=change_id, compares=[alive, Compare(PENDING, 0)], operations=[pending, committed])
+        yield Staged(
+            id=change_id, compares=[lease_exists, Compare(PENDING, 0)], operations=[pending, committed]
+        )
     finally:
         await cancel_and_wait(renewal)
         with suppress(StoreUnavailable):
@@ -131,15 +133,16 @@ async def finish(store: Store, progress: Progress = no_progress) -> int:
             return await _copy(store, listing.entries[0], progress)
 
 
-async def _copy(store: Store, marker: Entry, progress: Progress) -> int:
-    pending, revision = stored_format.read_json(marker.value, Pending), marker.mod_revision
+async def _copy(store: Store, marker: Entry, on_progress: Progress) -> int:
+    pending = stored_format.read_json(marker.value, Pending)
+    revision = marker.mod_revision
     if pending is None:
         return await _abandon(store, revision, f"{PENDING} is damaged")
     while not pending.copied:
         key = stored_format.step_key(pending.id, pending.steps_done)
-        found = (await store.list(key)).entries
+        entries = (await store.list(key)).entries
         try:
-            writes = stored_format.read_step(found[0].value if found else b"")
+            writes = stored_format.read_step(entries[0].value if entries else b"")
         except RecordError as error:
             return await _abandon(store, revision, f"{key}: {error}")
         pending = replace(
@@ -147,16 +150,18 @@ async def _copy(store: Store, marker: Entry, progress: Progress) -> int:
         )
         step = [*_operations(writes), Put(PENDING, msgspec.json.encode(pending))]
         revision = (await store.commit([Compare(PENDING, revision)], step)).revision
-        progress(pending.steps_done / pending.steps)
-    end: list[Operation] = [
+        on_progress(pending.steps_done / pending.steps)
+    final_operations: list[Operation] = [
         Delete(PENDING),
         DeletePrefix(f"{WORK}{pending.id}/"),
         Put(stored_format.end_key(pending.id), str(revision).encode()),
     ]
     if pending.confirm_as is not None:  # for followers that list the keys instead of seeing the last step
         owner, reason = pending.confirm_as
-        end.append(Put(keys.CONFIRM, codec.encode(Confirm(owner=owner, reason=reason, at=revision))))
-    await store.commit([Compare(PENDING, revision)], end)
+        final_operations.append(
+            Put(keys.CONFIRM, codec.encode(Confirm(owner=owner, reason=reason, at=revision)))
+        )
+    await store.commit([Compare(PENDING, revision)], final_operations)
     return revision
 
 
@@ -173,12 +178,14 @@ async def read_undo(store: Store, change_id: str) -> tuple[list[Previous], int]:
     Raises RecordError if the rollback data has expired or is damaged.
     """
     entries = {entry.key: entry for entry in (await store.list(f"{UNDO}{change_id}/")).entries}
-    end = entries.get(stored_format.end_key(change_id))
-    if end is None or not end.value.isdigit():
+    end_entry = entries.get(stored_format.end_key(change_id))
+    if end_entry is None or not end_entry.value.isdigit():
         raise RecordError("this bulk change has not finished, or its rollback data has expired")
     chunks = {key: entry.value for key, entry in entries.items()}
     prefix = stored_format.undo_prefix(change_id)
-    revision = min(int(end.value), end.mod_revision)  # after a copy, the value is another etcd's revision
+    revision = min(
+        int(end_entry.value), end_entry.mod_revision
+    )  # after a copy, the value is another etcd's revision
     return await asyncio.to_thread(stored_format.read_previous, prefix, chunks), revision
 
 
@@ -190,14 +197,18 @@ async def last_end_revision(store: Store) -> int:
         return 0
     # A manifest is committed or collected only after all other committed changes have ended.
     revision, change_id = max(committed)
-    end = await read_entry(store, stored_format.end_key(change_id))
-    return max(revision, end.mod_revision if end else 0)
+    end_entry = await read_entry(store, stored_format.end_key(change_id))
+    return max(revision, end_entry.mod_revision if end_entry else 0)
 
 
 async def undoable_ids(store: Store) -> set[str]:
     """The bulk changes that still have rollback data."""
     manifests = _manifests((await store.list(MANIFESTS)).entries)
-    return {change_id for change_id, (each, _) in manifests.items() if each.committed and each.undo_bytes}
+    return {
+        change_id
+        for change_id, (manifest, _) in manifests.items()
+        if manifest.committed and manifest.undo_bytes
+    }
 
 
 async def recover(store: Store, undo_changes: int = UNDO_CHANGES) -> None:
@@ -212,12 +223,13 @@ async def recover(store: Store, undo_changes: int = UNDO_CHANGES) -> None:
             return
         await finish(store)
         _log.warning("bulk_change_recovered", change=pending.id if pending else "")
-    count = size = 0
+    committed_count = undo_bytes = 0
     for change_id, (manifest, revision) in _manifests(list(entries.values())).items():
         if manifest.committed:
-            count, size = count + 1, size + manifest.undo_bytes
+            committed_count += 1
+            undo_bytes += manifest.undo_bytes
         if LEASES + change_id not in entries:
-            keep_undo = count == 1 or (count <= undo_changes and size <= UNDO_BYTES)
+            keep_undo = committed_count == 1 or (committed_count <= undo_changes and undo_bytes <= UNDO_BYTES)
             with suppress(StaleWrite):  # the next run looks again
                 await _collect(store, change_id, manifest, revision, keep_undo=keep_undo)
 
@@ -229,19 +241,20 @@ async def _collect(
     chunked = manifest.chunked.items() if manifest.committed else ()
     unused = [key for key, prefix in chunked if not await _points_to(store, key, prefix)]
     unused = unused[: stored_format.BATCH_OPERATIONS]
-    left = replace(
+    remaining = replace(
         manifest,
         undo_bytes=manifest.undo_bytes if keep_undo and manifest.committed else 0,
         chunked={key: prefix for key, prefix in chunked if key not in unused},
     )
     operations: list[Operation]
-    if not left.undo_bytes and not left.chunked:
+    if not remaining.undo_bytes and not remaining.chunked:
         operations = [DeletePrefix(f"{area}{change_id}/") for area in (WORK, UNDO, DATA)]
         operations.append(Delete(MANIFESTS + change_id))
-    elif left != manifest:
+    elif remaining != manifest:
         operations = [DeletePrefix(manifest.chunked[key]) for key in unused]
-        operations += [] if left.undo_bytes else [DeletePrefix(f"{UNDO}{change_id}/")]
-        operations.append(_put_manifest(change_id, left))
+        if not remaining.undo_bytes:
+            operations.append(DeletePrefix(f"{UNDO}{change_id}/"))
+        operations.append(_put_manifest(change_id, remaining))
     else:
         return
     await store.commit([Compare(MANIFESTS + change_id, revision), Compare(PENDING, 0)], operations)

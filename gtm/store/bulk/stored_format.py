@@ -59,6 +59,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     committed: bool = False
     undo_bytes: int = 0
+    """The size of the change's rollback data, or 0 once that data has been deleted."""
     chunked: dict[str, str] = {}
     """The prefix of the chunks of each chunked resource, by the resource's key."""
 
@@ -131,13 +132,14 @@ def lay_out(change_id: str, writes: Sequence[Write], previous: Sequence[Previous
 def batches(writes: Iterable[Write]) -> Iterator[list[Write]]:
     """Group writes, in order, into transactions that are short enough not to delay other writers."""
     batch: list[Write] = []
-    size = 0
+    size_bytes = 0
     for write in writes:
-        if batch and (len(batch) == BATCH_OPERATIONS or size + size_of([write]) > CHUNK_BYTES):
+        if batch and (len(batch) == BATCH_OPERATIONS or size_bytes + size_of([write]) > CHUNK_BYTES):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size_bytes = 0
         batch.append(write)
-        size += size_of([write])
+        size_bytes += size_of([write])
     if batch:
         yield batch
 
@@ -179,7 +181,9 @@ def read_previous(prefix: str, chunks: Mapping[str, bytes]) -> list[Previous]:
 
 def _chunks(prefix: str, data: bytes) -> list[Put]:
     starts = range(0, len(data), CHUNK_BYTES)
-    return [Put(f"{prefix}{number:06d}", data[at : at + CHUNK_BYTES]) for number, at in enumerate(starts)]
+    return [
+        Put(f"{prefix}{number:06d}", data[start : start + CHUNK_BYTES]) for number, start in enumerate(starts)
+    ]
 
 
 def _join(prefix: str, chunks: Mapping[str, bytes]) -> bytes:
@@ -190,9 +194,9 @@ def _pack(value: object) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(value), 3)
 
 
-def _unpack(data: bytes, kind: type[_Record]) -> _Record:
+def _unpack(data: bytes, record_type: type[_Record]) -> _Record:
     try:
-        return msgspec.msgpack.decode(_decompress(data), type=kind)
+        return msgspec.msgpack.decode(_decompress(data), type=record_type)
     except msgspec.DecodeError as error:
         raise RecordError(f"the stored data is damaged: {error}") from error
 

@@ -29,17 +29,18 @@ class BulkView:
         self._chunks = {key: entry.value for key, entry in entries.items() if key.startswith(DATA)}
         self._withheld = {}
         for previous in _overwritten(entries):
-            key, entry = previous.key, entries.pop(previous.key, None)
+            key = previous.key
+            entry = entries.pop(key, None)
             self._withheld[key] = (
                 Change(key, entry.value, entry.mod_revision) if entry else Change(key, None, listing.revision)
             )
             if previous.value is not None:
                 entries[key] = Entry(key, previous.value, previous.mod_revision, previous.create_revision)
-        whole = (
-            replace(entry, value=self._whole(entry.value)) if key.startswith(_CONFIG) else entry
+        reassembled = (
+            replace(entry, value=self._reassemble(entry.value)) if key.startswith(_CONFIG) else entry
             for key, entry in sorted(entries.items())
         )
-        return replace(listing, entries=tuple(whole))
+        return replace(listing, entries=tuple(reassembled))
 
     def batch(self, batch: Batch) -> Batch:
         """The changes that take effect at this revision."""
@@ -55,16 +56,16 @@ class BulkView:
                 self._withheld[change.key] = change
             else:
                 visible.append(change)
-        if marker is not None and _unfinished(marker.value) is None:
+        if marker is not None and _unfinished_change(marker.value) is None:
             visible += self._withheld.values()
             self._withheld = {}
-        whole = (
-            replace(change, value=self._whole(change.value))
+        reassembled = (
+            replace(change, value=self._reassemble(change.value))
             if change.value is not None and change.key.startswith(_CONFIG)
             else change
             for change in visible
         )
-        return Batch(tuple(whole), batch.revision)
+        return Batch(tuple(reassembled), batch.revision)
 
     @staticmethod
     def confirms(batch: Batch) -> bool:
@@ -79,7 +80,7 @@ class BulkView:
         else:
             self._chunks[change.key] = change.value
 
-    def _whole(self, value: bytes) -> bytes:
+    def _reassemble(self, value: bytes) -> bytes:
         """A pointer to damaged chunks is passed on, so the fold rejects it and keeps the last good value."""
         pointer = stored_format.read_pointer(value)
         try:
@@ -88,14 +89,14 @@ class BulkView:
             return value
 
 
-def _unfinished(value: bytes | None) -> Pending | None:
+def _unfinished_change(value: bytes | None) -> Pending | None:
     pending = stored_format.read_json(value, Pending) if value is not None else None
     return pending if pending is not None and not pending.copied else None
 
 
 def _overwritten(entries: dict[str, Entry]) -> list[stored_format.Previous]:
     """The previous state of the keys that an unfinished change has written so far."""
-    pending = _unfinished(entries[PENDING].value if PENDING in entries else None)
+    pending = _unfinished_change(entries[PENDING].value if PENDING in entries else None)
     if pending is None:
         return []
     prefix = stored_format.previous_prefix(pending.id)

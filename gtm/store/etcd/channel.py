@@ -38,9 +38,8 @@ TRY_TIMEOUT_S = 1.5
 """Seconds after which a request moves from a member that fails a health check to one that passes it."""
 
 _LINEARIZABLE = frozenset({"Range", "Txn"})
-_FAILOVER_ERRORS = frozenset(
-    {EtcdErrorClass.NOT_EXECUTED, EtcdErrorClass.UNCERTAIN}
-)  # another endpoint may succeed
+_FAILOVER_ERRORS = frozenset({EtcdErrorClass.NOT_EXECUTED, EtcdErrorClass.UNCERTAIN})
+"""The errors after which another endpoint may succeed."""
 _CHANNEL_ARGUMENTS = (
     ("grpc.use_local_subchannel_pool", 1),  # otherwise an endpoint's channels share one connection
     ("grpc.enable_http_proxy", 0),
@@ -84,8 +83,10 @@ class EtcdChannel:
             if credentials
             else grpc.aio.insecure_channel(target, options=_CHANNEL_ARGUMENTS)
         )
-        kv, lease = etcdrpc.KVStub(self.channel), etcdrpc.LeaseStub(self.channel)
-        auth, maintenance = etcdrpc.AuthStub(self.channel), etcdrpc.MaintenanceStub(self.channel)
+        kv = etcdrpc.KVStub(self.channel)
+        lease = etcdrpc.LeaseStub(self.channel)
+        auth = etcdrpc.AuthStub(self.channel)
+        maintenance = etcdrpc.MaintenanceStub(self.channel)
         self.watch = etcdrpc.WatchStub(self.channel).Watch
         self.lease_keep_alive = lease.LeaseKeepAlive
         self.methods: dict[str, Callable[..., Any]] = {
@@ -106,14 +107,16 @@ class EtcdChannel:
         try:
             return await self.methods[method](message, metadata=metadata)
         except grpc.aio.UsageError as error:
-            raise _Failed(EtcdErrorClass.NOT_EXECUTED, f"{self.endpoint}: the channel was closed") from error
+            raise _AttemptFailed(
+                EtcdErrorClass.NOT_EXECUTED, f"{self.endpoint}: the channel was closed"
+            ) from error
         except grpc.aio.AioRpcError as error:
             text = f"{self.endpoint}: {error.code().name}: {error.details()}"
-            raise _Failed(classify_etcd_error(error.code(), error.details() or ""), text) from error
+            raise _AttemptFailed(classify_etcd_error(error.code(), error.details() or ""), text) from error
         except asyncio.CancelledError:
             if cancelled_from_outside():
                 raise
-            raise _Failed(EtcdErrorClass.UNCERTAIN, f"{self.endpoint}: connection closed") from None
+            raise _AttemptFailed(EtcdErrorClass.UNCERTAIN, f"{self.endpoint}: connection closed") from None
 
     async def _keep_alive(self, message: object, **options: object) -> object:
         """Make one round trip on etcd's keep-alive stream."""
@@ -123,7 +126,7 @@ class EtcdChannel:
         finally:
             call.cancel()
         if response is grpc.aio.EOF:
-            raise _Failed(EtcdErrorClass.UNCERTAIN, f"{self.endpoint}: the stream ended")
+            raise _AttemptFailed(EtcdErrorClass.UNCERTAIN, f"{self.endpoint}: the stream ended")
         return response
 
     async def connect(self, timeout_s: float) -> None:
@@ -166,16 +169,16 @@ class EtcdChannelPool:
 
     def __init__(self, options: EtcdOptions, registry: CollectorRegistry) -> None:
         if not options.endpoints:
-            raise ValueError("etcd: endpoints: none given")
+            raise ValueError("etcd: endpoints: at least one endpoint is required")
         self.options = options
         self.metrics = EtcdMetrics(registry)
         self.history = HistoryTracker()
         self._preferred = {"requests": 0, "watch": 0}
-        self._links: dict[tuple[str, int], EtcdChannel] = {}
-        self._tls: tuple[bytes | None, ...] = ()
-        self._tls_seen: tuple[tuple[int, int] | None, ...] = ()
+        self._channels: dict[tuple[str, int], EtcdChannel] = {}
+        self._tls_pems: tuple[bytes | None, ...] = ()
+        self._tls_file_versions: tuple[tuple[int, int] | None, ...] = ()
         self._token: str | None = None
-        self._without_token = not options.username
+        self._is_auth_disabled = not options.username
         self._closing: set[asyncio.Task[None]] = set()
         self._closed = False
         self.reachable = False
@@ -187,15 +190,15 @@ class EtcdChannelPool:
         """
         if self._closed:
             raise StoreUnavailable("etcd: the store is closed")
-        self._follow_files()
+        self._reload_tls_files()
         index = self._preferred[purpose] if index is None else index
-        if (purpose, index) not in self._links:
-            credentials = grpc.ssl_channel_credentials(*self._tls) if self._tls else None
-            self._links[purpose, index] = EtcdChannel(self.options.endpoints[index], credentials)
-        return self._links[purpose, index]
+        if (purpose, index) not in self._channels:
+            credentials = grpc.ssl_channel_credentials(*self._tls_pems) if self._tls_pems else None
+            self._channels[purpose, index] = EtcdChannel(self.options.endpoints[index], credentials)
+        return self._channels[purpose, index]
 
     def preferred(self, purpose: str) -> int:
-        """Return the index of the endpoint that `link` uses by default."""
+        """Return the index of the endpoint that requests or watches use by default."""
         return self._preferred[purpose]
 
     def fail_over(self, purpose: str, index: int) -> None:
@@ -215,8 +218,8 @@ class EtcdChannelPool:
         """
         try:
             return await self._metadata()
-        except _Failed as failed:
-            raise StoreUnavailable(f"{failed}{etcd_error_advice(str(failed))}") from failed
+        except _AttemptFailed as error:
+            raise StoreUnavailable(f"{error}{etcd_error_advice(str(error))}") from error
 
     def drop_token(self) -> None:
         """Discard the auth token, so that the next call fetches a new one."""
@@ -225,31 +228,33 @@ class EtcdChannelPool:
     async def request(self, method: str, message: object, *, repeatable: bool) -> Any:
         """Send a request and return the response, failing over between endpoints until the request timeout.
 
-        Raises Uncertain (only if not `repeatable`), Compacted, LeaseGone, RecordError (too large) or
+        Raises OutcomeUnknown (only if not `repeatable`), Compacted, LeaseGone, RecordError (too large) or
         StoreUnavailable.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.options.request_timeout_s
-        backoff, tries, retoken = Backoff(first_s=0.1, cap_s=1.0), 0, True
+        backoff = Backoff(first_s=0.1, cap_s=1.0)
+        attempts = 0
+        may_renew_token = True
         while True:
-            tried = self.preferred("requests")
+            endpoint_index = self.preferred("requests")
             try:
-                return await self._exchange(method, message, deadline - loop.time())
-            except _Failed as failed:
-                if failed.verdict is EtcdErrorClass.TOKEN and retoken and self.options.username:
+                return await self._attempt(method, message, deadline - loop.time())
+            except _AttemptFailed as error:
+                if error.error_class is EtcdErrorClass.TOKEN and may_renew_token and self.options.username:
                     self.drop_token()
-                    retoken = False
+                    may_renew_token = False
                     continue
-                if failed.verdict in _FAILOVER_ERRORS:
-                    self.fail_over("requests", tried)
-                self._raise(failed, repeatable)
-                failure = failed
-            tries += 1
-            pause_s = 0.0 if tries % len(self.options.endpoints) else backoff.next_s()
+                if error.error_class in _FAILOVER_ERRORS:
+                    self.fail_over("requests", endpoint_index)
+                self._raise_unless_retryable(error, repeatable)
+                last_error = error
+            attempts += 1
+            pause_s = 0.0 if attempts % len(self.options.endpoints) else backoff.next_s()
             if loop.time() + pause_s >= deadline:
                 self.note(answered=False)
-                text = f"etcd: {method}: no endpoint answers; last {failure}"
-                raise TimedOut(text, alive=failure.alive) from failure
+                text = f"etcd: {method}: no endpoint responded; last error: {last_error}"
+                raise TimedOut(text, alive=last_error.alive) from last_error
             await asyncio.sleep(pause_s)
 
     async def ask_member(self, index: int, method: str, message: object) -> Any:
@@ -259,10 +264,10 @@ class EtcdChannelPool:
                 return await self.link("health", index).call(method, message, await self._metadata())
         except TimeoutError:
             raise StoreUnavailable(_timeout_message(self.options.endpoints[index], alive=False)) from None
-        except _Failed as failed:
-            if failed.verdict is EtcdErrorClass.TOKEN:
+        except _AttemptFailed as error:
+            if error.error_class is EtcdErrorClass.TOKEN:
                 self.drop_token()
-            raise _rejection(failed) from failed
+            raise _rejection(error) from error
 
     async def supervise(self, index: int, response: asyncio.Future[Any], timeout_s: float) -> bool:
         """Wait for a response from an endpoint, and return whether that member was healthy at the end.
@@ -287,36 +292,40 @@ class EtcdChannelPool:
 
     async def _diagnose(self, index: int, term: int, healthy: asyncio.Event) -> None:
         """Check a member until it fails, lags behind another, or has a new leader, which drops proposals."""
-        others = [other for other in range(len(self.options.endpoints)) if other != index]
+        other_indexes = [
+            other_index for other_index in range(len(self.options.endpoints)) if other_index != index
+        ]
         while True:
-            own = asyncio.create_task(self._check(index))
-            checks = {own}
+            own_check = asyncio.create_task(self._check_health(index))
+            checks = {own_check}
             try:
                 await asyncio.wait(checks, timeout=TRY_TIMEOUT_S / 2)
-                if not own.done():
-                    checks |= {asyncio.create_task(self._check(other)) for other in others}
-                while not own.done():
+                if not own_check.done():
+                    checks |= {
+                        asyncio.create_task(self._check_health(other_index)) for other_index in other_indexes
+                    }
+                while not own_check.done():
                     done, checks = await asyncio.wait(checks, return_when="FIRST_COMPLETED")
-                    if not own.done() and any(check.result() is not None for check in done):
+                    if not own_check.done() and any(check.result() is not None for check in done):
                         healthy.clear()
                         return
             finally:
                 for check in checks:
                     check.cancel()
-            present_term = own.result()
-            if present_term is None or 0 < term < present_term:
+            current_term = own_check.result()
+            if current_term is None or 0 < term < current_term:
                 healthy.clear()
                 return
             healthy.set()
             await asyncio.sleep(TRY_TIMEOUT_S)
 
-    async def _check(self, index: int) -> int | None:
+    async def _check_health(self, index: int) -> int | None:
         """Return the Raft term from a small linearizable read; 0 if it is rejected, None if it fails."""
         message = etcdrpc.RangeRequest(key=self.options.prefix.encode(), keys_only=True)
         try:
             response = await self.link("health", index).call("Range", message, self._headers())
-        except _Failed as failed:
-            return None if failed.verdict in _FAILOVER_ERRORS else 0
+        except _AttemptFailed as error:
+            return None if error.error_class in _FAILOVER_ERRORS else 0
         except StoreUnavailable:
             return None
         return int(response.header.raft_term)
@@ -324,39 +333,42 @@ class EtcdChannelPool:
     async def close(self) -> None:
         """Close all channels. Calls in flight and later calls fail."""
         self._closed = True
-        links, self._links = list(self._links.values()), {}
-        for link in links:
-            await link.channel.close()
+        channels, self._channels = list(self._channels.values()), {}
+        for channel in channels:
+            await channel.channel.close()
         await cancel_and_wait(*self._closing)
 
-    async def _exchange(self, method: str, message: object, timeout_s: float) -> Any:
-        clock, index = asyncio.get_running_loop().time, self.preferred("requests")
+    async def _attempt(self, method: str, message: object, timeout_s: float) -> Any:
+        clock = asyncio.get_running_loop().time
+        index = self.preferred("requests")
         deadline = clock() + timeout_s
         try:
-            link = self.link("requests", index)
+            channel = self.link("requests", index)
         except StoreUnavailable as error:
-            raise _Failed(EtcdErrorClass.REFUSED, str(error)) from error
+            raise _AttemptFailed(EtcdErrorClass.REFUSED, str(error)) from error
         with self.metrics.seconds.labels(method).time():
             try:
-                await link.connect(min(TRY_TIMEOUT_S, timeout_s))
+                await channel.connect(min(TRY_TIMEOUT_S, timeout_s))
             except StoreUnavailable as error:
                 self.metrics.requests.labels(method, "not-sent").inc()
-                raise _Failed(EtcdErrorClass.NOT_EXECUTED, str(error)) from error
+                raise _AttemptFailed(EtcdErrorClass.NOT_EXECUTED, str(error)) from error
             metadata = await self._metadata() if method != "Authenticate" else ()
-            before = self.history.seen
-            call = asyncio.create_task(link.call(method, message, metadata))
+            position_before = self.history.seen
+            call = asyncio.create_task(channel.call(method, message, metadata))
             try:
-                alive = await self.supervise(index, call, deadline - clock())
+                is_healthy = await self.supervise(index, call, deadline - clock())
                 if not call.done():
-                    if alive and self._links.get(("requests", index)) is link:
+                    if is_healthy and self._channels.get(("requests", index)) is channel:
                         # The rest of the response would hold up the next request on this connection.
-                        self._retire(self._links.pop(("requests", index)))
-                    raise _Failed(
-                        EtcdErrorClass.UNCERTAIN, _timeout_message(link.endpoint, alive), alive=alive
+                        self._retire(self._channels.pop(("requests", index)))
+                    raise _AttemptFailed(
+                        EtcdErrorClass.UNCERTAIN,
+                        _timeout_message(channel.endpoint, is_healthy),
+                        alive=is_healthy,
                     )
-                answer = call.result()
-            except _Failed as failed:
-                self.metrics.requests.labels(method, failed.verdict.name.lower()).inc()
+                response = call.result()
+            except _AttemptFailed as error:
+                self.metrics.requests.labels(method, error.error_class.name.lower()).inc()
                 raise
             finally:
                 if not call.cancel() and not call.cancelled():
@@ -364,27 +376,27 @@ class EtcdChannelPool:
         self.metrics.requests.labels(method, "answered").inc()
         self.note(answered=True)
         if method in _LINEARIZABLE:
-            self.history.observe(answer.header, before)
-        return answer
+            self.history.observe(response.header, position_before)
+        return response
 
-    def _raise(self, failed: "_Failed", repeatable: bool) -> None:
+    def _raise_unless_retryable(self, error: "_AttemptFailed", repeatable: bool) -> None:
         """Raise the caller's error for a failure that another endpoint cannot fix."""
-        match failed.verdict:
+        match error.error_class:
             case EtcdErrorClass.UNCERTAIN if not repeatable:
-                raise OutcomeUnknown(str(failed)) from failed
+                raise OutcomeUnknown(str(error)) from error
             case EtcdErrorClass.COMPACTED:
-                raise Compacted(str(failed)) from failed
+                raise Compacted(str(error)) from error
             case EtcdErrorClass.LEASE_GONE:
-                raise LeaseGone(str(failed)) from failed
+                raise LeaseGone(str(error)) from error
             case EtcdErrorClass.OVERSIZED:
-                raise RecordError(f"etcd rejected the request: {failed}; write less at once") from failed
+                raise RecordError(f"etcd rejected the request: {error}; write less at once") from error
             case EtcdErrorClass.REFUSED | EtcdErrorClass.TOKEN:
-                raise _rejection(failed) from failed
+                raise _rejection(error) from error
             case _:
                 return
 
     async def _metadata(self) -> tuple[tuple[str, str], ...]:
-        if self._token is None and not self._without_token:
+        if self._token is None and not self._is_auth_disabled:
             await self._authenticate()
         return self._headers()
 
@@ -398,54 +410,54 @@ class EtcdChannelPool:
             password = password_file.read_text().rstrip("\n") if password_file else ""
         except OSError as error:
             text = f"etcd: password file {password_file}: {error.strerror}"
-            raise _Failed(EtcdErrorClass.REFUSED, text) from error
+            raise _AttemptFailed(EtcdErrorClass.REFUSED, text) from error
         message = etcdrpc.AuthenticateRequest(name=self.options.username, password=password)
         try:
-            answer = await self._exchange("Authenticate", message, self.options.request_timeout_s)
-        except _Failed as failed:
-            if "authentication is not enabled" in str(failed):
-                self._without_token = True
+            response = await self._attempt("Authenticate", message, self.options.request_timeout_s)
+        except _AttemptFailed as error:
+            if "authentication is not enabled" in str(error):
+                self._is_auth_disabled = True
                 return
-            raise _Failed(failed.verdict, f"etcd: user {self.options.username}: {failed}") from failed
-        self._token = answer.token
+            raise _AttemptFailed(error.error_class, f"etcd: user {self.options.username}: {error}") from error
+        self._token = response.token
 
-    def _follow_files(self) -> None:
+    def _reload_tls_files(self) -> None:
         """Reopen the channels if the certificate files changed. Calls in flight may finish."""
         if self.options.tls is None:
             return
         paths = (self.options.tls.ca, self.options.tls.key, self.options.tls.certificate)
         try:
             stats = [path.stat() if path else None for path in paths]
-            seen = tuple((stat.st_mtime_ns, stat.st_ino) if stat else None for stat in stats)
-            if seen == self._tls_seen:
+            versions = tuple((stat.st_mtime_ns, stat.st_ino) if stat else None for stat in stats)
+            if versions == self._tls_file_versions:
                 return
-            found = tuple(path.read_bytes() if path else None for path in paths)
+            pems = tuple(path.read_bytes() if path else None for path in paths)
         except OSError as error:
-            if self._tls:
+            if self._tls_pems:
                 return
             raise StoreUnavailable(f"etcd: {error.filename}: {error.strerror}") from error
-        self._tls, self._tls_seen = found, seen
-        for link in self._links.values():
-            self._retire(link)
-        self._links.clear()
+        self._tls_pems, self._tls_file_versions = pems, versions
+        for channel in self._channels.values():
+            self._retire(channel)
+        self._channels.clear()
 
-    def _retire(self, link: EtcdChannel) -> None:
+    def _retire(self, channel: EtcdChannel) -> None:
         """Close a channel once the calls on it have finished."""
-        task = asyncio.ensure_future(link.channel.close(grace=self.options.request_timeout_s))
+        task = asyncio.ensure_future(channel.channel.close(grace=self.options.request_timeout_s))
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
 
 
-class _Failed(Exception):
-    def __init__(self, found: EtcdErrorClass, text: str, *, alive: bool = False) -> None:
-        self.verdict = found
+class _AttemptFailed(Exception):
+    def __init__(self, error_class: EtcdErrorClass, text: str, *, alive: bool = False) -> None:
+        self.error_class = error_class
         self.alive = alive
         super().__init__(text)
 
 
-def _rejection(failed: _Failed) -> StoreUnavailable:
-    kind = Denied if "permission denied" in str(failed) else StoreUnavailable
-    return kind(f"{failed}{etcd_error_advice(str(failed))}")
+def _rejection(error: _AttemptFailed) -> StoreUnavailable:
+    error_type = Denied if "permission denied" in str(error) else StoreUnavailable
+    return error_type(f"{error}{etcd_error_advice(str(error))}")
 
 
 def _timeout_message(endpoint: str, alive: bool) -> str:

@@ -43,14 +43,19 @@ class Maintenance:
     ) -> None:
         self.database: Database | None = None
         """The latest measurement; None while etcd does not respond."""
-        self._links, self._retention_s, self._clock = store.links, retention_s, clock
-        self._reader, self._growth = UsageReader(store.links), Growth()
+        self._pool = store.links
+        self._retention_s = retention_s
+        self._clock = clock
+        self._reader = UsageReader(store.links)
+        self._growth = Growth()
         self._retention = Retention(retention_s or 0.0)
-        self._history = store.links.history.seen.number
+        self._history_number = store.links.history.seen.number
         self._compaction: Compaction = "off" if retention_s is None else "on"
-        self._permitted = False
-        self._retry_s = float("-inf")
-        self._stepped_s, self._outage_s, self._unreachable = clock(), 0.0, False
+        self._may_compact = False
+        self._retry_at_s = float("-inf")
+        self._last_step_at_s = clock()
+        self._outage_s = 0.0
+        self._unreachable = False
         self._uncompacted: tuple[float, int] | None = None  # while denied: a revision that etcd still had
         self._compactions = Counter(
             "gtm_store_compactions", "Compactions that this process requested", ["outcome"], registry=registry
@@ -110,43 +115,56 @@ class Maintenance:
         if self._growth.span_s <= _SUSTAINED_S and usage.in_use_bytes < usage.quota_bytes / 2:
             return None  # it may be one burst of writes
         left_s = self._growth.full_in_s(usage.quota_bytes - usage.in_use_bytes)
-        keep_s = self._retention_s or 0.0
-        if left_s and self._compaction == "on" and self._growth.span_s < 3 * keep_s and left_s > keep_s:
+        retention_s = self._retention_s or 0.0
+        if (
+            left_s
+            and self._compaction == "on"
+            and self._growth.span_s < 3 * retention_s
+            and left_s > retention_s
+        ):
             return None  # a new fleet grows until its first history expires
         return left_s
 
     async def _compact_if_due(self, retention_s: float, usage: Usage | None) -> None:
-        after_outage, self._unreachable = self._unreachable, True
+        after_outage = self._unreachable
+        self._unreachable = True  # stays set if the read raises
         revision = await self._read(0)
-        now_s, history = self._clock(), self._links.history.seen.number
+        now_s = self._clock()
+        history_number = self._pool.history.seen.number
         if after_outage:  # history does not age in an outage, so that all watchers can resume after it
-            self._outage_s += now_s - self._stepped_s
-        self._stepped_s, self._unreachable = now_s, False
-        if history != self._history:  # after a restore, the recorded revisions mean something else
-            self._history, self._retention, self._uncompacted = history, Retention(retention_s), None
+            self._outage_s += now_s - self._last_step_at_s
+        self._last_step_at_s = now_s
+        self._unreachable = False
+        if (
+            history_number != self._history_number
+        ):  # after a restore, the recorded revisions mean something else
+            self._history_number = history_number
+            self._retention = Retention(retention_s)
+            self._uncompacted = None
         target = self._retention.next_revision(now_s - self._outage_s, revision, usage)
-        if target is None and not self._permitted:
+        if target is None and not self._may_compact:
             target = 1  # removes nothing, and shows whether etcd allows compaction
-        if target is None or now_s < self._retry_s:
+        if target is None or now_s < self._retry_at_s:
             return
         try:
             await self._compact(target)
         except Denied:
             self._retention.failed()
-            self._permitted, self._retry_s = False, now_s + _DENIED_PAUSE_S
+            self._may_compact = False
+            self._retry_at_s = now_s + _DENIED_PAUSE_S
             await self._check_other_compaction(now_s, revision)
         except StoreUnavailable as error:
             self._retention.failed()
             self._compactions.labels("failed").inc()
             _log.warning("etcd_compaction_failed", revision=target, error=str(error))
         else:
-            self._permitted, self._compaction, self._uncompacted = True, "on", None
+            self._may_compact = True
+            self._compaction = "on"
+            self._uncompacted = None
 
     async def _compact(self, revision: int) -> None:
         with suppress(Compacted):  # another manager, or etcd itself, was first
-            await self._links.request(
-                "Compact", etcdrpc.CompactionRequest(revision=revision), repeatable=True
-            )
+            await self._pool.request("Compact", etcdrpc.CompactionRequest(revision=revision), repeatable=True)
             self._compactions.labels("done").inc()
 
     async def _check_other_compaction(self, now_s: float, revision: int) -> None:
@@ -155,17 +173,20 @@ class Maintenance:
         if self._compaction == "on":
             self._compaction = "denied"
             _log.warning("etcd_compaction_denied", fix="run etcd with --auto-compaction-retention=1h")
-        since_s, kept = self._uncompacted = self._uncompacted or (now_s, revision)
+        if self._uncompacted is None:
+            self._uncompacted = (now_s, revision)
+        since_s, retained_revision = self._uncompacted
         try:
-            await self._read(kept)
+            await self._read(retained_revision)
         except Compacted:
-            self._compaction, self._uncompacted = "denied", (now_s, revision)
+            self._compaction = "denied"
+            self._uncompacted = (now_s, revision)
         else:
-            if now_s - since_s > SHORT_HISTORY_S and revision > kept:
+            if now_s - since_s > SHORT_HISTORY_S and revision > retained_revision:
                 self._compaction = "missing"
 
     async def _read(self, revision: int) -> int:
         """Read at a revision, or at the latest if 0, and return the latest. Raises Compacted."""
-        key = self._links.options.prefix.encode()
+        key = self._pool.options.prefix.encode()
         message = etcdrpc.RangeRequest(key=key, keys_only=True, revision=revision)
-        return int((await self._links.request("Range", message, repeatable=True)).header.revision)
+        return int((await self._pool.request("Range", message, repeatable=True)).header.revision)

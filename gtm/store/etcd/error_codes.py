@@ -12,7 +12,7 @@ from gtm.model.errors import StoreUnavailable
 
 
 class TimedOut(StoreUnavailable):
-    """A request got no response within the request timeout. `alive`: the member passed a health check."""
+    """A request got no response within the request timeout. The member may still be healthy."""
 
     def __init__(self, text: str, *, alive: bool) -> None:
         self.alive = alive
@@ -66,7 +66,7 @@ _BY_CODE: dict[grpc.StatusCode, EtcdErrorClass] = {
     grpc.StatusCode.FAILED_PRECONDITION: EtcdErrorClass.REFUSED,
     grpc.StatusCode.UNIMPLEMENTED: EtcdErrorClass.REFUSED,
 }
-_REMEDIES: tuple[tuple[str, str], ...] = (
+_ADVICE_BY_DETAIL: tuple[tuple[str, str], ...] = (
     ("database space exceeded", "compact and defragment etcd, then disarm its NOSPACE alarm"),
     ("permission denied", "grant this user's role access to the keys under the prefix"),
     ("invalid user ID or password", "check the user name and the password file"),
@@ -78,12 +78,12 @@ _REMEDIES: tuple[tuple[str, str], ...] = (
 
 
 def classify_etcd_error(code: grpc.StatusCode, details: str) -> EtcdErrorClass:
-    for text, found in _BY_DETAIL:
+    for text, error_class in _BY_DETAIL:
         if text in details:
-            return found
+            return error_class
     return _BY_CODE.get(code, EtcdErrorClass.UNCERTAIN)
 
 
 def etcd_error_advice(details: str) -> str:
     """Return advice to append to an etcd error message, or an empty string."""
-    return next((f"; {advice}" for text, advice in _REMEDIES if text in details), "")
+    return next((f"; {advice}" for text, advice in _ADVICE_BY_DETAIL if text in details), "")

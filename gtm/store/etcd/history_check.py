@@ -23,7 +23,7 @@ class Header(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class HistoryPosition:
-    """The highest revision and term seen in a linearizable response. `number` counts histories."""
+    """The highest revision and term seen in a linearizable response. Each new history gets a number."""
 
     number: int = 0
     cluster_id: int = 0
@@ -42,7 +42,7 @@ class HistoryTracker:
         self.seen = HistoryPosition()
 
     def observe(self, header: Header, before: HistoryPosition) -> None:
-        """Record a response header. `before` is the value of `seen` when the request was sent."""
+        """Record a response header. `before` is the position when the request was sent."""
         if before.number != self.seen.number:
             return  # sent during an earlier history
         if (

@@ -39,8 +39,8 @@ class PageSize:
 
     def __init__(self) -> None:
         self.keys = _FIRST_KEYS
-        self._bytes = PAGE_BYTES
-        self._ceiling = _MAX_KEYS
+        self._target_bytes = PAGE_BYTES
+        self._max_keys = _MAX_KEYS
         self._suspect_keys = 0  # the unread keys of a page that timed out; the ceiling applies to these
 
     def received(self, sizes: Sequence[int]) -> None:
@@ -49,55 +49,58 @@ class PageSize:
             return
         self._suspect_keys -= len(sizes)
         if self._suspect_keys <= 0:
-            self._ceiling = _MAX_KEYS
+            self._max_keys = _MAX_KEYS
         # The last entry may be the first of a directory with larger values.
-        expected = max(sum(sizes) // len(sizes), sizes[-1], 1)
-        self.keys = max(1, min(self._bytes // expected, self.keys * 4, self._ceiling))
+        entry_bytes = max(sum(sizes) // len(sizes), sizes[-1], 1)
+        self.keys = max(1, min(self._target_bytes // entry_bytes, self.keys * 4, self._max_keys))
 
     def timed_out(self, *, alive: bool) -> None:
         """Shrink after a timeout. Without a sign of life, shrink faster so that the listing fails soon."""
         self._suspect_keys = self.keys
-        self.keys = self._ceiling = max(1, self.keys // 16) if alive else 1
-        self._bytes = max(_MIN_PAGE_BYTES, self._bytes // 2)
+        self.keys = self._max_keys = max(1, self.keys // 16) if alive else 1
+        self._target_bytes = max(_MIN_PAGE_BYTES, self._target_bytes // 2)
 
 
 async def read_pages(
     links: EtcdChannelPool, ranges: Sequence[KeyRange], *, limit: int, reverse: bool, keys_only: bool
 ) -> Pages:
     """Read sorted, disjoint ranges; there must be at least one. Raises Compacted and StoreUnavailable."""
-    history = links.history.seen.number
-    size, first, regressed = PageSize(), None, False
+    history_number = links.history.seen.number
+    page_size = PageSize()
+    first_header = None
+    regressed = False
     kvs: list[KeyValue] = []
     pending = list(ranges if reverse else reversed(ranges))
     while pending and not 0 < limit <= len(kvs):
         key, end = pending[-1]
-        size.keys = min(size.keys, limit - len(kvs)) if limit else size.keys
+        page_size.keys = min(page_size.keys, limit - len(kvs)) if limit else page_size.keys
         request = etcdrpc.RangeRequest(
             key=key,
             range_end=end,
-            limit=size.keys,
-            revision=first.revision if first else 0,
+            limit=page_size.keys,
+            revision=first_header.revision if first_header else 0,
             keys_only=keys_only,
             sort_order=etcdrpc.RangeRequest.DESCEND if reverse else etcdrpc.RangeRequest.NONE,
         )
         try:
             page = await links.request("Range", request, repeatable=True)
         except TimedOut as error:
-            if size.keys == 1 or (first is None and not error.alive):
+            if page_size.keys == 1 or (first_header is None and not error.alive):
                 raise
-            size.timed_out(alive=error.alive)
+            page_size.timed_out(alive=error.alive)
             continue
-        if first is None:
-            first, regressed = page.header, history != links.history.seen.number
-        elif page.header.cluster_id != first.cluster_id:
+        if first_header is None:
+            first_header = page.header
+            regressed = history_number != links.history.seen.number
+        elif page.header.cluster_id != first_header.cluster_id:
             raise StoreUnavailable("etcd: replaced by another cluster while it was being listed")
         kvs += page.kvs
-        size.received([kv.ByteSize() for kv in page.kvs])
+        page_size.received([kv.ByteSize() for kv in page.kvs])
         pending.pop()
         if page.more:
             pending.append((key, kvs[-1].key) if reverse else (kvs[-1].key + b"\0", end))
-    assert first is not None
-    return Pages(kvs, first, regressed)
+    assert first_header is not None
+    return Pages(kvs, first_header, regressed)
 
 
 def prefix_range(prefix: bytes) -> KeyRange:
@@ -108,9 +111,9 @@ def prefix_range(prefix: bytes) -> KeyRange:
 def subtract_ranges(whole: KeyRange, holes: Sequence[KeyRange]) -> list[KeyRange]:
     """The parts of `whole` outside `holes`, in order."""
     key, end = whole
-    parts = []
-    for hole_key, hole_end in sorted(holes):
-        parts.append((key, min(hole_key, end)))
-        key = max(key, hole_end)
-    parts.append((key, end))
-    return [part for part in parts if part[0] < part[1]]
+    remaining = []
+    for excluded_key, excluded_end in sorted(holes):
+        remaining.append((key, min(excluded_key, end)))
+        key = max(key, excluded_end)
+    remaining.append((key, end))
+    return [(start, stop) for start, stop in remaining if start < stop]

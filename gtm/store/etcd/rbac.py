@@ -67,18 +67,25 @@ def wanted_roles(
     Every role reads the whole prefix, and managers and operators can write all of it. Agents write their own
     cluster's reports and witness keys. DNS nodes write the ledger, clock, epoch and their witness keys.
     """
-    whole = prefix.rstrip("/") + "/"
-    read = _subtree(whole, EtcdAccess.READ)
-    write = _subtree(whole, EtcdAccess.READ_WRITE)
-    planner = [_subtree(whole + "ledger/", EtcdAccess.READ_WRITE)]
-    planner += [
-        EtcdGrant((whole + key).encode(), b"", EtcdAccess.READ_WRITE) for key in (keys.CLOCK, keys.EPOCH)
+    root_prefix = prefix.rstrip("/") + "/"
+    read = _subtree(root_prefix, EtcdAccess.READ)
+    write = _subtree(root_prefix, EtcdAccess.READ_WRITE)
+    planner_grants = [_subtree(root_prefix + "ledger/", EtcdAccess.READ_WRITE)]
+    planner_grants += [
+        EtcdGrant((root_prefix + key).encode(), b"", EtcdAccess.READ_WRITE)
+        for key in (keys.CLOCK, keys.EPOCH)
     ]
-    planner += [_subtree(f"{whole}witnesses/{name}/", EtcdAccess.READ_WRITE) for name in dns_nodes]
-    roles = {MANAGER: frozenset({write}), OPERATOR: frozenset({write}), DNS: frozenset({read, *planner})}
+    planner_grants += [
+        _subtree(f"{root_prefix}witnesses/{name}/", EtcdAccess.READ_WRITE) for name in dns_nodes
+    ]
+    roles = {
+        MANAGER: frozenset({write}),
+        OPERATOR: frozenset({write}),
+        DNS: frozenset({read, *planner_grants}),
+    }
     for cluster in clusters:
-        own = (f"{whole}clusters/{cluster}/", f"{whole}witnesses/{cluster}/")
-        grants = {read, *(_subtree(part, EtcdAccess.READ_WRITE) for part in own)}
+        own_prefixes = (f"{root_prefix}clusters/{cluster}/", f"{root_prefix}witnesses/{cluster}/")
+        grants = {read, *(_subtree(own_prefix, EtcdAccess.READ_WRITE) for own_prefix in own_prefixes)}
         roles[agent_user(cluster)] = frozenset(grants)
     return roles
 
@@ -91,7 +98,7 @@ async def bootstrap_etcd(
     dns_nodes: Iterable[str] = (),
     patience_s: float = 0,
 ) -> BootstrapResult:
-    """Reconcile etcd's users and roles with `wanted_roles`, and enable authentication.
+    """Reconcile etcd's users and roles with the ones that gtm needs, and enable authentication.
 
     Run it again to add a cluster or DNS node. It changes only what differs and keeps other users and roles
     (see `remove_agent`). `dns_nodes` must list every DNS node that votes. The channel must present a
@@ -100,16 +107,16 @@ async def bootstrap_etcd(
     """
     auth = _Auth(channel)
     roles = wanted_roles(prefix, tuple(clusters), tuple(dns_nodes))
-    present_roles = await _wait_for_roles(auth, patience_s)
-    present_users = set((await auth.call("UserList")).users)
+    existing_roles = await _wait_for_roles(auth, patience_s)
+    existing_users = set((await auth.call("UserList")).users)
     changes = []
-    if ROOT not in present_roles:
+    if ROOT not in existing_roles:
         await auth.call("RoleAdd", name=ROOT, tolerate="already exists")
         changes.append("role root added")
-    changes += await _make_user(auth, ROOT, present_users)
+    changes += await _reconcile_user(auth, ROOT, existing_users)
     for name, grants in roles.items():
-        changes += await _make_role(auth, name, grants, name in present_roles)
-        changes += await _make_user(auth, name, present_users)
+        changes += await _reconcile_role(auth, name, grants, name in existing_roles)
+        changes += await _reconcile_user(auth, name, existing_users)
     if not await auth.is_enabled():
         await auth.enable()
         changes.append("authentication switched on")
@@ -118,7 +125,7 @@ async def bootstrap_etcd(
     return BootstrapResult(tuple(changes))
 
 
-async def _wait_for_roles(auth: "_Auth", patience_s: float) -> set[str]:
+async def _wait_for_roles(auth: "_Auth", timeout_s: float) -> set[str]:
     """Return the existing roles once etcd has a leader. A new cluster's members start at different times."""
 
     async def attempt() -> set[str]:
@@ -128,12 +135,14 @@ async def _wait_for_roles(auth: "_Auth", patience_s: float) -> set[str]:
             log.warning("etcd_awaited", reason=str(error))
             raise
 
-    return await Backoff(0.1, 1.0).call(attempt, retry_on=StoreUnavailable, timeout_s=patience_s)
+    return await Backoff(0.1, 1.0).call(attempt, retry_on=StoreUnavailable, timeout_s=timeout_s)
 
 
 async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResult:
     """Delete the user and role of a cluster's agent, which revokes its certificate's access to etcd."""
-    auth, name, changes = _Auth(channel), agent_user(cluster), []
+    auth = _Auth(channel)
+    name = agent_user(cluster)
+    changes = []
     if name in (await auth.call("UserList")).users:
         await auth.call("UserDelete", name=name, tolerate="not found")
         changes.append(f"user {name} removed")
@@ -148,31 +157,33 @@ def _subtree(prefix: str, access: EtcdAccess) -> EtcdGrant:
     return EtcdGrant(start, start[:-1] + bytes([start[-1] + 1]), access)
 
 
-async def _make_role(auth: "_Auth", name: str, wanted: frozenset[EtcdGrant], exists: bool) -> list[str]:
+async def _reconcile_role(
+    auth: "_Auth", name: str, desired_grants: frozenset[EtcdGrant], exists: bool
+) -> list[str]:
     changes = []
     if not exists:
         await auth.call("RoleAdd", name=name, tolerate="already exists")
         changes.append(f"role {name} added")
     granted = (await auth.call("RoleGet", role=name)).perm if exists else ()
-    present = {(perm.key, perm.range_end): perm.permType for perm in granted}
-    kept = {(grant.key, grant.range_end) for grant in wanted}
-    for key, end in present.keys() - kept:
+    existing_access = {(perm.key, perm.range_end): perm.permType for perm in granted}
+    desired_ranges = {(grant.key, grant.range_end) for grant in desired_grants}
+    for key, end in existing_access.keys() - desired_ranges:
         await auth.call("RoleRevokePermission", role=name, key=key, range_end=end)
         changes.append(f"role {name}: {key.decode(errors='replace')} revoked")
-    for grant in sorted(wanted, key=lambda g: g.key):
-        if present.get((grant.key, grant.range_end)) != grant.access.value:
+    for grant in sorted(desired_grants, key=lambda grant: grant.key):
+        if existing_access.get((grant.key, grant.range_end)) != grant.access.value:
             perm = auth_pb2.Permission(permType=grant.access.value, key=grant.key, range_end=grant.range_end)
             await auth.call("RoleGrantPermission", name=name, perm=perm)
             changes.append(f"role {name}: {grant.key.decode()} {grant.access.name.lower()}")
     return changes
 
 
-async def _make_user(auth: "_Auth", name: str, present: set[str]) -> list[str]:
+async def _reconcile_user(auth: "_Auth", name: str, existing_users: set[str]) -> list[str]:
     changes = []
-    if name not in present:
+    if name not in existing_users:
         await auth.call("UserAdd", name=name, tolerate="already exists")
         changes.append(f"user {name} added")
-    if name not in present or name not in (await auth.call("UserGet", name=name)).roles:
+    if name not in existing_users or name not in (await auth.call("UserGet", name=name)).roles:
         await auth.call("UserGrantRole", user=name, role=name)
         changes.append(f"user {name}: role {name} granted")
     return changes
@@ -191,8 +202,8 @@ class _Auth:
             request.MergeFromString(_NO_PASSWORD)
         try:
             return await _call(getattr(self._stub, method), request)
-        except _Refused as refusal:
-            if not tolerate or tolerate not in refusal.details:
+        except _Rejected as error:
+            if not tolerate or tolerate not in error.details:
                 raise
             return None
 
@@ -200,15 +211,15 @@ class _Auth:
         """Detect this with a password login that cannot succeed, because the 3.4 stubs lack AuthStatus."""
         try:
             await _call(self._stub.Authenticate, rpc_pb2.AuthenticateRequest(name=ROOT))
-        except _Refused as refusal:
-            return "authentication is not enabled" not in refusal.details
+        except _Rejected as error:
+            return "authentication is not enabled" not in error.details
         return True
 
     async def enable(self) -> None:
         await _call(self._stub.AuthEnable, rpc_pb2.AuthEnableRequest())
 
 
-class _Refused(ConfigError):
+class _Rejected(ConfigError):
     def __init__(self, details: str) -> None:
         self.details = details
         super().__init__([f"etcd rejected the request: {details}; is the certificate's common name `root`?"])
@@ -222,9 +233,9 @@ async def _call(method: Callable[..., Awaitable[Any]], request: Message) -> Any:
             return await method(request, timeout=REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             details = error.details() or error.code().name
-            passing = error.code() is grpc.StatusCode.UNAVAILABLE or "auth: revision" in details
-            if not passing and error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-                raise _Refused(details) from error
-            raise StoreUnavailable(f"etcd doesn't answer: {details}") from error
+            is_transient = error.code() is grpc.StatusCode.UNAVAILABLE or "auth: revision" in details
+            if not is_transient and error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+                raise _Rejected(details) from error
+            raise StoreUnavailable(f"etcd did not respond: {details}") from error
 
     return await Backoff(0.2, 2.0).call(attempt, retry_on=StoreUnavailable, attempts=ATTEMPTS)

@@ -12,7 +12,7 @@ SHORT_HISTORY_S = 3 * 3600.0
 
 _WINDOW_S = 86400.0
 _MIN_SPAN_S = 30.0
-_PARTS = 4
+_QUARTERS = 4
 _EXTRAPOLATION = 120
 """A forecast reaches at most this many times as far ahead as the measurements reach back."""
 
@@ -75,13 +75,13 @@ class Growth:
         span_s = self.span_s
         if span_s < _MIN_SPAN_S:
             return None
-        parts: list[list[int]] = [[] for _ in range(_PARTS)]
+        quarters: list[list[int]] = [[] for _ in range(_QUARTERS)]
         for at_s, size in self._samples:
-            parts[min(_PARTS - 1, int(_PARTS * (at_s - self._samples[0][0]) / span_s))].append(size)
-        if not all(parts):
+            quarters[min(_QUARTERS - 1, int(_QUARTERS * (at_s - self._samples[0][0]) / span_s))].append(size)
+        if not all(quarters):
             return None
-        increase = min(later - earlier for earlier, later in pairwise(map(min, parts)))
-        bytes_per_s = increase / (span_s / _PARTS)
+        increase = min(later - earlier for earlier, later in pairwise(map(min, quarters)))
+        bytes_per_s = increase / (span_s / _QUARTERS)
         if bytes_per_s <= 0:
             return None
         left_s = max(0, free_bytes) / bytes_per_s
@@ -92,17 +92,16 @@ class Retention:
     """Chooses the revision to compact to, from the revisions that this process saw and when it saw them."""
 
     def __init__(self, keep_s: float) -> None:
-        self._keep_s = keep_s
-        self._seen: deque[tuple[float, int]] = deque()
-        self._due_s = float("-inf")
-        self._floor_bytes = (
-            0  # the lowest use since the last early compaction: about the size of the live keys
-        )
+        self._retention_s = keep_s
+        self._seen_revisions: deque[tuple[float, int]] = deque()
+        self._due_at_s = float("-inf")
+        # The lowest use since the last early compaction: about the size of the live keys.
+        self._floor_bytes = 0
 
     def next_revision(self, now_s: float, revision: int, usage: Usage | None) -> int | None:
         """Record the current revision, and return the revision to compact to if a compaction is due."""
-        previous = self._seen[-1][1] if self._seen else None
-        self._seen.append((now_s, revision))
+        previous = self._seen_revisions[-1][1] if self._seen_revisions else None
+        self._seen_revisions.append((now_s, revision))
         if usage and usage.quota_bytes and previous is not None:
             self._floor_bytes = min(self._floor_bytes, usage.in_use_bytes)
             # Above half of the quota, a relist is better than NOSPACE. Live keys cannot be compacted, so
@@ -110,15 +109,15 @@ class Retention:
             threshold = self._floor_bytes + (usage.quota_bytes - self._floor_bytes) / 8
             if usage.in_use_bytes > max(usage.quota_bytes / 2, threshold):
                 self._floor_bytes = usage.in_use_bytes
-                self._seen = deque([(now_s, revision)])
+                self._seen_revisions = deque([(now_s, revision)])
                 return previous
-        if now_s < self._due_s:
+        if now_s < self._due_at_s:
             return None
         expired = None
-        while self._seen and now_s - self._seen[0][0] >= self._keep_s:
-            expired = self._seen.popleft()[1]
+        while self._seen_revisions and now_s - self._seen_revisions[0][0] >= self._retention_s:
+            expired = self._seen_revisions.popleft()[1]
         if expired is not None:
-            self._due_s = now_s + self._keep_s / 12
+            self._due_at_s = now_s + self._retention_s / 12
         return expired
 
     def failed(self) -> None:

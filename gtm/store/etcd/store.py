@@ -41,8 +41,8 @@ from gtm.waiting import wait_for_event
 
 __all__ = ["EtcdOptions", "EtcdStore", "TlsFiles"]
 
-_TRIES = 3
-_MAX_PATIENCE_S = 600.0
+_COMMIT_ATTEMPTS = 3
+_MAX_WATCH_TIMEOUT_S = 600.0
 _log = structlog.get_logger()
 
 
@@ -51,14 +51,14 @@ class EtcdStore:
 
     def __init__(self, options: EtcdOptions, registry: CollectorRegistry) -> None:
         self._prefix = options.prefix if options.prefix.endswith("/") else f"{options.prefix}/"
-        self._links = EtcdChannelPool(options, registry)
-        self._history = self._links.history
+        self._pool = EtcdChannelPool(options, registry)
+        self._history = self._pool.history
         self._closed = asyncio.Event()
 
     @property
     def links(self) -> EtcdChannelPool:
         """The connections, for requests that only etcd has (gtm.store.etcd.compaction)."""
-        return self._links
+        return self._pool
 
     async def list(
         self,
@@ -72,14 +72,16 @@ class EtcdStore:
     ) -> Listing:
         """See Store. Read in pages at one revision."""
         key, end = self._range(prefix)
-        ranges = subtract_ranges((max(key, self._key(start)), end), [self._range(each) for each in skip])
+        ranges = subtract_ranges(
+            (max(key, self._key(start)), end), [self._range(skipped_prefix) for skipped_prefix in skip]
+        )
         if not ranges:
-            header = await self._look()
+            header = await self._read_header()
             return Listing((), header.revision, header.cluster_id)
         while True:
             try:
                 pages = await read_pages(
-                    self._links, ranges, limit=limit, reverse=reverse, keys_only=keys_only
+                    self._pool, ranges, limit=limit, reverse=reverse, keys_only=keys_only
                 )
             except Compacted:
                 continue  # compacted between two pages; restart at a later revision
@@ -89,43 +91,48 @@ class EtcdStore:
     async def follow(
         self, prefix: str = "", after: int | None = None, *, skip: Sequence[str] = ()
     ) -> AsyncGenerator[Listing | Batch, None]:
-        last, number, regressed = after, self._history.seen.number, False
-        backoff, timeouts = (
-            Backoff(),
-            Backoff(self._links.options.request_timeout_s, _MAX_PATIENCE_S, jitter=0),
-        )
-        patience_s = timeouts.next_s()
+        last_revision = after
+        history_number = self._history.seen.number
+        regressed = False
+        backoff = Backoff()
+        timeouts = Backoff(self._pool.options.request_timeout_s, _MAX_WATCH_TIMEOUT_S, jitter=0)
+        timeout_s = timeouts.next_s()
         while not self._closed.is_set():
-            tried = self._links.preferred("watch")
+            endpoint_index = self._pool.preferred("watch")
             try:
-                if last is not None:
-                    await self._look()
-                    if number != self._history.seen.number or last > self._history.seen.revision:
-                        last, regressed = None, True
-                if last is None:
+                if last_revision is not None:
+                    await self._read_header()
+                    if (
+                        history_number != self._history.seen.number
+                        or last_revision > self._history.seen.revision
+                    ):
+                        last_revision = None
+                        regressed = True
+                if last_revision is None:
                     listing = await self.list(prefix, skip=skip)
                     regressed |= listing.regressed
-                    number, last = self._history.seen.number, listing.revision
+                    history_number = self._history.seen.number
+                    last_revision = listing.revision
                     yield replace(listing, regressed=regressed)
                     regressed = False
                 key, end = self._range(prefix)
-                batches = watch(self._links, key, end, last + 1, len(self._prefix), patience_s)
+                batches = watch(self._pool, key, end, last_revision + 1, len(self._prefix), timeout_s)
                 async with aclosing(batches):
                     async for batch in batches:
-                        last = batch.revision
+                        last_revision = batch.revision
                         backoff.reset()
                         timeouts.reset()
-                        patience_s = timeouts.next_s()
+                        timeout_s = timeouts.next_s()
                         yield batch
             except Compacted:
-                last = None
-                self._rewatch(tried, "compacted", "")
+                last_revision = None
+                self._rewatch(endpoint_index, "compacted", "")
             except WatchBroken as error:
                 if isinstance(error, WatchStalled):
-                    patience_s = timeouts.next_s()  # a backlog arrives in one message of unlimited size
-                self._rewatch(tried, "broken", str(error))
+                    timeout_s = timeouts.next_s()  # a backlog arrives in one message of unlimited size
+                self._rewatch(endpoint_index, "broken", str(error))
             except StoreUnavailable as error:
-                self._rewatch(tried, "unavailable", str(error))
+                self._rewatch(endpoint_index, "unavailable", str(error))
             await wait_for_event(self._closed, backoff.next_s())
 
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
@@ -135,68 +142,73 @@ class EtcdStore:
             success=[self._operation(operation) for operation in operations],
         )
         # A transaction that invalidates its own compares cannot execute twice, so it is safe to retry.
-        once = {c.key for c in compares} & {op.key for op in operations if not isinstance(op, DeletePrefix)}
-        above, doubt = self._history.seen.revision, ""
-        for _ in range(_TRIES):
+        guarded_keys = {compare.key for compare in compares} & {
+            operation.key for operation in operations if not isinstance(operation, DeletePrefix)
+        }
+        revision_before = self._history.seen.revision
+        unknown_reason = ""
+        for _ in range(_COMMIT_ATTEMPTS):
             try:
-                answer = await self._links.request("Txn", transaction, repeatable=False)
+                response = await self._pool.request("Txn", transaction, repeatable=False)
             except LeaseGone as error:
                 raise StaleWrite("the lease is gone; take a new one and write again") from error
             except OutcomeUnknown as error:
-                doubt = str(error)
+                unknown_reason = str(error)
             else:
-                if answer.succeeded:
-                    return Committed(answer.header.revision, answer.header.cluster_id)
-                if not doubt:
+                if response.succeeded:
+                    return Committed(response.header.revision, response.header.cluster_id)
+                if not unknown_reason:
                     names = ", ".join(compare.key for compare in compares)
                     raise StaleWrite(f"{names}: changed by a concurrent write; read again and retry")
-            settled = await self._settle(operations, above)
-            if settled:
-                return settled
-            if not once:
+            committed = await self._resolve_unknown_outcome(operations, revision_before)
+            if committed:
+                return committed
+            if not guarded_keys:
                 break
-        raise StoreUnavailable(f"etcd: the outcome of the write is unknown: {doubt}")
+        raise StoreUnavailable(f"etcd: the outcome of the write is unknown: {unknown_reason}")
 
     async def grant(self, ttl_s: int) -> int:
         message = etcdrpc.LeaseGrantRequest(TTL=ttl_s)
         # Safe to retry: a lease whose response was lost has no keys and expires by itself.
-        answer = await self._links.request("LeaseGrant", message, repeatable=True)
-        lease: int = answer.ID
+        response = await self._pool.request("LeaseGrant", message, repeatable=True)
+        lease: int = response.ID
         return lease
 
     async def keep_alive(self, lease: int) -> bool:
         message = etcdrpc.LeaseKeepAliveRequest(ID=lease)
-        answer = await self._links.request("LeaseKeepAlive", message, repeatable=True)
-        return bool(answer.TTL > 0)
+        response = await self._pool.request("LeaseKeepAlive", message, repeatable=True)
+        return bool(response.TTL > 0)
 
     async def revoke(self, lease: int) -> None:
         try:
-            await self._links.request("LeaseRevoke", etcdrpc.LeaseRevokeRequest(ID=lease), repeatable=True)
+            await self._pool.request("LeaseRevoke", etcdrpc.LeaseRevokeRequest(ID=lease), repeatable=True)
         except LeaseGone:
             return
 
     async def members(self) -> tuple[Member, ...]:
-        answer = await self._links.request("MemberList", etcdrpc.MemberListRequest(), repeatable=True)
-        found = [
-            Member(each.name, urlsplit(next(iter(each.peerURLs), "")).hostname or "")
-            for each in answer.members
+        response = await self._pool.request("MemberList", etcdrpc.MemberListRequest(), repeatable=True)
+        members = [
+            Member(member.name, urlsplit(next(iter(member.peerURLs), "")).hostname or "")
+            for member in response.members
         ]
-        return tuple(sorted(found, key=lambda member: member.name))
+        return tuple(sorted(members, key=lambda member: member.name))
 
     def reachable(self) -> bool:
-        return self._links.reachable and not self._closed.is_set()
+        return self._pool.reachable and not self._closed.is_set()
 
     async def close(self) -> None:
         self._closed.set()
-        await self._links.close()
+        await self._pool.close()
 
-    async def _look(self) -> Header:
+    async def _read_header(self) -> Header:
         """Return the response header of one cheap linearizable read."""
         message = etcdrpc.RangeRequest(key=self._key(EPOCH), keys_only=True)
-        header: Header = (await self._links.request("Range", message, repeatable=True)).header
+        header: Header = (await self._pool.request("Range", message, repeatable=True)).header
         return header
 
-    async def _settle(self, operations: Sequence[Operation], above: int) -> Committed | None:
+    async def _resolve_unknown_outcome(
+        self, operations: Sequence[Operation], revision_before: int
+    ) -> Committed | None:
         """Resolve an unknown outcome: return the commit if the store has exactly the values that it wrote."""
         puts = [operation for operation in operations if isinstance(operation, Put)]
         if not puts:
@@ -204,21 +216,26 @@ class EtcdStore:
         reads = [
             etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=self._key(put.key))) for put in puts
         ]
-        answer = await self._links.request("Txn", etcdrpc.TxnRequest(success=reads), repeatable=True)
-        found = [kv for response in answer.responses for kv in response.response_range.kvs]
-        revisions = {kv.mod_revision for kv in found}
-        same = [kv.value for kv in found] == [put.value for put in puts]
-        if len(found) == len(puts) and same and len(revisions) == 1 and min(revisions) > above:
-            return Committed(min(revisions), answer.header.cluster_id)
+        response = await self._pool.request("Txn", etcdrpc.TxnRequest(success=reads), repeatable=True)
+        kvs = [kv for result in response.responses for kv in result.response_range.kvs]
+        revisions = {kv.mod_revision for kv in kvs}
+        has_same_values = [kv.value for kv in kvs] == [put.value for put in puts]
+        if (
+            len(kvs) == len(puts)
+            and has_same_values
+            and len(revisions) == 1
+            and min(revisions) > revision_before
+        ):
+            return Committed(min(revisions), response.header.cluster_id)
         return None
 
-    def _rewatch(self, tried: int, reason: str, text: str) -> None:
+    def _rewatch(self, endpoint_index: int, reason: str, error_text: str) -> None:
         if self._closed.is_set():
             return
-        self._links.metrics.rewatches.labels(reason).inc()
-        self._links.drop_token()
-        self._links.fail_over("watch", tried)
-        _log.warning("store_watch_opened_anew", reason=reason, error=text)
+        self._pool.metrics.rewatches.labels(reason).inc()
+        self._pool.drop_token()
+        self._pool.fail_over("watch", endpoint_index)
+        _log.warning("store_watch_opened_anew", reason=reason, error=error_text)
 
     def _key(self, key: str) -> bytes:
         return f"{self._prefix}{key}".encode()

@@ -31,38 +31,42 @@ class UsageReader:
     """Reads all configured endpoints at once."""
 
     def __init__(self, links: EtcdChannelPool) -> None:
-        self._links = links
+        self._pool = links
         self._quotas: dict[int, tuple[float, int | None]] = {}
 
     async def read(self, now_s: float) -> Usage | None:
         """The usage of the fullest member, or None if no member responds."""
-        indexes = range(len(self._links.options.endpoints))
-        found = [each for each in await asyncio.gather(*(self._member(i, now_s) for i in indexes)) if each]
-        if not found:
+        indexes = range(len(self._pool.options.endpoints))
+        usages = [
+            usage
+            for usage in await asyncio.gather(*(self._member(index, now_s) for index in indexes))
+            if usage
+        ]
+        if not usages:
             return None
         fullest = max(
-            found, key=lambda each: (each.size_bytes / (each.quota_bytes or 2**63), each.in_use_bytes)
+            usages, key=lambda usage: (usage.size_bytes / (usage.quota_bytes or 2**63), usage.in_use_bytes)
         )
         return Usage(
             size_bytes=fullest.size_bytes,
             in_use_bytes=fullest.in_use_bytes,
             quota_bytes=fullest.quota_bytes,
-            nospace=any(each.nospace for each in found),
+            nospace=any(usage.nospace for usage in usages),
         )
 
     async def _member(self, index: int, now_s: float) -> Usage | None:
         with suppress(StoreUnavailable):
             try:
-                status = await self._links.ask_member(index, "Status", etcdrpc.StatusRequest())
+                status = await self._pool.ask_member(index, "Status", etcdrpc.StatusRequest())
             except Denied:
                 return await self._without_status(index)
             unknown = UnknownFieldSet(status)
             fields = [(unknown[i].field_number, unknown[i].data) for i in range(len(unknown))]
-            newer = dict(fields)
-            quota = newer.get(_QUOTA) or await self._quota(index, now_s)
+            newer_fields = dict(fields)
+            quota = newer_fields.get(_QUOTA) or await self._quota(index, now_s)
             return Usage(
                 size_bytes=status.dbSize,
-                in_use_bytes=newer.get(_IN_USE, status.dbSize),
+                in_use_bytes=newer_fields.get(_IN_USE, status.dbSize),
                 quota_bytes=quota if quota and quota < 2**63 else None,  # a negative flag turns the quota off
                 nospace=any(number == _ERRORS and b"NOSPACE" in data for number, data in fields),
             )
@@ -70,25 +74,26 @@ class UsageReader:
 
     async def _without_status(self, index: int) -> Usage:
         request = etcdrpc.AlarmRequest(action=etcdrpc.AlarmRequest.GET)
-        alarms = (await self._links.ask_member(index, "Alarm", request)).alarms
+        alarms = (await self._pool.ask_member(index, "Alarm", request)).alarms
         metrics = await self._metrics(index)
         return Usage(
             size_bytes=metrics.get("mvcc_db_total_size_in_bytes", 0),
             in_use_bytes=metrics.get("mvcc_db_total_size_in_use_in_bytes", 0),
             quota_bytes=metrics.get("server_quota_backend_bytes") or None,
-            nospace=any(each.alarm == etcdrpc.NOSPACE for each in alarms),
+            nospace=any(alarm.alarm == etcdrpc.NOSPACE for alarm in alarms),
         )
 
     async def _quota(self, index: int, now_s: float) -> int | None:
-        read_s, quota = self._quotas.get(index, (float("-inf"), None))
-        if now_s - read_s >= _QUOTA_MAX_AGE_S:
+        read_at_s, quota = self._quotas.get(index, (float("-inf"), None))
+        if now_s - read_at_s >= _QUOTA_MAX_AGE_S:
             quota = (await self._metrics(index)).get("server_quota_backend_bytes", quota)
             self._quotas[index] = (now_s, quota)
         return quota
 
     async def _metrics(self, index: int) -> dict[str, int]:
         """Empty if the member does not serve `/metrics` on its client port."""
-        options, endpoint = self._links.options, self._links.link("health", index).endpoint
+        options = self._pool.options
+        endpoint = self._pool.link("health", index).endpoint
         url = f"{'https' if options.tls else 'http'}://{endpoint}/metrics"
         try:
             async with (
@@ -102,7 +107,7 @@ class UsageReader:
             return {}
 
     def _tls_context(self) -> ssl.SSLContext | bool:
-        files = self._links.options.tls
+        files = self._pool.options.tls
         if files is None:
             return True
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

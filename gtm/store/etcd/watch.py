@@ -55,9 +55,9 @@ async def watch(
     compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it cannot connect.
     """
     index = links.preferred("watch")
-    link = links.link("watch", index)
-    await link.connect(TRY_TIMEOUT_S)
-    stream = _Stream(link, await links.metadata())
+    channel = links.link("watch", index)
+    await channel.connect(TRY_TIMEOUT_S)
+    stream = _Stream(channel, await links.metadata())
     try:
         await stream.send(
             etcdrpc.WatchRequest(
@@ -66,10 +66,12 @@ async def watch(
                 )
             )
         )
-        async for response in _alive(stream, partial(links.supervise, index), max(patience_s, TRY_TIMEOUT_S)):
+        async for response in _read_responses(
+            stream, partial(links.supervise, index), max(patience_s, TRY_TIMEOUT_S)
+        ):
             links.note(answered=True)
             if response.canceled:
-                _ended(links, response)
+                _raise_for_cancellation(links, response)
             for batch in _batches(response.events, strip):
                 if batch.revision >= start:
                     yield batch
@@ -79,13 +81,13 @@ async def watch(
         await stream.close()
 
 
-def _batches(events: Iterable[Event], strip: int) -> list[Batch]:
+def _batches(events: Iterable[Event], prefix_length: int) -> list[Batch]:
     """Group events by revision. Within a response they are already in revision order."""
     return [
         Batch(
             tuple(
                 Change(
-                    event.kv.key.decode("utf-8", "replace")[strip:],
+                    event.kv.key.decode("utf-8", "replace")[prefix_length:],
                     None if event.type == _DELETED else event.kv.value,
                     revision,
                 )
@@ -97,24 +99,25 @@ def _batches(events: Iterable[Event], strip: int) -> list[Batch]:
     ]
 
 
-def _ended(links: EtcdChannelPool, response: etcdrpc.WatchResponse) -> None:
+def _raise_for_cancellation(pool: EtcdChannelPool, response: etcdrpc.WatchResponse) -> None:
     if response.compact_revision:
         raise Compacted(f"history begins at revision {response.compact_revision}")
     if "permission" in response.cancel_reason or "auth" in response.cancel_reason:
-        links.drop_token()  # 3.4 also reports an expired token as "permission denied"
+        pool.drop_token()  # 3.4 also reports an expired token as "permission denied"
     raise WatchBroken(f"cancelled by etcd: {response.cancel_reason or 'no reason given'}")
 
 
-async def _alive(
-    stream: "_Stream", supervise: _Supervise, patience_s: float
+async def _read_responses(
+    stream: "_Stream", supervise: _Supervise, response_timeout_s: float
 ) -> AsyncIterator[etcdrpc.WatchResponse]:
     """Yield responses while the member is alive. Raises WatchBroken."""
     while True:
         # A response is due: `created`, or the one to a progress request.
-        alive = await supervise(stream.reading(), patience_s)
+        is_healthy = await supervise(stream.reading(), response_timeout_s)
         response = await stream.receive(0)
         if response is None:
-            raise (WatchStalled if alive else WatchBroken)(f"{stream.endpoint}: silent")
+            error_type = WatchStalled if is_healthy else WatchBroken
+            raise error_type(f"{stream.endpoint}: the watch received no response in time")
         while response is not None:
             yield response
             response = await stream.receive(QUIET_S)
@@ -124,10 +127,10 @@ async def _alive(
 class _Stream:
     """A bidirectional stream whose reads can time out without ending the call."""
 
-    def __init__(self, link: EtcdChannel, metadata: tuple[tuple[str, str], ...]) -> None:
-        self.endpoint = link.endpoint
+    def __init__(self, channel: EtcdChannel, metadata: tuple[tuple[str, str], ...]) -> None:
+        self.endpoint = channel.endpoint
         try:
-            self._call = link.watch(metadata=metadata)
+            self._call = channel.watch(metadata=metadata)
         except grpc.aio.UsageError:
             raise WatchBroken(f"{self.endpoint}: the channel was closed") from None
         self._read: asyncio.Task[etcdrpc.WatchResponse] | None = None
@@ -139,7 +142,7 @@ class _Stream:
         except TimeoutError:
             raise WatchBroken(f"{self.endpoint}: timed out sending a request") from None
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError) as error:
-            raise self._broken(error) from error
+            raise self._translate_error(error) from error
         except asyncio.CancelledError:
             if cancelled_from_outside():
                 raise
@@ -162,7 +165,7 @@ class _Stream:
             raise WatchBroken(f"{self.endpoint}: connection closed")
         error = read.exception()
         if isinstance(error, grpc.aio.AioRpcError):
-            raise self._broken(error) from error
+            raise self._translate_error(error) from error
         if error is not None:
             raise error
         if read.result() is grpc.aio.EOF:
@@ -174,7 +177,7 @@ class _Stream:
         if self._read is not None:
             await cancel_and_wait(self._read)
 
-    def _broken(self, error: Exception) -> Exception:
+    def _translate_error(self, error: Exception) -> Exception:
         if not isinstance(error, grpc.aio.AioRpcError):
             return WatchBroken(f"{self.endpoint}: connection closed")
         text = f"{self.endpoint}: {error.code().name}: {error.details()}"

@@ -150,7 +150,7 @@ async def test_nobody_answers(gtm: Command, pki: LabPki) -> None:
     told(status, 6, "no manager is reachable", NOBODY)
     told(drain, 6, NOBODY)
     told(dns, 6, NOBODY, "127.0.0.1:2")
-    told(etcd, 6, "etcd doesn't answer")
+    told(etcd, 6, "etcd did not respond")
     told(wait, 2, "--wait: ", "soon")
     told(bad, 2, "--api: ", "host:port")
 

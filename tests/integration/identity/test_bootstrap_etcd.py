@@ -70,7 +70,7 @@ async def test_an_etcd_that_is_still_starting_is_waited_for(etcd: TlsEtcd) -> No
     await member.kill()
     with capture_logs() as entries:
         async with etcd.channel(etcd.pki.etcd_root()) as channel:
-            with pytest.raises(StoreUnavailable, match="etcd doesn't answer"):
+            with pytest.raises(StoreUnavailable, match="etcd did not respond"):
                 await bootstrap_etcd(channel)
             made = asyncio.create_task(bootstrap_etcd(channel, patience_s=300))
             await until(lambda: any(entry["event"] == "etcd_awaited" for entry in entries))

@@ -156,7 +156,7 @@ async def test_a_dead_first_endpoint_is_passed_over() -> None:
 async def test_no_endpoint_at_all_is_said_within_the_time_out() -> None:
     registry = CollectorRegistry()
     store = EtcdStore(EtcdOptions((f"127.0.0.1:{free_port()}",), request_timeout_s=0.5), registry)
-    with pytest.raises(StoreUnavailable, match="no endpoint answers"):
+    with pytest.raises(StoreUnavailable, match="no endpoint responded"):
         await store.list()
     assert registry.get_sample_value("gtm_store_reachable") == 0
     await store.close()

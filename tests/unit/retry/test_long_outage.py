@@ -167,9 +167,9 @@ def etcd_store(request_timeout_s=5.0):
 
 @scenario(cap_s=1)
 async def etcd_request(outage):
-    links = etcd_store(request_timeout_s=1e9)._links
-    links._exchange = outage.raising(channel._Failed, channel.EtcdErrorClass.NOT_EXECUTED, "refused")
-    await links.request("Range", None, repeatable=True)
+    pool = etcd_store(request_timeout_s=1e9)._pool
+    pool._attempt = outage.raising(channel._AttemptFailed, channel.EtcdErrorClass.NOT_EXECUTED, "refused")
+    await pool.request("Range", None, repeatable=True)
 
 
 @scenario(cap_s=2)
@@ -186,7 +186,7 @@ async def etcd_stalled_watch(outage):
 
     original, etcd.watch = etcd.watch, outage.raising(WatchStalled, "stalled")
     store = etcd_store()
-    store._look = store.list = listing
+    store._read_header = store.list = listing
     try:
         async for _ in store.follow():
             pass
