@@ -63,9 +63,10 @@ def api_application(
     """
     application = _base_application([gate.admit])
     application.middlewares.append(readiness_middleware(manager))
-    journal, history = DecisionBuffer(manager), ShareHistory(manager)
+    decisions = DecisionBuffer(manager)
+    history = ShareHistory(manager)
     local_drills = LocalDrills(manager)
-    application.cleanup_ctx.extend((journal.run, history.run, BulkRecovery(manager).run, local_drills.run))
+    application.cleanup_ctx.extend((decisions.run, history.run, BulkRecovery(manager).run, local_drills.run))
     traffic = TrafficReads(manager, registry)
     application.cleanup_ctx.append(traffic.run)
     add_pages(application)
@@ -75,7 +76,7 @@ def api_application(
         Sessions(),
         FleetHandlers(manager, history),
         traffic,
-        Events(manager, journal),
+        Events(manager, decisions),
         TimelineReads(manager),
         ForecastHandlers(manager),
         ChangeHandlers(manager),
@@ -115,13 +116,13 @@ def _add_health(application: web.Application, manager: Manager, registry: Collec
     application.router.add_get("/metrics", metrics)
 
 
-def _base_application(door: list[Middleware]) -> web.Application:
-    """Return an application with the shared middleware. `door` is the authentication middleware."""
-    made = web.Application(
-        middlewares=[errors, *door, conditional_middleware], client_max_size=MAX_BODY_BYTES
+def _base_application(auth_middlewares: list[Middleware]) -> web.Application:
+    """Return an application with the shared middleware."""
+    application = web.Application(
+        middlewares=[errors, *auth_middlewares, conditional_middleware], client_max_size=MAX_BODY_BYTES
     )
-    made.on_response_prepare.append(_set_security_headers)
-    return made
+    application.on_response_prepare.append(_set_security_headers)
+    return application
 
 
 async def _set_security_headers(_request: web.Request, response: web.StreamResponse) -> None:

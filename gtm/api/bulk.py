@@ -14,8 +14,9 @@ def raise_late_error(value: Mapping[str, object]) -> None:
     error = value.get("error")
     if not isinstance(error, dict):
         return
-    code, faults = error["code"], error["faults"]
+    code = error["code"]
+    messages = error["faults"]
     if code in ("invalid", "too-large"):
-        raise ConfigError(faults)
-    kinds = {"refused": GuardRefused, "stale": StaleWrite, "unavailable": StoreUnavailable}
-    raise kinds.get(code, GtmError)("; ".join(faults))
+        raise ConfigError(messages)
+    error_types = {"refused": GuardRefused, "stale": StaleWrite, "unavailable": StoreUnavailable}
+    raise error_types.get(code, GtmError)("; ".join(messages))

@@ -27,9 +27,9 @@ from gtm.retry import Backoff, parse_retry_after
 
 TOTAL_S = 30.0
 """The default timeout for one request."""
-_SILENT_S = 15.0
+_EVENT_TIMEOUT_S = 15.0
 """Managers send an event at least every five seconds."""
-_LONGEST_EVENT = 1 << 20
+_MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
 
 _Response = tuple[int, bytes, str | None]
@@ -108,7 +108,7 @@ class ApiClient:
 
     async def get(self, path: str, within_s: float = TOTAL_S, /, **query: str) -> Any:
         """GET `/api/v1/<path>` from the first manager that responds."""
-        return await self._ask("GET", path, None, query, within_s)
+        return await self._request("GET", path, None, query, within_s)
 
     async def post(
         self,
@@ -119,10 +119,10 @@ class ApiClient:
         heard: Callable[[int], None] = lambda _lines: None,
     ) -> Any:
         """POST a JSON body. `heard` is called with the number of lines in each chunk of the response."""
-        return await self._ask("POST", path, body, {}, within_s, heard)
+        return await self._request("POST", path, body, {}, within_s, heard)
 
     async def delete(self, path: str, body: object) -> Any:
-        return await self._ask("DELETE", path, body, {})
+        return await self._request("DELETE", path, body, {})
 
     async def events(self) -> AsyncIterator[dict[str, Any]]:
         """Yield the state after each planning cycle, from the first manager that responds, until it
@@ -131,37 +131,39 @@ class ApiClient:
         Raises ApiUnreachable if no manager responds.
         """
         assert self._session is not None
-        timeout = aiohttp.ClientTimeout(total=None, sock_connect=self.connect_s, sock_read=_SILENT_S)
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=self.connect_s, sock_read=_EVENT_TIMEOUT_S)
         reasons = []
         for address in self._addresses:
             url = f"{self.scheme}://{address}/api/v1/events"
-            began = False
+            has_yielded = False
             try:
-                async with self._session.get(url, timeout=timeout, read_bufsize=_LONGEST_EVENT) as response:
+                async with self._session.get(url, timeout=timeout, read_bufsize=_MAX_EVENT_BYTES) as response:
                     if response.status != 200:
                         _decode_or_raise(
                             response.status, await response.read(), response.headers.get("Retry-After")
                         )
-                    named = False
+                    is_named_event = False
                     async for line in response.content:
-                        if line.startswith(b"data: ") and not named:
-                            began = True
+                        if line.startswith(b"data: ") and not is_named_event:
+                            has_yielded = True
                             yield msgspec.json.decode(line[6:])
-                        named = line.startswith((b"event: ", b"id: ")) or (named and line != b"\n")
+                        is_named_event = line.startswith((b"event: ", b"id: ")) or (
+                            is_named_event and line != b"\n"
+                        )
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 reasons.append(f"{address}: {_describe_connection_error(error)}")
-            if began:
+            if has_yielded:
                 return
         raise ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
 
-    async def _ask(
+    async def _request(
         self,
         method: str,
         path: str,
         body: object,
         query: dict[str, str],
-        within_s: float = TOTAL_S,
-        heard: Callable[[int], None] = lambda _lines: None,
+        timeout_s: float = TOTAL_S,
+        on_lines: Callable[[int], None] = lambda _lines: None,
     ) -> Any:
         assert self._session is not None
         reasons: dict[str, str] = {}
@@ -169,17 +171,19 @@ class ApiClient:
         is_read = method == "GET" or (isinstance(body, dict) and body.get("dry_run") is True)
         attempts = deque((address, False) for address in self._addresses)
         while attempts:
-            address, again = attempts.popleft()
-            connect_s = max(self.connect_s, self.busy_connect_s / len(self._addresses) if again else 0)
+            address, is_second_attempt = attempts.popleft()
+            connect_s = max(
+                self.connect_s, self.busy_connect_s / len(self._addresses) if is_second_attempt else 0
+            )
             url = f"{self.scheme}://{address}/api/v1/{path}"
-            timeout = aiohttp.ClientTimeout(total=within_s, sock_connect=connect_s)
-            exchange = partial(self._exchange, method, url, body, query, timeout, heard)
+            timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=connect_s)
+            exchange = partial(self._exchange, method, url, body, query, timeout, on_lines)
             try:
                 return await Backoff(0.5, 2.0).call(
                     partial(_send_and_decode, exchange),
                     retry_on=ApiThrottled,
                     attempts=_THROTTLED_ATTEMPTS,
-                    timeout_s=within_s,
+                    timeout_s=timeout_s,
                 )
             except StoreUnavailable as error:
                 if not (is_read or isinstance(error, _NotProcessed)):
@@ -191,7 +195,7 @@ class ApiClient:
                     if _tls_error(error) is None:  # TLS 1.3 rejects a certificate after the handshake
                         raise ResponseLost(f"lost contact with the manager at {reasons[address]}") from error
                     break
-                if isinstance(error, aiohttp.ConnectionTimeoutError) and not again:
+                if isinstance(error, aiohttp.ConnectionTimeoutError) and not is_second_attempt:
                     attempts.append((address, True))
         raise unavailable or ApiUnreachable("no manager is reachable: " + "; ".join(reasons.values()))
 
@@ -202,7 +206,7 @@ class ApiClient:
         body: object,
         query: dict[str, str],
         timeout: aiohttp.ClientTimeout,
-        heard: Callable[[int], None],
+        on_lines: Callable[[int], None],
     ) -> _Response:
         assert self._session is not None
         data = None if body is None else io.BytesIO(msgspec.json.encode(body))
@@ -210,11 +214,11 @@ class ApiClient:
         async with self._session.request(
             method, url, data=data, params=query, timeout=timeout, headers=headers
         ) as response:
-            parts = []
-            async for part in response.content.iter_any():
-                parts.append(part)
-                heard(part.count(b"\n"))
-            return response.status, b"".join(parts), response.headers.get("Retry-After")
+            chunks = []
+            async for chunk in response.content.iter_any():
+                chunks.append(chunk)
+                on_lines(chunk.count(b"\n"))
+            return response.status, b"".join(chunks), response.headers.get("Retry-After")
 
 
 async def _send_and_decode(exchange: Callable[[], Awaitable[_Response]]) -> object:
@@ -270,8 +274,10 @@ def _describe_connection_error(error: BaseException) -> str:
         return "timed out while connecting; the request was not sent"
     if isinstance(error, TimeoutError):
         return "timed out waiting for the response"
-    system = next((cause for cause in _causes(error) if isinstance(cause, OSError) and cause.strerror), None)
-    return str(system.strerror if isinstance(system, OSError) else error or type(error).__name__)
+    os_error = next(
+        (cause for cause in _causes(error) if isinstance(cause, OSError) and cause.strerror), None
+    )
+    return str(os_error.strerror if isinstance(os_error, OSError) else error or type(error).__name__)
 
 
 def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -> Any:
@@ -282,21 +288,21 @@ def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -
         raise ApiUnreachable(f"HTTP {status} with a body that isn't JSON: {body[:80]!r}") from error
     if status < 400:
         return value
-    faults: list[str] = value.get("error", {}).get("faults", [f"HTTP {status}"])
+    messages: list[str] = value.get("error", {}).get("faults", [f"HTTP {status}"])
     match status:
         case status if status >= 500 and status != 503:
-            raise GtmError("; ".join(faults))
+            raise GtmError("; ".join(messages))
         case 409:
-            raise GuardRefused("\n".join(faults))
+            raise GuardRefused("\n".join(messages))
         case 412:
-            raise StaleWrite("; ".join(faults))
+            raise StaleWrite("; ".join(messages))
         case 503:
-            raise (StoreUnavailable if retry_after is None else _NotProcessed)("; ".join(faults))
+            raise (StoreUnavailable if retry_after is None else _NotProcessed)("; ".join(messages))
         case 401:
-            raise ConfigError([f"authentication failed: {fault}" for fault in faults])
+            raise ConfigError([f"authentication failed: {message}" for message in messages])
         case 403:
-            raise ConfigError([f"not allowed: {fault}" for fault in faults])
+            raise ConfigError([f"not allowed: {message}" for message in messages])
         case 429:
-            raise ApiThrottled("; ".join(faults), parse_retry_after(retry_after))
+            raise ApiThrottled("; ".join(messages), parse_retry_after(retry_after))
         case _:
-            raise ConfigError(faults)
+            raise ConfigError(messages)

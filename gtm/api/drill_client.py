@@ -11,14 +11,14 @@ from gtm.drill.records import Event, State
 
 
 class ApiControl:
-    """Controls one drill. `wanted` is the body of `POST drills`: the scenario, the reason and `force`."""
+    """Controls one drill. The body of `POST drills` has the scenario, the reason and `force`."""
 
     def __init__(self, client: ApiClient, wanted: Mapping[str, object]) -> None:
         self._client = client
-        self._wanted = dict(wanted)
+        self._request_body = dict(wanted)
 
     async def begin(self) -> State:
-        return msgspec.convert(await self._client.post("drills", self._wanted), type=State)
+        return msgspec.convert(await self._client.post("drills", self._request_body), type=State)
 
     async def approved(self, drill: str) -> str:
         """Return the approver's name, or "" if the drill is not approved yet."""
@@ -28,10 +28,10 @@ class ApiControl:
     async def enter(self, drill: str, phase: int) -> Sequence[str]:
         """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
         names = ("force", "reason")
-        body: dict[str, object] = {key: self._wanted[key] for key in names if key in self._wanted}
+        body: dict[str, object] = {key: self._request_body[key] for key in names if key in self._request_body}
         body["number"] = phase
-        done: list[str] = (await self._client.post(f"drills/{drill}/phase", body))["done"]
-        return done
+        agent_actions: list[str] = (await self._client.post(f"drills/{drill}/phase", body))["done"]
+        return agent_actions
 
     async def beat(
         self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]

@@ -49,16 +49,16 @@ def readiness_middleware(manager: Manager) -> Middleware:
     return require_state
 
 
-async def _catch_up(manager: Manager, within_s: float) -> str:
+async def _catch_up(manager: Manager, timeout_s: float) -> str:
     """Wait until the manager's state includes every finished change. Return why it does not, or ""."""
     problem = f"etcd did not respond to {manager.name}"
     try:
-        async with asyncio.timeout(within_s):
+        async with asyncio.timeout(timeout_s):
             revision = await audit_store.last_change_revision(manager.store)
             problem = f"{manager.name} has not loaded the latest change"
             await wait_for_revision(manager, revision)
     except TimeoutError:
-        return f"{problem} within {within_s:g} s"
+        return f"{problem} within {timeout_s:g} s"
     except StoreUnavailable as error:
         return str(error)
     return ""

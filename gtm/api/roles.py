@@ -72,8 +72,8 @@ def role_error(caller: Caller, needed: Role, what: str) -> str:
     """Return why `caller` may not do `what`, naming the required role, or "" if it may."""
     if caller.role.includes(needed):
         return ""
-    may = "has read-only access" if caller.role is Role.VIEWER else "may not do that"
-    return f"{caller} {may}: {what} needs the role {needed.value}"
+    problem = "has read-only access" if caller.role is Role.VIEWER else "may not do that"
+    return f"{caller} {problem}: {what} needs the role {needed.value}"
 
 
 def role_for_documents(targets: Iterable[DocumentKey]) -> tuple[Role, str]:

@@ -55,7 +55,7 @@ _REASON_UNLESS_DRY_RUN: _Schema = {
     "else": _REASON,
 }
 _TEXT_OR_PLAN: _Schema = {
-    "anyOf": [{"properties": {part: {"minLength": 1}}, "required": [part]} for part in ("text", "plan")]
+    "anyOf": [{"properties": {field: {"minLength": 1}}, "required": [field]} for field in ("text", "plan")]
 }
 _IDS_OR_CLUSTER: _Schema = {
     "anyOf": [

@@ -23,8 +23,8 @@ def _https(url: str) -> str:
     if parts.username or parts.password or parts.fragment or not parts.hostname:
         raise ValueError(f"{url!r}: give a plain URL, without user, password or fragment")
     port = parts.port or (443 if parts.scheme == "https" else 80)
-    local = parts.scheme == "http" and DialAddress.check(f"{parts.hostname}:{port}").is_loopback
-    if parts.scheme != "https" and not local:
+    is_local = parts.scheme == "http" and DialAddress.check(f"{parts.hostname}:{port}").is_loopback
+    if parts.scheme != "https" and not is_local:
         raise ValueError(f"{url!r}: must begin with https:// (http:// is allowed only for loopback)")
     return url
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Authentication, rate limiting and CSRF protection for every request except those in `OPEN`.
+"""Authentication, rate limiting and CSRF protection for every request except those for a few open paths.
 
 A caller authenticates with a control plane client certificate or with a bearer token. The token is in the
 `Authorization` header or, for browsers, in a same-site cookie. Nothing else in a request identifies the
@@ -29,16 +29,17 @@ OPEN = frozenset({"/healthz", "/readyz", "/.gtm/ready"})
 """Paths that need no authentication beyond the TLS handshake."""
 PAGES = "/dashboard/"
 """The dashboard's files are open too. They contain no data and call the API like any other client."""
-COOKIE, LOCAL_COOKIE = "__Host-gtm", "gtm-local"
-"""The second name is for `api.local_listen`, because browsers accept `__Host-` cookies only over TLS."""
+COOKIE = "__Host-gtm"
+LOCAL_COOKIE = "gtm-local"
+"""The cookie's name for `api.local_listen`, because browsers accept `__Host-` cookies only over TLS."""
 COOKIE_NAME = web.AppKey("cookie_name", str)
-"""Replaces the second name. Browsers share cookies between ports, and one host can run several `gtm up`."""
+"""Replaces `LOCAL_COOKIE`. Browsers share cookies between ports, and one host can run several `gtm up`."""
 CSRF_HEADER = "X-GTM-CSRF"
-_CERTIFIED = (MANAGER, DNS, AGENT, OPERATOR, PERSON)
-_SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
+_CERTIFICATE_KINDS = (MANAGER, DNS, AGENT, OPERATOR, PERSON)
+_SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _CALLER = web.RequestKey("caller", Caller)
-_MAX_KNOWN = 10_000
-_MAX_TOKEN = 16_384
+_MAX_TRACKED_CALLERS = 10_000
+_MAX_TOKEN_LENGTH = 16_384
 _FAILED_AUTH_RATE = AdmissionRate(per_s=5.0, burst=20, longest_wait_s=0.0)
 """The rate limit on failed authentication attempts from one address."""
 
@@ -48,7 +49,7 @@ def caller_of(request: web.Request) -> Caller:
 
 
 class Authenticator:
-    """Authenticates callers. `grants` has the access file's roles and tokens, and `oidc` verifies JWTs."""
+    """Authenticates callers. The access file supplies roles and tokens, and `oidc` verifies JWTs."""
 
     def __init__(
         self,
@@ -59,12 +60,12 @@ class Authenticator:
         requests_per_s: float = 200.0,
     ) -> None:
         self._trust_domain = trust_domain
-        self._grants = grants
+        self._access_file = grants
         self._oidc = oidc
         self._rate = AdmissionRate(
             per_s=requests_per_s, burst=max(1, round(requests_per_s)), longest_wait_s=0.0
         )
-        self._booked: OrderedDict[str, float] = OrderedDict()
+        self._next_slot_by_caller: OrderedDict[str, float] = OrderedDict()
 
     @web.middleware
     async def admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -75,15 +76,15 @@ class Authenticator:
             return await handler(request)
         _reject_cross_site_writes(request)
         try:
-            caller, secret = await self._identify(request)
+            caller, session_cookie = await self._identify(request)
         except Unauthenticated as error:
-            self._book(f"refused {request.remote}", _FAILED_AUTH_RATE)
+            self._count_request(f"refused {request.remote}", _FAILED_AUTH_RATE)
             _log.warning("caller_refused", address=request.remote, path=request.path, reason=str(error))
             raise
-        self._book(f"{caller.proof.value} {caller.name}", self._rate)
-        if secret and request.method not in _SAFE:
-            shown = request.headers.get(CSRF_HEADER, "")
-            if not hmac.compare_digest(shown.encode(), _csrf(secret).encode()):
+        self._count_request(f"{caller.proof.value} {caller.name}", self._rate)
+        if session_cookie and request.method not in _SAFE_METHODS:
+            csrf_token = request.headers.get(CSRF_HEADER, "")
+            if not hmac.compare_digest(csrf_token.encode(), _csrf_token(session_cookie).encode()):
                 raise Forbidden(
                     f"a write with a session cookie needs the {CSRF_HEADER} header; GET "
                     "/api/v1/session returns its value"
@@ -93,27 +94,29 @@ class Authenticator:
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         """Return the caller, and the cookie's value if a cookie authenticated it."""
-        proofs = request.headers.getall("Authorization", [""])
-        if len(proofs) > 1:  # not a list field (RFC 9110 section 5.3): a proxy might use another one
-            raise ConfigError([f"Authorization: appears {len(proofs)} times; send it once"])
-        scheme, _, token = proofs[0].partition(" ")
+        authorizations = request.headers.getall("Authorization", [""])
+        if len(authorizations) > 1:  # not a list field (RFC 9110 section 5.3): a proxy might use another one
+            raise ConfigError([f"Authorization: appears {len(authorizations)} times; send it once"])
+        scheme, _, token = authorizations[0].partition(" ")
         if scheme:
             if scheme.lower() != "bearer":
                 raise Unauthenticated(f"Authorization: {scheme[:20]!r} isn't accepted; use Bearer")
             return await self._by_token(token.strip()), ""
-        cookie = request.cookies.get(_cookie_of(request), "")
+        cookie = request.cookies.get(_cookie_name(request), "")
         if cookie:
             return await self._by_token(cookie), cookie
         return self._by_certificate(peer_of(request)), ""
 
     async def _by_token(self, token: str) -> Caller:
-        if not token or len(token) > _MAX_TOKEN:
+        if not token or len(token) > _MAX_TOKEN_LENGTH:
             raise Unauthenticated("the bearer token is empty or too long")
         if token.startswith(PREFIX):
-            found = self._grants.by_token(token, datetime.now(UTC).date()) if self._grants else None
-            if found is None:
+            caller = (
+                self._access_file.by_token(token, datetime.now(UTC).date()) if self._access_file else None
+            )
+            if caller is None:
                 raise Unauthenticated("the token is unknown or has expired; create one with `gtm token new`")
-            return found
+            return caller
         if self._oidc is None:
             raise Unauthenticated("the token is not a gtm token, and api.oidc is not configured")
         return await self._oidc.verify(token, time.monotonic())
@@ -123,28 +126,28 @@ class Authenticator:
         anyway. People get their role from the access file, and processes are viewers.
         """
         kind, name = peer.role() or ("", "")
-        if peer.trust_domain != self._trust_domain or kind not in _CERTIFIED:
+        if peer.trust_domain != self._trust_domain or kind not in _CERTIFICATE_KINDS:
             raise Unauthenticated(f"{peer} is not a user or process of {self._trust_domain}")
         role = Role.VIEWER
         if kind == OPERATOR:
             role = Role.ADMIN
-        elif kind == PERSON and self._grants:
-            role = self._grants.by_name(name)
+        elif kind == PERSON and self._access_file:
+            role = self._access_file.by_name(name)
         return Caller(name=name, role=role, proof=Proof.CERTIFICATE)
 
-    def _book(self, who: str, rate: AdmissionRate) -> None:
-        """Count one request against the rate limit of `who`. Raises TooMany above the limit."""
+    def _count_request(self, caller_key: str, rate: AdmissionRate) -> None:
+        """Count one request against the rate limit of `caller_key`. Raises RateLimited above the limit."""
         now = time.monotonic()
-        booked, wait_s = rate.admit(self._booked.pop(who, 0.0), now)
-        self._booked[who] = booked
-        if len(self._booked) > _MAX_KNOWN:
-            self._booked.popitem(last=False)
+        next_slot_s, wait_s = rate.admit(self._next_slot_by_caller.pop(caller_key, 0.0), now)
+        self._next_slot_by_caller[caller_key] = next_slot_s
+        if len(self._next_slot_by_caller) > _MAX_TRACKED_CALLERS:
+            self._next_slot_by_caller.popitem(last=False)
         if wait_s is None:
             raise RateLimited(f"more than {rate.per_s:g} requests a second; wait a moment")
 
 
 class OwnerAuthenticator(Authenticator):
-    """Accepts only `token`, which makes the caller the admin `name`. For `gtm up`."""
+    """Accepts only `token`, which authenticates the owner as an admin. For `gtm up`."""
 
     def __init__(self, token: str, name: str) -> None:
         super().__init__("")
@@ -152,7 +155,7 @@ class OwnerAuthenticator(Authenticator):
         self._owner = Caller(name=name, role=Role.ADMIN, proof=Proof.BEARER)
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
-        if "Authorization" not in request.headers and not request.cookies.get(_cookie_of(request)):
+        if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):
             raise Unauthenticated("send the content of `token` in the state directory as a bearer token")
         return await super()._identify(request)
 
@@ -167,7 +170,9 @@ class Sessions:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show the caller's name and role. With a session cookie, the response includes the CSRF token."""
-        return json_response(_session_body(caller_of(request), request.cookies.get(_cookie_of(request), "")))
+        return json_response(
+            _session_body(caller_of(request), request.cookies.get(_cookie_name(request), ""))
+        )
 
     async def open(self, request: web.Request) -> web.Response:
         """Open a session. Stores the token from the `Authorization` header in an HttpOnly cookie."""
@@ -175,28 +180,30 @@ class Sessions:
         if not token:
             raise Unauthenticated("opening a session needs a token in the header Authorization: Bearer")
         response = json_response(_session_body(caller_of(request), token))
-        name, secure = _cookie_of(request), request.secure
+        name = _cookie_name(request)
+        secure = request.secure
         response.set_cookie(name, token, path="/", secure=secure, httponly=True, samesite="Strict")
         return response
 
     async def close(self, request: web.Request) -> web.Response:
         """Close the session by deleting its cookie."""
         response = json_response({"closed": True})
-        name, secure = _cookie_of(request), request.secure
+        name = _cookie_name(request)
+        secure = request.secure
         response.del_cookie(name, path="/", secure=secure, httponly=True, samesite="Strict")
         return response
 
 
-def _cookie_of(request: web.Request) -> str:
+def _cookie_name(request: web.Request) -> str:
     return COOKIE if request.secure else request.app.get(COOKIE_NAME, LOCAL_COOKIE)
 
 
 def _session_body(caller: Caller, cookie: str) -> dict[str, str]:
-    value = {"name": caller.name, "role": caller.role.value, "proof": caller.proof.value}
-    return {**value, "csrf": _csrf(cookie) if cookie else ""}
+    identity = {"name": caller.name, "role": caller.role.value, "proof": caller.proof.value}
+    return {**identity, "csrf": _csrf_token(cookie) if cookie else ""}
 
 
-def _csrf(secret: str) -> str:
+def _csrf_token(secret: str) -> str:
     """Derive the CSRF token. Other sites cannot read it, and every manager computes the same value."""
     return hmac.new(secret.encode(), b"gtm csrf", hashlib.sha256).hexdigest()
 
@@ -205,11 +212,13 @@ def _reject_cross_site_writes(request: web.Request) -> None:
     """Reject cross-site writes. A browser sends its certificate and cookies for any page, but also names that
     page in headers that a page cannot forge. Other clients send no such headers.
     """
-    if request.method in _SAFE:
+    if request.method in _SAFE_METHODS:
         return
     site = request.headers.get("Sec-Fetch-Site", "none")
     origin = request.headers.get("Origin")
     # The plain HTTP listener may be behind a TLS proxy.
-    own = {f"https://{request.host}"} | (set() if request.secure else {f"http://{request.host}"})
-    if site not in ("none", "same-origin") or (origin is not None and origin not in own):
+    own_origins = {f"https://{request.host}"}
+    if not request.secure:
+        own_origins.add(f"http://{request.host}")
+    if site not in ("none", "same-origin") or (origin is not None and origin not in own_origins):
         raise Forbidden(f"cross-site writes are not allowed (request from {(origin or site)[:80]})")

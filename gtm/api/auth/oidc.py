@@ -29,7 +29,7 @@ REFRESH_S = 600.0
 RETRY_S = 10.0
 """The minimum time between two fetches, because anyone can send an unknown key id."""
 _TIMEOUT_S = 5.0
-_LARGEST = 1 << 20
+_MAX_RESPONSE_BYTES = 1 << 20
 
 
 class _HttpError(ValueError):
@@ -51,7 +51,7 @@ class OidcVerifier:
 
     async def verify(self, token: str, now_s: float) -> Caller:
         """Return the token's caller at monotonic time `now_s`. Raises Unauthenticated if the token is
-        invalid, Forbidden if it maps to no role, and OtherSideFailed if the provider's keys have never been
+        invalid, Forbidden if it maps to no role, and UpstreamError if the provider's keys have never been
         fetched.
         """
         try:
@@ -80,25 +80,28 @@ class OidcVerifier:
         name = _claim(claims, settings.name_claim)
         if not isinstance(name, str) or not name:
             raise Unauthenticated(f"the token has no name: its claim {settings.name_claim} is missing")
-        shown = _claim(claims, settings.role_claim)
-        values = [str(value) for value in (shown if isinstance(shown, list) else [shown] if shown else [])]
+        role_claim = _claim(claims, settings.role_claim)
+        if isinstance(role_claim, list):
+            values = [str(value) for value in role_claim]
+        else:
+            values = [str(role_claim)] if role_claim else []
         roles = {settings.roles[value] for value in values if value in settings.roles}
         if not roles:
-            has = ", ".join(values[:10]) or "nothing"
+            values_text = ", ".join(values[:10]) or "nothing"
             raise Forbidden(
-                f"{name} has no role: the token's {settings.role_claim} claim contains {has}; ask "
+                f"{name} has no role: the token's {settings.role_claim} claim contains {values_text}; ask "
                 "an administrator to add a matching value to api.oidc.roles"
             )
         return Caller(name=name, role=max(roles, key=list(Role).index), proof=Proof.OIDC)
 
     async def _key(self, name: str, now_s: float) -> jwt.PyJWK:
         """Return the key with id `name`. Fetch the keys again if it is unknown or the cache is old."""
-        known = self._find(name)
-        if known is not None and self._fetching.locked():
-            return known  # a valid token must not wait for a provider that hangs
+        cached_key = self._find(name)
+        if cached_key is not None and self._fetching.locked():
+            return cached_key  # a valid token must not wait for a provider that hangs
         async with self._fetching:
-            old = self._fetched_at is None or now_s - self._fetched_at > REFRESH_S
-            if (old or self._find(name) is None) and now_s > self._next_fetch_at:
+            is_stale = self._fetched_at is None or now_s - self._fetched_at > REFRESH_S
+            if (is_stale or self._find(name) is None) and now_s > self._next_fetch_at:
                 self._next_fetch_at = now_s + RETRY_S
                 await self._fetch(now_s)
         key = self._find(name)
@@ -131,12 +134,12 @@ class OidcVerifier:
 
     async def _discover(self, session: aiohttp.ClientSession) -> str:
         issuer = self._settings.issuer
-        found = await self._get(session, f"{issuer.rstrip('/')}/.well-known/openid-configuration")
-        if found.get("issuer") != issuer:
+        discovery = await self._get(session, f"{issuer.rstrip('/')}/.well-known/openid-configuration")
+        if discovery.get("issuer") != issuer:
             raise ValueError(
-                f"its discovery document names another issuer, {str(found.get('issuer'))[:80]!r}"
+                f"its discovery document names another issuer, {str(discovery.get('issuer'))[:80]!r}"
             )
-        url = str(found.get("jwks_uri", ""))
+        url = str(discovery.get("jwks_uri", ""))
         if not url.startswith("https://") and not issuer.startswith("http://"):
             raise ValueError(f"its keys are at {url[:80]!r}, which isn't https")
         return url
@@ -146,17 +149,17 @@ class OidcVerifier:
             if response.status != 200:
                 raise _HttpError(url, response)
             body = bytearray()
-            async for part in response.content.iter_any():
-                body += part
-                if len(body) > _LARGEST:
-                    raise ValueError(f"{url}: longer than {_LARGEST} bytes")
+            async for chunk in response.content.iter_any():
+                body += chunk
+                if len(body) > _MAX_RESPONSE_BYTES:
+                    raise ValueError(f"{url}: longer than {_MAX_RESPONSE_BYTES} bytes")
         return msgspec.json.decode(bytes(body), type=dict[str, object])
 
 
-def _signing_keys(found: Mapping[str, object]) -> dict[str, jwt.PyJWK]:
+def _signing_keys(jwks: Mapping[str, object]) -> dict[str, jwt.PyJWK]:
     """Return the signing keys by id, skipping any that are unusable (RFC 7517 section 5)."""
     usable = {}
-    for entry in msgspec.convert(found.get("keys"), list[dict[str, object]]):
+    for entry in msgspec.convert(jwks.get("keys"), list[dict[str, object]]):
         if entry.get("use", "sig") != "sig":
             continue
         try:
@@ -170,10 +173,10 @@ def _claim(claims: Mapping[str, object], path: str) -> object:
     """Look up a claim by its full name, or else as a dotted path such as `realm_access.roles`."""
     if path in claims:
         return claims[path]
-    here: object = claims
-    for part in path.split("."):
-        here = here.get(part) if isinstance(here, dict) else None
-    return here
+    value: object = claims
+    for segment in path.split("."):
+        value = value.get(segment) if isinstance(value, dict) else None
+    return value
 
 
 def _context(settings: OidcSettings) -> ssl.SSLContext:

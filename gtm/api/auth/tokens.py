@@ -32,54 +32,54 @@ def new_token() -> tuple[str, str]:
 
 class AccessFileWatcher:
     """The current contents of the access file. After an invalid change, the last good version stays in effect
-    and `fault` reports it. Raises ConfigError if the file is invalid at start.
+    and the error is reported. Raises ConfigError if the file is invalid at start.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._file = WatchedFiles(path)
         self._file.needs_reload()
-        self._take(load_settings(AccessFile, path, {}))
-        self._fault = ""
+        self._apply(load_settings(AccessFile, path, {}))
+        self._load_error = ""
 
     @property
     def fault(self) -> str:
         """Why the file's current contents are not in effect, or "" if they are."""
-        self._follow()
-        return self._fault
+        self._reload_if_changed()
+        return self._load_error
 
     def by_token(self, token: str, today: date) -> Caller | None:
         """Return the token's caller, or None if the token is unknown or has expired."""
-        self._follow()
-        found = self._tokens.get(_hash(token))
-        if found is None:
+        self._reload_if_changed()
+        grant = self._tokens.get(_hash(token))
+        if grant is None:
             return None
-        name, role, expires = found
+        name, role, expires = grant
         if expires is not None and today > expires:
             return None
         return Caller(name=name, role=role, proof=Proof.BEARER)
 
     def by_name(self, name: str) -> Role:
         """Return the role of a person who authenticates with a certificate."""
-        self._follow()
+        self._reload_if_changed()
         return self._people.get(name, Role.VIEWER)
 
-    def _take(self, content: AccessFile) -> None:
+    def _apply(self, content: AccessFile) -> None:
         self._people = content.people
         self._tokens = {
             token.sha256: (name, token.role, token.expires) for name, token in content.tokens.items()
         }
 
-    def _follow(self) -> None:
+    def _reload_if_changed(self) -> None:
         if not self._file.needs_reload():
             return
         try:
-            self._take(load_settings(AccessFile, self._path, {}))
+            self._apply(load_settings(AccessFile, self._path, {}))
         except ConfigError as error:
-            self._fault = f"the last good access file stays in effect: {'; '.join(error.faults)}"
+            self._load_error = f"the last good access file stays in effect: {'; '.join(error.faults)}"
             _log.error("access_file_kept", path=str(self._path), faults=error.faults)
         else:
-            self._fault = ""
+            self._load_error = ""
             _log.info("access_file_read", path=str(self._path), tokens=len(self._tokens))
 
 

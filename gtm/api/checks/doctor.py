@@ -43,38 +43,38 @@ class Risk(msgspec.Struct, frozen=True, kw_only=True):
 
     rule: str
     what: str
+    """The problem."""
     remedy: str
 
 
 @dataclass(frozen=True, kw_only=True)
 class DoctorInput:
-    """The input of the rules. `now_s` is this process's Unix time, `beat_s` the heartbeat interval, `bundles`
-    the trust bundle alerts and `members` the etcd members (None if unknown). `is_awaited` says whether the
-    client is still waiting, because the rules take minutes on a large fleet. `connected` says whether etcd
-    is reachable.
-    """
+    """The input of the rules."""
 
     world: World
     now_s: float
+    """This process's Unix time."""
     beat_s: float
     bundles: Sequence[str] = ()
     members: Sequence[Member] | None = None
+    """None if the member list is unavailable."""
     database: Database | None = None
     is_awaited: Callable[[], bool] = lambda: True
+    """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
     connected: bool = True
 
     def active(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
         agentless = self.world.agentless_clusters()
         return {
-            name: each
-            for name, each in self.world.clusters().items()
-            if each.spec.state == "active" and name not in agentless
+            name: cluster
+            for name, cluster in self.world.clusters().items()
+            if cluster.spec.state == "active" and name not in agentless
         }
 
     def serving(self) -> list[str]:
         """Return all clusters that may receive traffic, with or without an agent."""
-        inactive = {name for name, each in self.world.clusters().items() if each.spec.state != "active"}
+        inactive = {name for name, cluster in self.world.clusters().items() if cluster.spec.state != "active"}
         return [name for name in self.world.cluster_names() if name not in inactive]
 
     @cached_property
@@ -83,8 +83,8 @@ class DoctorInput:
 
     def site_of(self, witness: str) -> str:
         """Return a witness's site, or its own name if no resource gives one."""
-        known = self.world.witnesses().get(witness)
-        return known.site if known else witness
+        witness_info = self.world.witnesses().get(witness)
+        return witness_info.site if witness_info else witness
 
 
 ProblemAndFix = tuple[str, str]
@@ -97,8 +97,8 @@ def trial(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     if not names:
         yield "no cluster is active, so no traffic is served", "set spec.state: active on a Cluster"
     elif len(names) == 1:
-        what = f"{names[0]} is the only active cluster: if it goes down, every service goes down"
-        yield what, "add a cluster in another region"
+        problem = f"{names[0]} is the only active cluster: if it goes down, every service goes down"
+        yield problem, "add a cluster in another region"
 
 
 def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -107,22 +107,22 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     if len(active) < 2:
         return
     planned = fleet.planned
-    stands = comparison_baseline(fleet.world, planned.plan)
-    now = set(compare_with_baseline(stands, fleet.world, planned.plan).outcomes)
+    baseline = comparison_baseline(fleet.world, planned.plan)
+    current_outcomes = set(compare_with_baseline(baseline, fleet.world, planned.plan).outcomes)
     for name in active:
         if not fleet.is_awaited():
             return
-        world, new = without_clusters(fleet.world, planned, [name])
-        after = compare_with_baseline(stands, world, new.plan)
-        hurt = [each for each in after.outcomes if each not in now]
-        hurt += [
+        world, replanned = without_clusters(fleet.world, planned, [name])
+        after = compare_with_baseline(baseline, world, replanned.plan)
+        effects = [outcome for outcome in after.outcomes if outcome not in current_outcomes]
+        effects += [
             f"{service}: {ceil(rate)}/s exceed the remaining capacity"
             for service, rate in after.unserved.items()
         ]
-        if hurt:
-            more = f" (and {len(hurt) - 1} more)" if len(hurt) > 1 else ""
+        if effects:
+            more = f" (and {len(effects) - 1} more)" if len(effects) > 1 else ""
             yield (
-                f"without {name}, {hurt[0]}{more}",
+                f"without {name}, {effects[0]}{more}",
                 f"run the service in another cluster too; see `gtm whatif --without {name}`",
             )
 
@@ -132,53 +132,68 @@ def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     for name in fleet.active():
         profile = fleet.world.profiles.get(name)
         replicas = sum(status.connected for status in fleet.world.gateways.get(name, {}).values())
-        own = [gateway for gateway in profile.gateways if not gateway.is_foreign] if profile else []
-        if len(own) == 1 and replicas < 2:
-            what = f"{name} has one gateway, {own[0].name}: the cluster is out of rotation while it restarts"
-            yield what, "add a second gateway to its agent.yaml"
+        own_gateways = [gateway for gateway in profile.gateways if not gateway.is_foreign] if profile else []
+        if len(own_gateways) == 1 and replicas < 2:
+            gateway_name = own_gateways[0].name
+            problem = (
+                f"{name} has one gateway, {gateway_name}: the cluster is out of rotation while it restarts"
+            )
+            yield problem, "add a second gateway to its agent.yaml"
         for gateway, status in sorted(fleet.world.gateways.get(name, {}).items()):
             if status.old_bootstrap:
-                what = (
+                problem = (
                     f"{name}: gateway {gateway} has an old bootstrap, so its requests wait on a frozen peer"
                 )
-                yield what, "restart it with the output of `gtm xds bootstrap`"
+                yield problem, "restart it with the output of `gtm xds bootstrap`"
 
 
 def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """The witnesses that can vote now would detect the loss of any cluster or region."""
-    active, everyone = fleet.active(), electorate(fleet.world)
+    active = fleet.active()
+    voters = electorate(fleet.world)
     if len(active) < 2:
         return
-    mute = sorted(everyone.registered.keys() - everyone.rounds.keys())
+    non_voters = sorted(voters.registered.keys() - voters.rounds.keys())
     remedy = "run witnesses at two more sites, in two more regions"
-    if mute:
-        remedy = f"{', '.join(mute)} can't vote now: start them or fix their connectivity, or {remedy}"
-    blind = [name for name, cluster in active.items() if not _has_failover_quorum(everyone, name, cluster)]
-    for name in blind:
-        what = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
-        yield what, remedy + _local_checks_note(fleet.world, name)
-    for name in [name for name in active if name not in blind]:
+    if non_voters:
+        remedy = f"{', '.join(non_voters)} can't vote now: start them or fix their connectivity, or {remedy}"
+    undetected = [name for name, cluster in active.items() if not _has_failover_quorum(voters, name, cluster)]
+    for name in undetected:
+        problem = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
+        yield problem, remedy + _local_checks_note(fleet.world, name)
+    for name in [name for name in active if name not in undetected]:
         isolated = isolated_by(fleet.world, [active[name].site])
-        rounds = {witness: last for witness, last in everyone.rounds.items() if witness not in isolated}
-        if isolated and not _has_failover_quorum(replace(everyone, rounds=rounds), name, active[name]):
-            blind.append(name)
-            why = f"{_first_names(sorted(isolated))} would reach no other site, and so could not vote"
+        rounds = {
+            witness: last_round for witness, last_round in voters.rounds.items() if witness not in isolated
+        }
+        if isolated and not _has_failover_quorum(replace(voters, rounds=rounds), name, active[name]):
+            undetected.append(name)
+            reason = f"{_first_names(sorted(isolated))} would reach no other site, and so could not vote"
             fix = "set spec.ready in each Witness" + _local_checks_note(fleet.world, name)
-            yield f"no automatic failover if {name} goes down: {why}", fix
+            yield f"no automatic failover if {name} goes down: {reason}", fix
     regions = sorted({cluster.spec.locality.region for cluster in active.values()})
-    for region in regions if len(regions) > 1 else ():
-        inside = everyone.regions.get(region, frozenset())
-        left = replace(
-            everyone,
-            silent=everyone.silent | inside,
-            rounds={name: last for name, last in everyone.rounds.items() if name not in inside},
+    if len(regions) < 2:
+        return
+    for region in regions:
+        region_witnesses = voters.regions.get(region, frozenset())
+        remaining_voters = replace(
+            voters,
+            silent=voters.silent | region_witnesses,
+            rounds={
+                name: last_round for name, last_round in voters.rounds.items() if name not in region_witnesses
+            },
         )
-        there = [name for name, cluster in active.items() if cluster.spec.locality.region == region]
-        unseen = [
-            name for name in there if name not in blind and not _has_failover_quorum(left, name, active[name])
+        region_clusters = [name for name, cluster in active.items() if cluster.spec.locality.region == region]
+        undetected_in_region = [
+            name
+            for name in region_clusters
+            if name not in undetected and not _has_failover_quorum(remaining_voters, name, active[name])
         ]
-        if unseen:
-            yield f"no automatic failover if region {region} ({', '.join(unseen)}) goes down", remedy
+        if undetected_in_region:
+            yield (
+                f"no automatic failover if region {region} ({', '.join(undetected_in_region)}) goes down",
+                remedy,
+            )
 
 
 def _local_checks_note(world: World, cluster: str) -> str:
@@ -186,13 +201,21 @@ def _local_checks_note(world: World, cluster: str) -> str:
     if not world.dns_zones():
         return ""
     services = {
-        key: each for key, each in world.global_services().items() if cluster in world.services.get(key, ())
+        key: service
+        for key, service in world.global_services().items()
+        if cluster in world.services.get(key, ())
     }
-    held = [str(key) for key, each in services.items() if each.spec.without_quorum == "hold"]
-    if len(held) == len(services):
+    without_failover = [
+        str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
+    ]
+    if len(without_failover) == len(services):
         return ""
     note = ". Until then only DNS answers move, by each node's own checks"
-    return f"{note}, and not for {_first_names(held)} (withoutQuorum: hold)" if held else note
+    return (
+        f"{note}, and not for {_first_names(without_failover)} (withoutQuorum: hold)"
+        if without_failover
+        else note
+    )
 
 
 def _first_names(names: Sequence[str]) -> str:
@@ -201,7 +224,8 @@ def _first_names(names: Sequence[str]) -> str:
 
 def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """The witnesses that can vote now would detect the loss of a service's targets in any one cluster."""
-    world, voters = fleet.world, target_voters(fleet.world)
+    world = fleet.world
+    voters = target_voters(world)
     declared = world.clusters()
     undetected: dict[tuple[str, str], list[str]] = defaultdict(list)
     for key, document in world.global_services().items():
@@ -211,15 +235,15 @@ def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             continue
         for cluster in clusters:
             if spec.health_check and not any(
-                each.check for each in spec.targets or () if each.cluster == cluster
+                target.check for target in spec.targets or () if target.cluster == cluster
             ):
                 continue  # unchecked on purpose, such as a CDN
             site = declared[cluster].site if cluster in declared else cluster
-            if why := undetected_live_loss(world, voters, document, cluster, [site]):
-                undetected[cluster, why].append(str(key))
-    for (cluster, why), services in sorted(undetected.items()):
+            if reason := undetected_live_loss(world, voters, document, cluster, [site]):
+                undetected[cluster, reason].append(str(key))
+    for (cluster, reason), services in sorted(undetected.items()):
         yield (
-            f"the loss of {cluster} would not be detected for {_first_names(services)}: {why}",
+            f"the loss of {cluster} would not be detected for {_first_names(services)}: {reason}",
             "check every target, and run witnesses at two other sites or set withoutQuorum: localChecks",
         )
 
@@ -234,53 +258,57 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     yield from unhealthy_target_problems(plan)
 
 
-def _has_failover_quorum(everyone: Electorate, name: str, cluster: Cluster) -> bool:
+def _has_failover_quorum(voters: Electorate, name: str, cluster: Cluster) -> bool:
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
-    jury = counted_witnesses(everyone, name, cluster.site, cluster.spec.locality.region)
-    return tally(everyone, jury, lambda _witness: False, stale=False, silence=None).carried
+    counted = counted_witnesses(voters, name, cluster.site, cluster.spec.locality.region)
+    return tally(voters, counted, lambda _witness: False, stale=False, silence=None).carried
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """A witness reaches each cluster's external load balancers. One that never did cannot vote on them."""
-    seen = {
-        (cluster, gateway)
-        for witness, vantages in fleet.world.vantages.items()
-        for cluster, vantage in vantages.items()
-        if fleet.site_of(witness) != fleet.site_of(cluster)
-        for gateway, sight in vantage.gateways.items()
-        if sight.public is not None
-    }
+    reached: set[tuple[str, str]] = set()
+    for witness, vantages in fleet.world.vantages.items():
+        for cluster, vantage in vantages.items():
+            if fleet.site_of(witness) == fleet.site_of(cluster):
+                continue
+            for gateway_name, reachability in vantage.gateways.items():
+                if reachability.public is not None:
+                    reached.add((cluster, gateway_name))
     for name in fleet.active():
         profile = fleet.world.profiles.get(name)
-        found = profile.gateways if profile else ()
-        if found and all(each.is_foreign and (name, each.name) not in seen for each in found):
-            what = f"no automatic failover if {name} goes down: no witness reaches its load balancers"
-            yield what, f"allow witnesses at other sites to connect to {found[0].name}"
+        cluster_gateways = profile.gateways if profile else ()
+        if cluster_gateways and all(
+            gateway.is_foreign and (name, gateway.name) not in reached for gateway in cluster_gateways
+        ):
+            problem = f"no automatic failover if {name} goes down: no witness reaches its load balancers"
+            yield problem, f"allow witnesses at other sites to connect to {cluster_gateways[0].name}"
 
 
 def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Managers and DNS nodes each run at two sites or more."""
     by_role: dict[str, list[str]] = defaultdict(list)
-    for name, beat in sorted(fleet.world.heartbeats.items()):
-        for role in beat.roles or ():
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        for role in heartbeat.roles or ():
             by_role[role].append(name)
-    wanted = {}
+    required_roles = {}
     if fleet.active() or not fleet.world.target_clusters():
-        wanted["manager"] = ("manager", "gateways get no updates")
+        required_roles["manager"] = ("manager", "gateways get no updates")
     if fleet.world.dns_zones():
-        wanted["dns"] = ("DNS node", "DNS queries are not answered")
-    for role, (called, then) in wanted.items():
+        required_roles["dns"] = ("DNS node", "DNS queries are not answered")
+    for role, (label, consequence) in required_roles.items():
         names = by_role[role]
         sites = {fleet.site_of(name) for name in names}
         if not names:
-            yield f"no {called} is running: {then}", f"start a {called}"
+            yield f"no {label} is running: {consequence}", f"start a {label}"
         elif len(names) == 1:
-            yield f"{names[0]} is the only {called}: without it {then}", f"run a second {called} elsewhere"
-        elif len(sites) == 1:
-            what = (
-                f"all {called}s are at one site, {next(iter(sites))} ({', '.join(names)}): without it {then}"
+            yield (
+                f"{names[0]} is the only {label}: without it {consequence}",
+                f"run a second {label} elsewhere",
             )
-            yield what, f"run a {called} at another site, and set `spec.site` in its Witness"
+        elif len(sites) == 1:
+            site = next(iter(sites))
+            problem = f"all {label}s are at one site, {site} ({', '.join(names)}): without it {consequence}"
+            yield problem, f"run a {label} at another site, and set `spec.site` in its Witness"
 
 
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -288,75 +316,80 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     yield from database_risks(fleet.database)
     if not fleet.connected:
         services = fleet.world.global_services()
-        held = sorted(str(key) for key, each in services.items() if each.spec.without_quorum == "hold")
-        if held:
-            what = f"etcd is unreachable, so DNS would not fail over for {_first_names(held)}"
-            yield f"{what} (withoutQuorum: hold)", "restore etcd"
+        without_failover = sorted(
+            str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
+        )
+        if without_failover:
+            problem = f"etcd is unreachable, so DNS would not fail over for {_first_names(without_failover)}"
+            yield f"{problem} (withoutQuorum: hold)", "restore etcd"
     if fleet.members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"
     elif fleet.members:
         host, count = Counter(member.host for member in fleet.members).most_common(1)[0]
         if 2 * (len(fleet.members) - count) <= len(fleet.members):
-            what = (
+            problem = (
                 f"{host} runs {count} of {len(fleet.members)} etcd members: if it goes down, "
                 "routing is frozen"
             )
-            yield f"{what} and no change can be made", "run three members at three sites"
+            yield f"{problem} and no change can be made", "run three members at three sites"
 
 
 def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Certificates are renewed in time."""
-    for name, beat in sorted(fleet.world.heartbeats.items()):
-        if not beat.identity_until_s or not beat.identity_from_s:
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        if not heartbeat.identity_until_s or not heartbeat.identity_from_s:
             continue
-        life_s, left_s = beat.identity_until_s - beat.identity_from_s, beat.identity_until_s - fleet.now_s
-        if left_s < life_s / RENEWAL_SHARE:
-            until = datetime.fromtimestamp(beat.identity_until_s, UTC)
-            what = f"the certificate of {name} expires at {until:%Y-%m-%d %H:%M} UTC and has not been renewed"
+        lifetime_s = heartbeat.identity_until_s - heartbeat.identity_from_s
+        left_s = heartbeat.identity_until_s - fleet.now_s
+        if left_s < lifetime_s / RENEWAL_SHARE:
+            until = datetime.fromtimestamp(heartbeat.identity_until_s, UTC)
+            problem = (
+                f"the certificate of {name} expires at {until:%Y-%m-%d %H:%M} UTC and has not been renewed"
+            )
             yield (
-                what,
+                problem,
                 "renew it with `gtm ca issue`, or check why automatic renewal fails; no restart is needed",
             )
 
 
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every trust bundle is present, and its CAs are not about to expire."""
-    for alarm in fleet.bundles:
-        what, _, remedy = alarm.rpartition(". ")
-        yield what, remedy
+    for alert in fleet.bundles:
+        problem, _, remedy = alert.rpartition(". ")
+        yield problem, remedy
 
 
 def clocks(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every clock agrees with this process's clock, because certificate validation depends on them."""
     if not fleet.connected:
         return  # the heartbeats are as old as the outage
-    for name, beat in sorted(fleet.world.heartbeats.items()):
-        ahead_s = beat.wall_time_s - fleet.now_s
-        if beat.wall_time_s and not -fleet.beat_s - MAX_CLOCK_SKEW_S < ahead_s < MAX_CLOCK_SKEW_S:
-            way = "ahead of" if ahead_s > 0 else "behind"
-            yield f"the clock of {name} is {abs(ahead_s):.0f} s {way} this process's", "run NTP on both"
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        ahead_s = heartbeat.wall_time_s - fleet.now_s
+        if heartbeat.wall_time_s and not -fleet.beat_s - MAX_CLOCK_SKEW_S < ahead_s < MAX_CLOCK_SKEW_S:
+            direction = "ahead of" if ahead_s > 0 else "behind"
+            yield f"the clock of {name} is {abs(ahead_s):.0f} s {direction} this process's", "run NTP on both"
 
 
 def versions(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """All processes run the same version, except during an upgrade."""
     running: dict[str, list[str]] = defaultdict(list)
-    for name, beat in sorted(fleet.world.heartbeats.items()):
-        if beat.version:
-            running[beat.version].append(name)
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        if heartbeat.version:
+            running[heartbeat.version].append(name)
     if len(running) > 1:
-        named = "; ".join(f"{version}: {', '.join(names)}" for version, names in sorted(running.items()))
-        yield f"versions differ ({named})", "finish the upgrade: managers and DNS nodes first, then agents"
+        listing = "; ".join(f"{version}: {', '.join(names)}" for version, names in sorted(running.items()))
+        yield f"versions differ ({listing})", "finish the upgrade: managers and DNS nodes first, then agents"
 
 
 def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """etcd has all the state that the fleet runs on. A process that starts fresh has no other source."""
     if fleet.world.held:
-        what = f"{len(fleet.world.held)} keys were deleted in bulk and exist only in running processes"
-        yield what, "restore them with `gtm apply`, or accept the deletion with `gtm confirm`"
+        problem = f"{len(fleet.world.held)} keys were deleted in bulk and exist only in running processes"
+        yield problem, "restore them with `gtm apply`, or accept the deletion with `gtm confirm`"
     if fleet.world.rejected:
         key, reason = min(fleet.world.rejected.items())
-        what = f"{len(fleet.world.rejected)} records can't be read, such as {key}: {reason}"
-        yield what, "write them again; running processes use the last known good values"
+        problem = f"{len(fleet.world.rejected)} records can't be read, such as {key}: {reason}"
+        yield problem, "write them again; running processes use the last known good values"
 
 
 RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
@@ -380,5 +413,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
 
 def find_risks(fleet: DoctorInput) -> list[Risk]:
     return [
-        Risk(rule=rule.__name__, what=what, remedy=remedy) for rule in RULES for what, remedy in rule(fleet)
+        Risk(rule=rule.__name__, what=problem, remedy=remedy)
+        for rule in RULES
+        for problem, remedy in rule(fleet)
     ]

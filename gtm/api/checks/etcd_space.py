@@ -62,18 +62,18 @@ def describe_size(size_bytes: int, quota_bytes: int | None, full_in_s: float | N
 def _shortage(database: Database, *, share: float, within_s: float) -> tuple[str, str] | None:
     size = describe_size(database.size_bytes, database.quota_bytes, database.full_in_s)
     if database.nospace:
-        what = (
+        problem = (
             f"etcd is full (NOSPACE alarm, {size}) and rejects writes. Reports, drains and failover have "
             "stopped; traffic is still being served"
         )
-        return what, f"compact and defragment etcd, then disarm the alarm ({_GUIDE})"
+        return problem, f"compact and defragment etcd, then disarm the alarm ({_GUIDE})"
     limit = share * database.quota_bytes if database.quota_bytes else float("inf")
-    what = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
+    problem = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
     if database.in_use_bytes >= limit or (database.full_in_s is not None and database.full_in_s < within_s):
-        first = "" if database.compaction == "on" else f"{_AUTO_COMPACT}, or "
-        return what, f"{first}raise etcd's --quota-backend-bytes ({_GUIDE})"
+        alternative = "" if database.compaction == "on" else f"{_AUTO_COMPACT}, or "
+        return problem, f"{alternative}raise etcd's --quota-backend-bytes ({_GUIDE})"
     if database.size_bytes >= limit:
-        return what, f"defragment etcd, one member at a time ({_GUIDE})"
+        return problem, f"defragment etcd, one member at a time ({_GUIDE})"
     return None
 
 

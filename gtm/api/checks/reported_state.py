@@ -250,22 +250,24 @@ def _rejected_policy_paths(world: World, nack_message: str) -> list[tuple[str, s
     for name in _ENVOY_CLUSTER.findall(nack_message):
         with suppress(ValueError):  # not a name that gtm generates
             rejected_subsets[service_of(name)].add(subset_of(name))
-    return [
-        location
-        for key in sorted(rejected_subsets.keys() & services.keys())
+    locations = []
+    for key in sorted(rejected_subsets.keys() & services.keys()):
         # Subsets inherit a rejected service-level policy.
-        for subset in ([""] if "" in rejected_subsets[key] else sorted(rejected_subsets[key]))
-        if (location := _policy_at(rules_for(services[key], rules.of(services[key])), subset))
-    ]
+        subsets = [""] if "" in rejected_subsets[key] else sorted(rejected_subsets[key])
+        for subset in subsets:
+            location = _policy_at(rules_for(services[key], rules.of(services[key])), subset)
+            if location:
+                locations.append(location)
+    return locations
 
 
 def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str] | None:
     """Locate the subset's own traffic policy, or else the one in effect for the service."""
     defined = [
-        (rule, index, part)
+        (rule, index, definition)
         for rule in rules
-        for index, part in enumerate(rule.spec.subsets or ())
-        if part.name == subset
+        for index, definition in enumerate(rule.spec.subsets or ())
+        if definition.name == subset
     ]
     for rule, index, definition in defined[:1]:
         if definition.traffic_policy is not None:

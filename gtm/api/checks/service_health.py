@@ -45,14 +45,17 @@ def client_error_problems(world: World) -> list[tuple[str, str]]:
 def unhealthy_target_problems(plan: RoutingPlan) -> list[tuple[str, str]]:
     problems = []
     for name, service in plan.services.items():
-        counts = [
-            f"{part.total - part.healthy} of {part.total} in {cluster}"
-            for cluster, part in sorted(service.clusters.items())
-            if part.has_targets and part.healthy < part.total
+        descriptions = [
+            f"{counts.total - counts.healthy} of {counts.total} in {cluster}"
+            for cluster, counts in sorted(service.clusters.items())
+            if counts.has_targets and counts.healthy < counts.total
         ]
-        if counts:
+        if descriptions:
             problems.append(
-                (f"{name} has unhealthy targets: {', '.join(counts)}", f"run `gtm explain {name}` to see why")
+                (
+                    f"{name} has unhealthy targets: {', '.join(descriptions)}",
+                    f"run `gtm explain {name}` to see why",
+                )
             )
     return _first_problems(problems, "services have unhealthy targets")
 
@@ -60,19 +63,23 @@ def unhealthy_target_problems(plan: RoutingPlan) -> list[tuple[str, str]]:
 def _down(plan: RoutingPlan, *, fails_open: bool) -> list[Incident]:
     failing_open = services_failing_open(plan)
     return [
-        item for item in down_incidents(World(), plan) if (item.services[0] in failing_open) == fails_open
+        incident
+        for incident in down_incidents(World(), plan)
+        if (incident.services[0] in failing_open) == fails_open
     ]
 
 
 def _problems(incidents: Iterable[Incident], summary: str) -> list[tuple[str, str]]:
     problems = [
-        (item.summary, item.next_step[0].lower() + item.next_step[1:].rstrip(".")) for item in incidents
+        (incident.summary, incident.next_step[0].lower() + incident.next_step[1:].rstrip("."))
+        for incident in incidents
     ]
     return _first_problems(problems, summary)
 
 
 def _first_problems(problems: list[tuple[str, str]], summary: str) -> list[tuple[str, str]]:
     rest = len(problems) - _MAX_LISTED
-    return sorted(problems)[:_MAX_LISTED] + (
-        [(f"{rest} more {summary}", "see `gtm services`")] if rest > 0 else []
-    )
+    listed = sorted(problems)[:_MAX_LISTED]
+    if rest > 0:
+        listed.append((f"{rest} more {summary}", "see `gtm services`"))
+    return listed

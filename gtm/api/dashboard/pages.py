@@ -27,17 +27,17 @@ _HEADERS = {
 
 def add_pages(application: web.Application) -> None:
     """Register `/` and the dashboard's files, which are read once."""
-    found = {}
+    pages = {}
     for file in files(__package__).joinpath("static").iterdir():
-        kind = _TYPES.get(file.name.rpartition(".")[2])
-        if kind:
-            found[file.name] = (file.read_bytes(), kind)
+        content_type = _TYPES.get(file.name.rpartition(".")[2])
+        if content_type:
+            pages[file.name] = (file.read_bytes(), content_type)
 
     async def serve(request: web.Request) -> web.Response:
-        body, kind = found.get(request.match_info.get("file", "index.html"), (None, ""))
+        body, content_type = pages.get(request.match_info.get("file", "index.html"), (None, ""))
         if body is None:
             raise web.HTTPNotFound
-        return web.Response(body=body, content_type=kind, charset="utf-8", headers=_HEADERS)
+        return web.Response(body=body, content_type=content_type, charset="utf-8", headers=_HEADERS)
 
     application.router.add_get("/", serve)
     application.router.add_get(PAGES + "{file}", serve)

@@ -39,7 +39,8 @@ MAX_SOURCE_SERIES = 2000
 MAX_LOSS_GAUGES = 10_000
 """Bounds the time of a scrape. Services with a capacity come first, and among them the busiest."""
 _MAX_ALERTS = 10
-_SAMPLE_EVERY_S, _PREDICT_EVERY_S = 10.0, 60.0
+_SAMPLE_EVERY_S = 10.0
+_PREDICT_EVERY_S = 60.0
 _REST_PER_WORK = 10
 """In a large fleet, sampling rests this many times as long as it worked."""
 _PREDICTIONS_PER_STEP = 400
@@ -65,7 +66,7 @@ class DemandForecaster:
         self._manager = manager
         self._file = HistoryFile(state_dir / "demand.db")
         self._recorded: set[SeriesName] = set()
-        self._open: tuple[int, dict[str, dict[str, tuple[float, int]]]] = (0, {})
+        self._current_step: tuple[int, dict[str, dict[str, tuple[float, int]]]] = (0, {})
         """The current step, and its mean rates and sample counts so far, by service and source."""
         self._predictions: dict[str, tuple[int, Prediction | None]] = {}
         self._assessment = _Assessment()
@@ -75,22 +76,25 @@ class DemandForecaster:
     @property
     def alerts(self) -> list[str]:
         """The predicted overloads, and any failure of the history file."""
-        found = self._assessment.alerts
-        more = [f"{len(found) - _MAX_ALERTS} more services are forecast to be overloaded"]
-        disk = [
+        alerts = self._assessment.alerts
+        overflow = [f"{len(alerts) - _MAX_ALERTS} more services are forecast to be overloaded"]
+        disk_alerts = [
             f"cannot use the demand history, so forecasts are outdated; routing is not affected: {error}"
             for error in sorted(set(self._disk_errors.values()))
         ]
-        return [*found[:_MAX_ALERTS], *(more if len(found) > _MAX_ALERTS else ()), *disk]
+        return [*alerts[:_MAX_ALERTS], *(overflow if len(alerts) > _MAX_ALERTS else ()), *disk_alerts]
 
     def history(self, service: str) -> dict[str, Series]:
         """Return a service's history by source. It is empty if too old to forecast from. Blocks."""
-        (step, means), now = self._open, step_at(self.clock())
+        step, means = self._current_step
+        now = step_at(self.clock())
         unsaved = {
             source: Series(step, np.array([mean])) for source, (mean, _) in means.get(service, {}).items()
         }
-        found = self._file.read(service, now, unsaved)
-        return {name: each for name, each in found.items() if (now - each.last) * STEP_S <= MAX_HORIZON_S}
+        history = self._file.read(service, now, unsaved)
+        return {
+            name: series for name, series in history.items() if (now - series.last) * STEP_S <= MAX_HORIZON_S
+        }
 
     async def copy_seeds(self, only: str = "") -> None:
         """Fetch new seeds. If the store is slow or unreachable, the earlier copies stay in use."""
@@ -116,15 +120,20 @@ class DemandForecaster:
 
     async def sample(self) -> float:
         """Record the current demand, and update the alerts and metrics. Return the CPU seconds used."""
-        world, plan, is_current = self._manager.world, self._manager.plan, self._manager.connected
+        world = self._manager.world
+        plan = self._manager.plan
+        is_current = self._manager.connected
 
         def work() -> float:
-            began = time.thread_time()
-            rooms = sorted(headrooms(world, plan, self._wanted(world, plan)), key=lambda room: -room.demand)
+            started_s = time.thread_time()
+            service_headrooms = sorted(
+                headrooms(world, plan, self._services_to_sample(world, plan)),
+                key=lambda headroom: -headroom.demand,
+            )
             if is_current:  # otherwise the state repeats its last reports, which would flatten the history
-                self._record(rooms, is_reported=bool(world.loads))
-            self._assessment = self._assess(rooms)
-            return time.thread_time() - began
+                self._record(service_headrooms, is_reported=bool(world.loads))
+            self._assessment = self._assess(service_headrooms)
+            return time.thread_time() - started_s
 
         return await asyncio.to_thread(work)
 
@@ -136,22 +145,26 @@ class DemandForecaster:
                     if await copy_seeds(self._manager.store, self._file):
                         self._seeded.set()
                     await remove_expired_seeds(self._manager.store, self._file, self.clock())
-            is_seeded, stored = self._seeded.is_set(), await asyncio.to_thread(self._file.series)
+            is_seeded = self._seeded.is_set()
+            stored = await asyncio.to_thread(self._file.series)
             self._seeded.clear()
             self._recorded = {name for name in stored if name[1] != SEEDED}
             services = (
-                {service for service, _ in stored} | self._open[1].keys()
+                {service for service, _ in stored} | self._current_step[1].keys()
             ) & self._manager.plan.services.keys()
-            found, lasts = {}, min(1 + len(services) // _PREDICTIONS_PER_STEP, _MAX_AGE - 2)
+            predictions = {}
+            reuse_steps = min(1 + len(services) // _PREDICTIONS_PER_STEP, _MAX_AGE - 2)
             for service in services:
-                made = self._predictions.get(service)
+                cached = self._predictions.get(service)
                 is_current = (
-                    made is not None and 0 <= step_at(self.clock()) - made[0] < lasts and not is_seeded
+                    cached is not None
+                    and 0 <= step_at(self.clock()) - cached[0] < reuse_steps
+                    and not is_seeded
                 )
-                found[service] = (
-                    made if made and is_current else await asyncio.to_thread(self._predict, service)
+                predictions[service] = (
+                    cached if cached and is_current else await asyncio.to_thread(self._predict, service)
                 )
-            self._predictions = found
+            self._predictions = predictions
             self._disk_errors.pop("read", None)
         except (sqlite3.Error, OSError) as error:
             self._seeded.clear()
@@ -159,9 +172,11 @@ class DemandForecaster:
 
     def save(self) -> None:
         """Write the current step to the file. Blocks."""
-        step, means = self._open
+        step, means = self._current_step
         rates = {
-            (service, source): mean for service, each in means.items() for source, (mean, _) in each.items()
+            (service, source): mean
+            for service, by_source in means.items()
+            for source, (mean, _) in by_source.items()
         }
         try:
             if rates:
@@ -172,7 +187,7 @@ class DemandForecaster:
 
     def collect(self) -> Iterator[Metric]:
         """Yield the gauges of the last assessment."""
-        found = self._assessment
+        assessment = self._assessment
         after_loss = GaugeMetricFamily(
             "gtm_demand_after_loss_requests_per_second",
             "A cluster's load after the worst loss of one other cluster",
@@ -188,68 +203,77 @@ class DemandForecaster:
             "The highest expected demand of the next 30 minutes, divided by the current demand; at least 1",
             labels=["service"],
         )
-        for family, values in ((after_loss, found.after_loss), (overload, found.overload_in_s)):
+        for family, values in ((after_loss, assessment.after_loss), (overload, assessment.overload_in_s)):
             for labels, value in values.items():
                 family.add_metric(labels, value)
-        for service, value in found.growth.items():
+        for service, value in assessment.growth.items():
             growth.add_metric([service], value)
         yield from (after_loss, overload, growth)
 
-    def _wanted(self, world: World, plan: RoutingPlan) -> set[str]:
+    def _services_to_sample(self, world: World, plan: RoutingPlan) -> set[str]:
         demand = demand_of(world)
         reported = {service for service in plan.services if offered_load(demand, service)}
-        return reported | self._predictions.keys() | self._open[1].keys()
+        return reported | self._predictions.keys() | self._current_step[1].keys()
 
-    def _record(self, rooms: list[Headroom], *, is_reported: bool) -> None:
+    def _record(self, service_headrooms: list[Headroom], *, is_reported: bool) -> None:
         """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
-        (step, earlier), now = self._open, step_at(self.clock())
-        known: dict[str, set[str]] = {service: set(each) for service, each in earlier.items()}
+        step, earlier = self._current_step
+        now = step_at(self.clock())
+        known: dict[str, set[str]] = {service: set(by_source) for service, by_source in earlier.items()}
         for service, source in self._recorded:
             known.setdefault(service, set()).add(source)
         if step != now:
             self.save()
             earlier = {}
-        means, left = dict(earlier), MAX_SOURCE_SERIES
-        for room in rooms:
-            if not room.demand and not (is_reported and room.service in known):
+        means = dict(earlier)
+        remaining_series = MAX_SOURCE_SERIES
+        for headroom in service_headrooms:
+            if not headroom.demand and not (is_reported and headroom.service in known):
                 continue
-            sources = {source for source, rate in room.rates.items() if rate}
-            sources |= known.get(room.service, set()) & room.routes.keys()
-            sources = sources if len(sources) <= left else set()
-            left -= len(sources)
-            rates = {TOTAL: room.demand} | {source: room.rates.get(source, 0.0) for source in sources}
-            means[room.service] = each = dict(earlier.get(room.service, {}))
+            sources = {source for source, rate in headroom.rates.items() if rate}
+            sources |= known.get(headroom.service, set()) & headroom.routes.keys()
+            sources = sources if len(sources) <= remaining_series else set()
+            remaining_series -= len(sources)
+            rates = {TOTAL: headroom.demand} | {source: headroom.rates.get(source, 0.0) for source in sources}
+            means[headroom.service] = source_means = dict(earlier.get(headroom.service, {}))
             for source, rate in rates.items():
-                mean, count = each.get(source, (0.0, 0))
-                each[source] = (mean + (rate - mean) / (count + 1), count + 1)
-        self._open = now, means
+                mean, count = source_means.get(source, (0.0, 0))
+                source_means[source] = (mean + (rate - mean) / (count + 1), count + 1)
+        self._current_step = now, means
 
     def _predict(self, service: str) -> tuple[int, Prediction | None]:
         """Predict the total. Less than an hour of history is too little to alert or to scale on."""
-        now_s, history = self.clock(), self.history(service).get(TOTAL)
+        now_s = self.clock()
+        history = self.history(service).get(TOTAL)
         if history is None or np.count_nonzero(~np.isnan(history.values)) < HOUR:
             return step_at(now_s), None
         return step_at(now_s), predict(history, steps_between(now_s, now_s + ALERT_AHEAD_S))
 
-    def _assess(self, rooms: list[Headroom]) -> _Assessment:
-        found, now_s, predictions = _Assessment(), self.clock(), self._predictions
-        for room in sorted(rooms, key=lambda room: room.limits is None):
-            step, total = predictions.get(room.service, (0, None))
-            if len(found.after_loss) < MAX_LOSS_GAUGES and room.demand:
-                found.after_loss |= {(room.service, name): n for name, n in room.after_worst_loss().items()}
-                found.growth[room.service] = 1.0
+    def _assess(self, service_headrooms: list[Headroom]) -> _Assessment:
+        assessment = _Assessment()
+        now_s = self.clock()
+        predictions = self._predictions
+        for headroom in sorted(service_headrooms, key=lambda headroom: headroom.limits is None):
+            step, total = predictions.get(headroom.service, (0, None))
+            if len(assessment.after_loss) < MAX_LOSS_GAUGES and headroom.demand:
+                assessment.after_loss |= {
+                    (headroom.service, name): load for name, load in headroom.after_worst_loss().items()
+                }
+                assessment.growth[headroom.service] = 1.0
             if total is None or not 0 <= step_at(now_s) - step <= _MAX_AGE:
                 continue
-            if room.demand:
+            if headroom.demand:
                 peak = total.expected[total.steps <= step_at(now_s + GROWTH_AHEAD_S)].max()
-                found.growth[room.service] = round(max(1.0, float(peak) / room.demand), 3)
-            overloads = fleet_overloads(room, total, now_s)
-            for each in overloads:
-                if each.expected_at is not None:
-                    found.overload_in_s[room.service, each.scope] = round(each.expected_at - now_s)
-            if alert := overload_alert(room, overloads):
-                found.alerts.append(alert)
-        return found
+                assessment.growth[headroom.service] = round(max(1.0, float(peak) / headroom.demand), 3)
+            overloads = fleet_overloads(headroom, total, now_s)
+            for overload in overloads:
+                if overload.expected_at is not None:
+                    assessment.overload_in_s[headroom.service, overload.scope] = round(
+                        overload.expected_at - now_s
+                    )
+            if alert := overload_alert(headroom, overloads):
+                assessment.alerts.append(alert)
+        return assessment
 
 
 @runtime_checkable
@@ -273,22 +297,27 @@ def require_forecaster(manager: Manager) -> DemandForecaster:
 
 async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, float]]:
     """Return requests/s by service and source at a Unix time, for the services that have a history."""
-    forecaster, world, plan = require_forecaster(manager), manager.world, manager.plan
+    forecaster = require_forecaster(manager)
+    world = manager.world
+    plan = manager.plan
     now_s = forecaster.clock()
     if not now_s - STEP_S <= at_s <= now_s + MAX_HORIZON_S + STEP_S:
         raise ConfigError([f"at: must be within the next 7 days; the manager's time is {utc(now_s)}"])
     await forecaster.copy_seeds()
 
     def work() -> dict[str, dict[str, float]]:
-        found, steps = {}, steps_between(at_s, at_s)
-        for room in headrooms(world, plan, plan.services):
-            sources = forecaster.history(room.service)
+        demand = {}
+        steps = steps_between(at_s, at_s)
+        for headroom in headrooms(world, plan, plan.services):
+            sources = forecaster.history(headroom.service)
             if TOTAL in sources:
                 total = predict(sources.pop(TOTAL), steps).expected[0]
-                fractions = source_fractions(room, sources, steps)
-                found[room.service] = {name: float(total * each[0]) for name, each in fractions.items()}
-        if not found:
+                fractions = source_fractions(headroom, sources, steps)
+                demand[headroom.service] = {
+                    name: float(total * fraction[0]) for name, fraction in fractions.items()
+                }
+        if not demand:
             raise NotFound(["at: no service has a demand history; import one with `gtm seed-demand`"])
-        return found
+        return demand
 
     return await asyncio.to_thread(work)

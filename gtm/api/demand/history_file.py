@@ -18,8 +18,10 @@ from gtm.forecast.steps import DAY, HISTORY_DAYS
 
 SeriesName = tuple[str, str]
 """A service and a source."""
-TOTAL, SEEDED = "", "seed"
-"""The sources under which a service's recorded total and the copy of its seed are kept."""
+TOTAL = ""
+"""The source under which a service's recorded total is kept."""
+SEEDED = "seed"
+"""The source under which the copy of a service's seed is kept."""
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS days (service TEXT, source TEXT, day INTEGER, rates BLOB,
                                  PRIMARY KEY (service, source, day));
@@ -58,13 +60,13 @@ class HistoryFile:
         with self._transaction() as db:
             query = "SELECT source, day, rates FROM days WHERE service = ? ORDER BY source != ?"
             rows = db.execute(query, (service, SEEDED)).fetchall()
-        parts: dict[str, list[Series]] = {}
+        days_by_source: dict[str, list[Series]] = {}
         for source, day, rates in rows:
-            part = Series(day * DAY, np.frombuffer(rates, _RATE).astype(np.float64))
-            parts.setdefault(TOTAL if source == SEEDED else source, []).append(part)
-        for source, part in unsaved.items():
-            parts.setdefault(source, []).append(part)
-        return {source: merged for source, each in parts.items() if (merged := merge(each, now))}
+            series = Series(day * DAY, np.frombuffer(rates, _RATE).astype(np.float64))
+            days_by_source.setdefault(TOTAL if source == SEEDED else source, []).append(series)
+        for source, series in unsaved.items():
+            days_by_source.setdefault(source, []).append(series)
+        return {source: merged for source, days in days_by_source.items() if (merged := merge(days, now))}
 
     def series(self) -> set[SeriesName]:
         with self._transaction() as db:

@@ -43,21 +43,21 @@ async def copy_seeds(store: Store, file: HistoryFile, only: str = "") -> set[str
     names = {only} if only else stored.keys() | copied.keys()
     changed = {name for name in names if stored.get(name) != copied.get(name)}
     for name in changed:
-        await asyncio.to_thread(file.replace_seed, name, *await _read(store, name))
+        await asyncio.to_thread(file.replace_seed, name, *await _read_seed(store, name))
     return changed
 
 
 async def remove_expired_seeds(store: Store, file: HistoryFile, now_s: float) -> None:
     """Delete the seeds that have no value within the history."""
     for name in await asyncio.to_thread(file.seeds_ending_before, step_at(now_s) - HISTORY_STEPS):
-        revision, seed = await _read(store, name)
+        revision, seed = await _read_seed(store, name)
         if seed is not None and seed.last <= step_at(now_s) - HISTORY_STEPS:
             key = keys.demand_seed(name)
             with suppress(StaleWrite):
                 await store.commit([Compare(key, revision)], [Delete(key)])
 
 
-async def _read(store: Store, service: str) -> tuple[int, Series | None]:
+async def _read_seed(store: Store, service: str) -> tuple[int, Series | None]:
     key = keys.demand_seed(service)
     for entry in (await store.list(key, limit=1)).entries:
         if entry.key == key:

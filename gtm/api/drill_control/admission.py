@@ -36,26 +36,30 @@ def assess_drill(
 
     Raises ConfigError if there is no active cluster to pick.
     """
-    stale = safety_checks.check_fresh(world, plan)
+    staleness_errors = safety_checks.check_fresh(world, plan)
     if not connected:
-        stale.append("etcd is unreachable, so the state may be out of date")
-    start = drill_baseline(world)
-    judged = None
-    for each in _random_candidates(world, spec):
-        expected = forecast_from(start, each, lab=lab)
-        cant = disallowed_faults(world, each, allowed, lab=lab)
-        anyway = (*stale, *safety_checks.check_returned(expected))
-        judged = DrillAssessment(
-            scenario=each.model_dump(mode="json", by_alias=True, exclude_none=True),
-            clusters=each.clusters,
-            forecast=expected,
-            refusals=(*anyway, *cant, *safety_checks.check_drill(world, each, expected)),
+        staleness_errors.append("etcd is unreachable, so the state may be out of date")
+    baseline = drill_baseline(world)
+    assessment = None
+    for candidate in _random_candidates(world, spec):
+        forecast = forecast_from(baseline, candidate, lab=lab)
+        disallowed = disallowed_faults(world, candidate, allowed, lab=lab)
+        fleet_wide_errors = (*staleness_errors, *safety_checks.check_returned(forecast))
+        assessment = DrillAssessment(
+            scenario=candidate.model_dump(mode="json", by_alias=True, exclude_none=True),
+            clusters=candidate.clusters,
+            forecast=forecast,
+            refusals=(
+                *fleet_wide_errors,
+                *disallowed,
+                *safety_checks.check_drill(world, candidate, forecast),
+            ),
         )
-        if anyway or not judged.refusals:
+        if fleet_wide_errors or not assessment.refusals:
             break  # a failure that applies to every cluster is reported once
-    if judged is None:
+    if assessment is None:
         raise ConfigError(["method: random: there is no active cluster to pick"])
-    return judged
+    return assessment
 
 
 def _random_candidates(world: World, spec: DrillPlanSpec) -> Sequence[DrillPlanSpec]:

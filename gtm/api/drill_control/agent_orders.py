@@ -27,7 +27,7 @@ from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Entry, Put
 
-_ANSWERED_WITHIN_S = 10.0
+_REPLY_TIMEOUT_S = 10.0
 _POLL_S = 0.1
 _MAX_AGENTS = 100
 """The maximum number of agents for one fault, because etcd allows 128 changes per transaction."""
@@ -51,7 +51,8 @@ class DrillOrders:
 
     async def puts(self, state: State) -> list[Put]:
         """Return the signed orders for a drill that enters its first phase."""
-        world, identity = self._manager.world, self._manager.signer()
+        world = self._manager.world
+        identity = self._manager.signer()
         orders = _orders_of(state, world)
         if not orders:
             return []
@@ -63,9 +64,11 @@ class DrillOrders:
 
     async def renewals(self, state: State) -> tuple[list[Compare], list[Put]]:
         """Sign the drill's orders again, except those that have been removed."""
-        found = {entry.key: entry.mod_revision for entry in await self.standing(state.id)}
-        puts = [put for put in (await self.puts(state) if found else []) if put.key in found]
-        return [Compare(put.key, found[put.key]) for put in puts], puts
+        revisions = {entry.key: entry.mod_revision for entry in await self.standing(state.id)}
+        if not revisions:
+            return [], []
+        puts = [put for put in await self.puts(state) if put.key in revisions]
+        return [Compare(put.key, revisions[put.key]) for put in puts], puts
 
     async def standing(self, drill: str = "") -> list[Entry]:
         """Return the orders in etcd, for one drill or for all."""
@@ -74,24 +77,24 @@ class DrillOrders:
 
     async def answers(self, state: State) -> tuple[str, ...]:
         """Wait for the agents and return what each did. Raises GuardRefused if one rejects or is silent."""
-        until = time.monotonic() + _ANSWERED_WITHIN_S
-        done = []
+        deadline = time.monotonic() + _REPLY_TIMEOUT_S
+        agent_actions = []
         for order, _ in _orders_of(state, self._manager.world):
-            answer = await self._answer(order, until)
-            if answer is None:
+            result = await self._wait_for_result(order, deadline)
+            if result is None:
                 raise GuardRefused(
                     f"{order.cluster}: its agent did not respond to the drill; check its log and its clock"
                 )
-            if answer.refused:
-                raise GuardRefused(f"{order.cluster}: its agent rejected the fault: {answer.refused}")
-            done.append(f"{order.cluster}: {answer.done}")
-        return tuple(done)
+            if result.refused:
+                raise GuardRefused(f"{order.cluster}: its agent rejected the fault: {result.refused}")
+            agent_actions.append(f"{order.cluster}: {result.done}")
+        return tuple(agent_actions)
 
-    async def _answer(self, order: FaultOrder, until: float) -> FaultOrderResult | None:
-        while time.monotonic() < until:
-            answer = (await self._report(order.cluster)).answers.get(order.id)
-            if answer is not None:
-                return answer
+    async def _wait_for_result(self, order: FaultOrder, deadline: float) -> FaultOrderResult | None:
+        while time.monotonic() < deadline:
+            result = (await self._report(order.cluster)).answers.get(order.id)
+            if result is not None:
+                return result
             await asyncio.sleep(_POLL_S)
         return None
 
@@ -102,29 +105,29 @@ class DrillOrders:
 
 def disallowed_faults(world: World, spec: DrillPlanSpec, allowed: Allowed, *, lab: bool) -> list[str]:
     """Return an error for each fault that neither a lab nor an agent would inject."""
-    found: list[str] = []
+    errors: list[str] = []
     for action in spec.method:
         fault = action.provider
         if isinstance(fault, DrainFault | WithdrawFault):
             continue
-        name, clusters = agent_fault_name(fault, lab=lab), _injecting_clusters(fault, world)
+        name = agent_fault_name(fault, lab=lab)
+        clusters = _injecting_clusters(fault, world)
         if name is None:
-            found += (
-                []
-                if lab
-                else [f"{_fault_label(fault)}: needs a lab on this machine, and this fleet is not a lab"]
-            )
+            if not lab:
+                errors.append(
+                    f"{_fault_label(fault)}: needs a lab on this machine, and this fleet is not a lab"
+                )
         elif not clusters:
-            found.append(f"{_fault_label(fault)}: name the cluster whose agent should inject it")
+            errors.append(f"{_fault_label(fault)}: name the cluster whose agent should inject it")
         elif len(clusters) > _MAX_AGENTS:
-            found.append(f"{_fault_label(fault)}: {len(clusters)} agents are too many; name a peer")
-        found += [
+            errors.append(f"{_fault_label(fault)}: {len(clusters)} agents are too many; name a peer")
+        errors += [
             f"{_fault_label(fault)}: the agent of {cluster} doesn't allow {name}; "
             "add it to drills.allow in its agent.yaml"
             for cluster in clusters
             if name is not None and name not in allowed.get(cluster, ())
         ]
-    return found
+    return errors
 
 
 def delete_orders(orders: Sequence[Entry]) -> list[Delete]:
@@ -148,38 +151,35 @@ def _injecting_clusters(fault: FaultPart, world: World) -> list[str]:
 def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]:
     now_s = round(time.time(), 3)
     spec = DrillPlanSpec.model_validate(state.scenario)
-    return [
-        (
-            FaultOrder(
+    orders: list[tuple[FaultOrder, FaultPart]] = []
+    for number, action in enumerate(spec.method, start=1):
+        if not agent_fault_name(action.provider, lab=state.lab):
+            continue
+        for cluster in _injecting_clusters(action.provider, world):
+            order = FaultOrder(
                 drill=state.id,
                 number=number,
                 cluster=cluster,
                 fault=action.provider.model_dump(mode="json", by_alias=True, exclude_none=True),
                 signed_s=now_s,
                 until_s=now_s + ORDER_LIFETIME_S,
-            ),
-            action.provider,
-        )
-        for number, action in enumerate(spec.method, start=1)
-        if agent_fault_name(action.provider, lab=state.lab)
-        for cluster in _injecting_clusters(action.provider, world)
-    ]
+            )
+            orders.append((order, action.provider))
+    return orders
 
 
 def _with_blocked_callers(order: FaultOrder, fault: FaultPart, world: World, manager: Identity) -> FaultOrder:
     """For a cut link, add the SPIFFE IDs of the gateways and witnesses at the other end to the order."""
     if not isinstance(fault, CutFault):
         return order
-    known, control = world.clusters(), manager.spiffe_id.trust_domain
-    others = [known[name] for name in fault.others(order.cluster, active(world))]
-    sites = {document.site for document in others} - {known[order.cluster].site}
-    callers = [gateway_id(document.spec.trust_domain, document.metadata.name) for document in others]
-    callers += [
-        SpiffeId.of(control, kind, witness.name)
-        for witness in world.witnesses().values()
-        if witness.site in sites
-        for kind in (AGENT, MANAGER, DNS)
-    ]
+    clusters = world.clusters()
+    control_domain = manager.spiffe_id.trust_domain
+    peers = [clusters[name] for name in fault.others(order.cluster, active(world))]
+    sites = {document.site for document in peers} - {clusters[order.cluster].site}
+    callers = [gateway_id(document.spec.trust_domain, document.metadata.name) for document in peers]
+    for witness in world.witnesses().values():
+        if witness.site in sites:
+            callers += [SpiffeId.of(control_domain, kind, witness.name) for kind in (AGENT, MANAGER, DNS)]
     return replace(order, callers=tuple(map(str, callers)))
 
 

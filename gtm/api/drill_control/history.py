@@ -54,47 +54,51 @@ class DrillIndex:
         """Read what changed. Return False if `budget_bytes` ran out first; the next call continues."""
         entries = (await self._store.list(keys.drill(""), keys_only=True)).entries
         listed = [entry for entry in entries if entry.key.endswith(("/state", "/report"))]
-        found = {
-            entry.key: known
+        summaries = {
+            entry.key: cached
             for entry in listed
-            if (known := self.summaries.get(entry.key)) and known.mod_revision == entry.mod_revision
+            if (cached := self.summaries.get(entry.key)) and cached.mod_revision == entry.mod_revision
         }
-        spent, complete = 0, True
-        async for start, chunk in read_values(self._store, listed, known=frozenset(found)):
-            found |= {entry.key: _summarize(entry) for entry in chunk}
-            spent += sum(len(entry.value) for entry in chunk)
-            if budget_bytes is not None and spent >= budget_bytes and start != listed[0].key:
-                complete = False
+        read_bytes = 0
+        is_complete = True
+        async for start, chunk in read_values(self._store, listed, known=frozenset(summaries)):
+            summaries |= {entry.key: _summarize(entry) for entry in chunk}
+            read_bytes += sum(len(entry.value) for entry in chunk)
+            if budget_bytes is not None and read_bytes >= budget_bytes and start != listed[0].key:
+                is_complete = False
                 break
-        self.summaries = found
-        return complete
+        self.summaries = summaries
+        return is_complete
 
     async def overview(self, now: float) -> View:
         """The kill switch, the drill that runs at plan time `now`, all drills (latest first), and faults."""
-        ends = await self._ends()
+        chain_ends = await self._read_chain_ends()
         while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
             await self.refresh()
-            summaries, before = self.summaries, ends
+            summaries = self.summaries
+            previous_ends = chain_ends
             lock_entry, stop = await asyncio.gather(entry_at(self._store, LOCK), entry_at(self._store, STOP))
-            if (ends := await self._ends()) == before:
+            if (chain_ends := await self._read_chain_ends()) == previous_ends:
                 break
         lock = read(lock_entry, DrillLock)
         running = lock.drill if lock is not None and lock.expires_at > now else ""
         rows = []
-        for state in (each.columns for each in summaries.values() if each.link is None and each.columns):
+        for state in (
+            summary.columns for summary in summaries.values() if summary.link is None and summary.columns
+        ):
             report = summaries.get(report_key(state["id"]))
             outcome = state["outcome"] or ("running" if state["id"] == running else "lost")
             times = report.columns if report else {}
             rows.append({**state, "outcome": outcome, "moved_s": None, "restored_s": None, **times})
-        links = {key: each.link for key, each in summaries.items() if each.link is not None}
+        links = {key: summary.link for key, summary in summaries.items() if summary.link is not None}
         return {
             "stopped": describe_kill_switch(stop) if stop else "",
             "running": running,
             "drills": sorted(rows, key=lambda row: row["id"], reverse=True),
-            "faults": check_links(links, *ends),
+            "faults": check_links(links, *chain_ends),
         }
 
-    async def _ends(self) -> list[bytes | None]:
+    async def _read_chain_ends(self) -> list[bytes | None]:
         entries = await asyncio.gather(
             *(entry_at(self._store, key) for key in (HEAD, keys.DRILLS_CHECKPOINT))
         )

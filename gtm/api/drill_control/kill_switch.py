@@ -29,10 +29,10 @@ async def require_can_start(store: Store, now: float, actor: Actor) -> list[Comp
 async def require_no_drill(store: Store, now: float) -> Compare:
     """Return the compare that keeps the drill lock free until commit. Raises GuardRefused if it is held."""
     lock = await entry_at(store, LOCK)
-    held = read(lock, DrillLock)
-    if held is not None and held.expires_at > now:
+    holder = read(lock, DrillLock)
+    if holder is not None and holder.expires_at > now:
         raise GuardRefused(
-            f"{held.drill} by {held.owner} is running; see `gtm drill status`, or end it with "
+            f"{holder.drill} by {holder.owner} is running; see `gtm drill status`, or end it with "
             "`gtm drill abort`"
         )
     return Compare(LOCK, lock.mod_revision if lock else 0)
@@ -55,8 +55,8 @@ async def start_blockers(store: Store, now: float, *, forced: bool = False) -> l
     """Return why no drill, or no `forced` drill, can start now. The forecast reports an etcd outage."""
     try:
         await require_can_start(store, now, Actor(name="", reason="", forced=forced))
-    except GuardRefused as refused:
-        return [str(refused)]
+    except GuardRefused as error:
+        return [str(error)]
     except StoreUnavailable:
         pass
     return []
@@ -69,8 +69,8 @@ async def entry_at(store: Store, key: str) -> Entry | None:
 def describe_kill_switch(entry: Entry) -> str:
     """Describe the engaged kill switch. Every value engages it, because it may have been written by hand."""
     stop = read(entry, Stop)
-    who = f" by {stop.owner}: {stop.reason}" if stop is not None else f" ({STOP} is set)"
-    return f"all drills are stopped{who}; `gtm drill allow` lets them begin again"
+    attribution = f" by {stop.owner}: {stop.reason}" if stop is not None else f" ({STOP} is set)"
+    return f"all drills are stopped{attribution}; `gtm drill allow` lets them begin again"
 
 
 def read(entry: Entry | None, kind: type[T]) -> T | None:

@@ -50,8 +50,8 @@ class LocalDrills:
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
-        either: set[asyncio.Future[Any]] = {task, control.begun}
-        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+        awaited: set[asyncio.Future[Any]] = {task, control.begun}
+        await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
         if not control.begun.done():
             await task
         return await control.begun
@@ -61,30 +61,37 @@ def remaining_request_rates(world: World, clusters: Iterable[str]) -> dict[str, 
     """Return the request rate at each cluster's gateways, over both listeners. Gateways report it only while
     their cluster is drained, and a cluster with no such report is omitted.
     """
-    found = {}
+    rates_by_cluster = {}
     for cluster in clusters:
-        told = [
+        gateway_reports = [
             status.remaining for status in world.gateways.get(cluster, Map()).values() if status.remaining
         ]
-        if told:
-            rates = [side.requests_per_second for sides in told for side in sides.values()]
-            found[cluster] = round(sum(rates), 1)
-    return found
+        if gateway_reports:
+            rates = [
+                traffic.requests_per_second
+                for by_listener in gateway_reports
+                for traffic in by_listener.values()
+            ]
+            rates_by_cluster[cluster] = round(sum(rates), 1)
+    return rates_by_cluster
 
 
 class LocalControl:
-    """Implements `gtm.drill.manager_api.Control` inside a manager. `plan` names the DrillPlan, if any.
+    """Implements `gtm.drill.manager_api.Control` inside a manager. The drill may come from a DrillPlan.
 
     `begun` resolves to the drill's state once the lock is acquired.
     """
 
     def __init__(self, manager: Manager, spec: DrillPlanSpec, actor: Actor, plan: str = "") -> None:
-        self._manager, self._spec, self._actor, self._plan = manager, spec, actor, plan
-        self._book = DrillRepository(manager)
+        self._manager = manager
+        self._spec = spec
+        self._actor = actor
+        self._plan_name = plan
+        self._repository = DrillRepository(manager)
         self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> State:
-        state = await self._book.begin(self._spec, self._actor, plan=self._plan)
+        state = await self._repository.begin(self._spec, self._actor, plan=self._plan_name)
         self.begun.set_result(state)
         return state
 
@@ -94,8 +101,8 @@ class LocalControl:
 
     async def enter(self, drill: str, phase: int) -> Sequence[str]:
         """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
-        await self._book.enter(drill, phase, self._actor)
-        return await self._book.answers(drill) if phase == 1 else ()
+        await self._repository.enter(drill, phase, self._actor)
+        return await self._repository.answers(drill) if phase == 1 else ()
 
     async def beat(
         self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
@@ -104,14 +111,16 @@ class LocalControl:
 
         This runner generates no load, so the remaining traffic comes from the gateways' reports.
         """
-        coming = remaining_request_rates(self._manager.world, self._spec.clusters)
-        return await self._book.beat(drill, phase, events, {**progress, "still_coming": coming})
+        remaining_rates = remaining_request_rates(self._manager.world, self._spec.clusters)
+        return await self._repository.beat(
+            drill, phase, events, {**progress, "still_coming": remaining_rates}
+        )
 
     async def restore(self, drill: str) -> None:
-        await self._book.restore(drill, self._actor)
+        await self._repository.restore(drill, self._actor)
 
     async def finish(self, drill: str, outcome: str, report: Mapping[str, object]) -> None:
-        await self._book.finish(drill, outcome, report, self._actor)
+        await self._repository.finish(drill, outcome, report, self._actor)
 
     async def status(self) -> ManagerStatus:
         manager = self._manager
@@ -132,5 +141,7 @@ class LocalControl:
         return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
 
     async def unserved(self, service: str) -> Sequence[str]:
-        found = self._manager.plan.services.get(service)
-        return unserved_sources(fleet.plain(found)["routes"]) if found is not None else ["anybody"]
+        service_plan = self._manager.plan.services.get(service)
+        return (
+            unserved_sources(fleet.plain(service_plan)["routes"]) if service_plan is not None else ["anybody"]
+        )

@@ -63,9 +63,9 @@ class DrillRepository:
         """Return the forecast and failed safety checks. `lab`: the runner has a lab. Raises ConfigError for
         unknown names.
         """
-        faults = safety_checks.unknown_names(self._manager.world, spec)
-        if faults:
-            raise ConfigError(faults)
+        errors = safety_checks.unknown_names(self._manager.world, spec)
+        if errors:
+            raise ConfigError(errors)
         allowed = await self._orders.allowed(spec, lab=lab)
         manager = self._manager
         return await asyncio.to_thread(
@@ -76,14 +76,15 @@ class DrillRepository:
         self, spec: DrillPlanSpec, actor: Actor, *, approval: bool = False, plan: str = "", lab: bool = False
     ) -> State:
         """Acquire the drill lock. Raises GuardRefused if a safety check fails or another drill is running."""
-        judged = await self.judge(spec, lab=lab)
-        transactions.raise_unless_forced(judged.refusals, actor)
-        store, world = self._manager.store, self._manager.world
+        assessment = await self.judge(spec, lab=lab)
+        transactions.raise_unless_forced(assessment.refusals, actor)
+        store = self._manager.store
+        world = self._manager.world
         compares = await require_can_start(store, world.clock, actor)
         now = time.time()
-        drill = _new_id(now)
+        drill_id = _new_id(now)
         state = State(
-            id=drill,
+            id=drill_id,
             title=spec.title,
             owner=actor.name,
             reason=actor.reason,
@@ -92,17 +93,17 @@ class DrillRepository:
             plan=plan,
             lab=lab,
             approval=approval,
-            overruled=judged.refusals,
-            clusters=judged.clusters,
+            overruled=assessment.refusals,
+            clusters=assessment.clusters,
             phase="approval" if approval else "steady",
-            scenario=judged.scenario,
-            forecast=msgspec.to_builtins(trim_forecast(judged.forecast)),
+            scenario=assessment.scenario,
+            forecast=msgspec.to_builtins(trim_forecast(assessment.forecast)),
         )
-        taken = DrillLock(drill=drill, owner=actor.name, expires_at=world.clock + LASTS_S)
-        puts = [_put(LOCK, taken), _put(state_key(drill), state)]
-        what = {"drill": drill, "title": spec.title, "overruled": list(judged.refusals)}
+        lock = DrillLock(drill=drill_id, owner=actor.name, expires_at=world.clock + LASTS_S)
+        puts = [_put(LOCK, lock), _put(state_key(drill_id), state)]
+        details = {"drill": drill_id, "title": spec.title, "overruled": list(assessment.refusals)}
         try:
-            await transactions.commit(store, world, compares, puts, actor, "begin-drill", what)
+            await transactions.commit(store, world, compares, puts, actor, "begin-drill", details)
         except StaleWrite:
             text = (
                 "another drill began at this moment, or a rollout or an override did; see `gtm drill status`"
@@ -127,10 +128,11 @@ class DrillRepository:
             events=(Event(0.0, why),),
             scenario=spec.model_dump(mode="json", by_alias=True, exclude_none=True),
         )
-        store, world = self._manager.store, self._manager.world
-        what = {"drill": state.id, "title": spec.title, "why": why}
+        store = self._manager.store
+        world = self._manager.world
+        details = {"drill": state.id, "title": spec.title, "why": why}
         await transactions.commit(
-            store, world, [], [_put(state_key(state.id), state)], actor, "refuse-drill", what
+            store, world, [], [_put(state_key(state.id), state)], actor, "refuse-drill", details
         )
 
     async def enter(self, drill: str, phase: int, actor: Actor) -> tuple[str, ...]:
@@ -145,18 +147,24 @@ class DrillRepository:
         if state.approval and not state.approved_by:
             raise GuardRefused(f"{drill} needs a second person's approval: gtm drill approve {drill}")
         world = self._manager.world
-        judged = await self.judge(spec, lab=state.lab)
+        assessment = await self.judge(spec, lab=state.lab)
         # The effects of the drill's own first phase must not block its later phases.
-        refusals = judged.refusals if phase == 1 else safety_checks.check_drill(world, spec, judged.forecast)
+        refusals = (
+            assessment.refusals if phase == 1 else safety_checks.check_drill(world, spec, assessment.forecast)
+        )
         if refusals and not actor.forced:
             raise GuardRefused("\n".join(refusals))
         share = spec.phases[phase - 1].share
-        found = overrides_of(spec, share, owner=state.owner, now=world.clock, lasts_s=LASTS_S)
-        named = {f"{drill}-{number}": each for number, each in enumerate(found, start=1)}
+        overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, lasts_s=LASTS_S)
+        overrides_by_id = {
+            f"{drill}-{number}": override for number, override in enumerate(overrides, start=1)
+        }
         compares, bump = transactions.overrides_guard(world)
         compares += await transactions.require_unlocked(self._manager.store, actor)
-        puts = [Put(keys.override(name), codec.encode(each)) for name, each in named.items()]
-        what = {"drill": drill, "phase": phase, "overrides": list(named)}
+        puts = [
+            Put(keys.override(name), codec.encode(override)) for name, override in overrides_by_id.items()
+        ]
+        details = {"drill": drill, "phase": phase, "overrides": list(overrides_by_id)}
         operations = [*puts, bump] if puts else []
         orders = await self._orders.puts(state) if phase == 1 else []
         await transactions.commit(
@@ -166,9 +174,9 @@ class DrillRepository:
             [*operations, *orders],
             actor,
             "drill-phase",
-            what,
+            details,
         )
-        return tuple(named)
+        return tuple(overrides_by_id)
 
     async def answers(self, drill: str) -> tuple[str, ...]:
         """Return what the agents did in the first phase. Raises GuardRefused if one injected no fault."""
@@ -181,12 +189,12 @@ class DrillRepository:
         lock, stop, entry = await asyncio.gather(
             self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill))
         )
-        state, held = read(entry, State), read(lock, DrillLock)
+        state, holder = read(entry, State), read(lock, DrillLock)
         if entry is None or state is None:
             raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
         if stop is not None:
             return describe_kill_switch(stop)
-        if lock is None or held is None or held.drill != drill:
+        if lock is None or holder is None or holder.drill != drill:
             return "its lock expired because it sent no heartbeat for too long"
         if state.abort:
             return state.abort
@@ -196,21 +204,23 @@ class DrillRepository:
         operations: list[Operation] = []
         compares = []
         now = self._manager.world.clock
-        if held.expires_at - now < RENEW_BELOW_S:
-            until = now + LASTS_S
-            operations = [_put(LOCK, replace(held, expires_at=until))]
+        if holder.expires_at - now < RENEW_BELOW_S:
+            expires_at = now + LASTS_S
+            operations = [_put(LOCK, replace(holder, expires_at=expires_at))]
             compares = [Compare(LOCK, lock.mod_revision)]
-            for item, override in overrides:
+            for override_entry, override in overrides:
                 if override is None:
                     continue
-                operations.append(Put(item.key, codec.encode(replace(override, expires_at=until))))
-                compares.append(Compare(item.key, item.mod_revision))
-            same, orders = await self._orders.renewals(state)
+                operations.append(
+                    Put(override_entry.key, codec.encode(replace(override, expires_at=expires_at)))
+                )
+                compares.append(Compare(override_entry.key, override_entry.mod_revision))
+            order_compares, orders = await self._orders.renewals(state)
             operations += orders
-            compares += same
-        after = replace(state, phase=phase, events=tuple(events), progress=dict(progress))
-        if after != state:
-            operations.append(_put(entry.key, after))
+            compares += order_compares
+        new_state = replace(state, phase=phase, events=tuple(events), progress=dict(progress))
+        if new_state != state:
+            operations.append(_put(entry.key, new_state))
             compares.append(Compare(entry.key, entry.mod_revision))
         if operations:
             try:
@@ -223,12 +233,12 @@ class DrillRepository:
         """Remove the drill's overrides and return their ids. This is idempotent."""
 
         async def remove() -> tuple[str, ...]:
-            found = [item for item, _ in await self._overrides(drill)]
+            entries = [entry for entry, _ in await self._overrides(drill)]
             orders = delete_orders(await self._orders.standing(drill))
-            if not found and not orders:
+            if not entries and not orders:
                 return ()
-            names = [item.key.removeprefix(keys.override("")) for item in found]
-            await self._remove(found, orders, actor, "drill-restore", {"drill": drill, "overrides": names})
+            names = [entry.key.removeprefix(keys.override("")) for entry in entries]
+            await self._remove(entries, orders, actor, "drill-restore", {"drill": drill, "overrides": names})
             return tuple(names)
 
         return await _retry_on_conflict(remove)
@@ -240,34 +250,38 @@ class DrillRepository:
             head, lock, entry = await asyncio.gather(
                 self._entry(HEAD), self._entry(LOCK), self._entry(state_key(drill))
             )
-            state, held = read(entry, State), read(lock, DrillLock)
+            state, holder = read(entry, State), read(lock, DrillLock)
             if entry is None or state is None:
                 raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
             if state.outcome:
                 raise ConfigError([f"{drill}: already has a report"])
             # The runner writes the report, but must not decide who is recorded as having authorized it.
-            let = {name: getattr(state, name) for name in ("owner", "reason", "approved_by", "overruled")}
-            value, after = chain(read(head, ReportChainHead) or ReportChainHead(), drill, {**report, **let})
+            authorization = {
+                name: getattr(state, name) for name in ("owner", "reason", "approved_by", "overruled")
+            }
+            value, new_head = chain(
+                read(head, ReportChainHead) or ReportChainHead(), drill, {**report, **authorization}
+            )
             operations: list[Put | Delete] = [
                 Put(report_key(drill), value),
-                _put(HEAD, after),
+                _put(HEAD, new_head),
                 _put(entry.key, replace(state, phase="over", outcome=outcome)),
             ]
-            if held is not None and held.drill == drill:
+            if holder is not None and holder.drill == drill:
                 operations.append(Delete(LOCK))
             compares = [Compare(HEAD, head.mod_revision if head else 0)]
             compares.append(Compare(entry.key, entry.mod_revision))
-            what = {"drill": drill, "outcome": outcome, "digest": after.digest}
+            details = {"drill": drill, "outcome": outcome, "digest": new_head.digest}
             await transactions.commit(
-                self._manager.store, self._manager.world, compares, operations, actor, "end-drill", what
+                self._manager.store, self._manager.world, compares, operations, actor, "end-drill", details
             )
 
         await _retry_on_conflict(write)
 
     async def abort(self, drill: str, actor: Actor) -> None:
         """Ask the runner to end the drill and undo its faults, which it does within about two seconds."""
-        why = f"aborted by {actor.name}" + (f": {actor.reason}" if actor.reason else "")
-        await self._mark(drill, actor, "abort-drill", lambda state: replace(state, abort=why))
+        reason = f"aborted by {actor.name}" + (f": {actor.reason}" if actor.reason else "")
+        await self._update_state(drill, actor, "abort-drill", lambda state: replace(state, abort=reason))
 
     async def approve(self, drill: str, actor: Actor) -> None:
         """Approve a waiting drill. Raises GuardRefused if the approver is the drill's owner."""
@@ -276,9 +290,13 @@ class DrillRepository:
             raise ConfigError([f"{drill}: is not waiting for approval"])
         if state.owner == actor.name:
             raise GuardRefused(f"{actor.name} started {drill}, so somebody else must approve it")
-        await self._mark(drill, actor, "approve-drill", lambda old: replace(old, approved_by=actor.name))
+        await self._update_state(
+            drill, actor, "approve-drill", lambda old: replace(old, approved_by=actor.name)
+        )
 
-    async def _mark(self, drill: str, actor: Actor, action: str, change: Callable[[State], State]) -> None:
+    async def _update_state(
+        self, drill: str, actor: Actor, action: str, change: Callable[[State], State]
+    ) -> None:
         async def write() -> None:
             entry = await self._entry(state_key(drill))
             state = read(entry, State)
@@ -288,7 +306,8 @@ class DrillRepository:
                 raise ConfigError([f"{drill}: has already ended"])
             compares = [Compare(entry.key, entry.mod_revision)]
             put = _put(entry.key, change(state))
-            store, world = self._manager.store, self._manager.world
+            store = self._manager.store
+            world = self._manager.world
             await transactions.commit(store, world, compares, [put], actor, action, {"drill": drill})
 
         await _retry_on_conflict(write)
@@ -297,11 +316,14 @@ class DrillRepository:
         """Engage the kill switch: remove all drill overrides and block new drills. Return the removed ids."""
 
         async def write() -> tuple[str, ...]:
-            found = [item for item, _ in await self._overrides(DRILL_PREFIX)]
-            names = tuple(item.key.removeprefix(keys.override("")) for item in found)
-            lever = Stop(owner=actor.name, reason=actor.reason, at=self._manager.world.clock)
-            more: list[Put | Delete] = [_put(STOP, lever), *delete_orders(await self._orders.standing())]
-            await self._remove(found, more, actor, "stop-drills", {"overrides": list(names)})
+            entries = [entry for entry, _ in await self._overrides(DRILL_PREFIX)]
+            names = tuple(entry.key.removeprefix(keys.override("")) for entry in entries)
+            kill_switch = Stop(owner=actor.name, reason=actor.reason, at=self._manager.world.clock)
+            operations: list[Put | Delete] = [
+                _put(STOP, kill_switch),
+                *delete_orders(await self._orders.standing()),
+            ]
+            await self._remove(entries, operations, actor, "stop-drills", {"overrides": list(names)})
             return names
 
         return await _retry_on_conflict(write)
@@ -310,34 +332,34 @@ class DrillRepository:
         """Remove expired drill overrides, or all of them while the kill switch key exists, and return their
         ids. Every manager can do this at any time.
         """
-        stop, found, orders = await asyncio.gather(
+        stop, overrides, orders = await asyncio.gather(
             self._entry(STOP), self._overrides(DRILL_PREFIX), self._orders.standing()
         )
         if orders:
-            await self._tidy_orders(orders)
+            await self._remove_orphaned_orders(orders)
         now = self._manager.world.clock
-        over = [
-            item
-            for item, each in found
-            if stop or each is None or (each.expires_at is not None and each.expires_at < now)
+        expired = [
+            entry
+            for entry, override in overrides
+            if stop or override is None or (override.expires_at is not None and override.expires_at < now)
         ]
-        if not over:
+        if not expired:
             return ()
-        names = tuple(item.key.removeprefix(keys.override("")) for item in over)
+        names = tuple(entry.key.removeprefix(keys.override("")) for entry in expired)
         actor = Actor(
             name=self._manager.name, reason=describe_kill_switch(stop) if stop else "the drill has no runner"
         )
-        await self._remove(over, [], actor, "end-drill-overrides", {"overrides": list(names)})
+        await self._remove(expired, [], actor, "end-drill-overrides", {"overrides": list(names)})
         return names
 
-    async def _tidy_orders(self, orders: Sequence[Entry]) -> None:
+    async def _remove_orphaned_orders(self, orders: Sequence[Entry]) -> None:
         """Delete the orders of drills that are not running. Agents have already ended those faults."""
         lock = read(await self._entry(LOCK), DrillLock)
-        runs = lock.drill if lock is not None and lock.expires_at > self._manager.world.clock else ""
-        left = [entry for entry in orders if not runs or f"/{runs}-" not in entry.key]
-        if left:
+        running_id = lock.drill if lock is not None and lock.expires_at > self._manager.world.clock else ""
+        orphaned = [entry for entry in orders if not running_id or f"/{running_id}-" not in entry.key]
+        if orphaned:
             await self._manager.store.commit(
-                [Compare(entry.key, entry.mod_revision) for entry in left], delete_orders(left)
+                [Compare(entry.key, entry.mod_revision) for entry in orphaned], delete_orders(orphaned)
             )
 
     async def allow(self, actor: Actor) -> None:
@@ -346,15 +368,16 @@ class DrillRepository:
         if entry is None:
             raise ConfigError(["drills aren't stopped"])
         compares = [Compare(STOP, entry.mod_revision)]
-        store, world = self._manager.store, self._manager.world
+        store = self._manager.store
+        world = self._manager.world
         await transactions.commit(store, world, compares, [Delete(STOP)], actor, "allow-drills", {})
 
     async def _running(self, drill: str) -> State:
         lock, entry = await asyncio.gather(self._entry(LOCK), self._entry(state_key(drill)))
-        state, held = read(entry, State), read(lock, DrillLock)
+        state, holder = read(entry, State), read(lock, DrillLock)
         if state is None:
             raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
-        if held is None or held.drill != drill or state.outcome:
+        if holder is None or holder.drill != drill or state.outcome:
             raise GuardRefused(f"{drill} is not running")
         return state
 
@@ -368,20 +391,25 @@ class DrillRepository:
 
     async def _remove(
         self,
-        found: Sequence[Entry],
-        more: Sequence[Put | Delete],
+        override_entries: Sequence[Entry],
+        extra_operations: Sequence[Put | Delete],
         actor: Actor,
         action: str,
-        what: Mapping[str, object],
+        details: Mapping[str, object],
     ) -> None:
         """Delete overrides. This cannot worsen a forecast, so it does not wait for the state to catch up."""
         counter = await self._entry(keys.OVERRIDES_REVISION)
         compares = [Compare(keys.OVERRIDES_REVISION, counter.mod_revision if counter else 0)]
         bump = Put(keys.OVERRIDES_REVISION, str((counter.mod_revision if counter else 0) + 1).encode())
-        operations: list[Put | Delete] = [*more, *(Delete(entry.key) for entry in found)]
-        operations += [bump] if found else []
-        store, world = self._manager.store, self._manager.world
-        await transactions.commit(store, world, compares, operations, actor, action, what)
+        operations: list[Put | Delete] = [
+            *extra_operations,
+            *(Delete(entry.key) for entry in override_entries),
+        ]
+        if override_entries:
+            operations.append(bump)
+        store = self._manager.store
+        world = self._manager.world
+        await transactions.commit(store, world, compares, operations, actor, action, details)
 
 
 async def _retry_on_conflict(write: Callable[[], Awaitable[T]]) -> T:

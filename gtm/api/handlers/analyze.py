@@ -68,25 +68,36 @@ class AnalyzeHandler:
 
     async def analyze(self, request: web.Request) -> web.Response:
         """Analyze the stored resources and optional manifests, including checks against cluster reports."""
-        body, manager = await read_body(request, Analyze), self._manager
-        found = await asyncio.to_thread(analysis_of, manager.world, body.text, connected=manager.connected)
-        return json_response(found)
+        body = await read_body(request, Analyze)
+        manager = self._manager
+        analysis = await asyncio.to_thread(analysis_of, manager.world, body.text, connected=manager.connected)
+        return json_response(analysis)
 
 
 def analysis_of(world: World, text: str | None, *, connected: bool = True) -> Analysis:
     """Analyze `world` with the manifests in `text` applied. Errors in `text` become findings too."""
     loaded = LoadedManifest([], [], {}) if text is None else load_text(text)
-    check_zone_sizes(each for each in loaded.documents if world.documents.get(each.key) != each)
-    wanted = with_changes_applied(world, loaded.documents)
-    documents = list(wanted.documents.values())
-    found = with_dead_ends_as_errors(findings_of(documents, world.created, told=loaded.findings))
-    found += reported_state.reported_findings(world, wanted, connected=connected)
-    found += routes_to_fewer_clusters(wanted)
+    check_zone_sizes(
+        document for document in loaded.documents if world.documents.get(document.key) != document
+    )
+    proposed = with_changes_applied(world, loaded.documents)
+    documents = list(proposed.documents.values())
+    findings = with_dead_ends_as_errors(findings_of(documents, world.created, told=loaded.findings))
+    findings += reported_state.reported_findings(world, proposed, connected=connected)
+    findings += routes_to_fewer_clusters(proposed)
     return Analysis(
         documents=sum(not is_implied(document) for document in documents),
         rules=describe_rules((*RULES, *reported_state.RULES, routes_to_fewer_clusters)),
         findings=[
-            FindingRow(rule_of(f), f.severity, f.document, f.path, f.message, f.hint, f.line)
-            for f in sort_by_severity(map(loaded.locate, found))
+            FindingRow(
+                rule_of(finding),
+                finding.severity,
+                finding.document,
+                finding.path,
+                finding.message,
+                finding.hint,
+                finding.line,
+            )
+            for finding in sort_by_severity(map(loaded.locate, findings))
         ],
     )

@@ -71,7 +71,8 @@ def take(world: World, now_s: float) -> Backup:
         if not is_implied(document)
     }
     records |= {
-        keys.override(name): msgspec.Raw(codec.encode(each)) for name, each in sorted(world.overrides.items())
+        keys.override(name): msgspec.Raw(codec.encode(override))
+        for name, override in sorted(world.overrides.items())
     }
     records |= {
         keys.trust(domain): msgspec.Raw(msgspec.json.encode(text))
@@ -88,14 +89,14 @@ def take(world: World, now_s: float) -> Backup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestorePlan:
-    """The changes that restore a backup. `absent` has the puts for missing overrides and bundles, and
-    `overrides` has those overrides.
-    """
+    """The changes that restore a backup."""
 
     prepared: PlannedChange
     deleted: Sequence[DocumentKey]
     absent: Sequence[Put]
+    """The puts for the overrides and trust bundles that the store lacks."""
     overrides: Sequence[Override]
+    """The overrides among those puts."""
     refused: Sequence[str]
 
     def shown(self) -> dict[str, object]:
@@ -110,7 +111,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
 
     Raises ConfigError with every unreadable record.
     """
-    documents, overrides, trust = _read(backup)
+    documents, overrides, trust = _decode_backup(backup)
     present = {key for key, document in world.documents.items() if not is_implied(document)}
     deleted = sorted(present - {document.key for document in documents})
     differing = [
@@ -119,17 +120,20 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         if world.documents.get(document.key) != document
         or transactions.is_missing_from_store(world, document.key)
     ]
-    then = after = world.evolve(documents=Map({document.key: document for document in documents}))
-    absent, added, refused = [], [], []
+    before_overrides = after = world.evolve(documents=Map({document.key: document for document in documents}))
+    absent = []
+    added = []
+    refused = []
     for name, override in overrides.items():
-        moved = _shift_override(override, world.clock - backup.plan_time - (now_s - backup.taken_at))
-        if name in world.overrides or (moved.expires_at is not None and moved.expires_at <= world.clock):
+        shifted = _shift_override(override, world.clock - backup.plan_time - (now_s - backup.taken_at))
+        if name in world.overrides or (shifted.expires_at is not None and shifted.expires_at <= world.clock):
             continue
-        refused += check_override(after, moved)
-        after = after.evolve(overrides=after.overrides.set(name, moved))
-        absent.append(Put(keys.override(name), codec.encode(moved)))
-        added.append(moved)
-    refused += check_wait(then, (), added) if added else []
+        refused += check_override(after, shifted)
+        after = after.evolve(overrides=after.overrides.set(name, shifted))
+        absent.append(Put(keys.override(name), codec.encode(shifted)))
+        added.append(shifted)
+    if added:
+        refused += check_wait(before_overrides, (), added)
     absent += [
         Put(keys.trust(domain), text.encode()) for domain, text in trust.items() if domain not in world.trust
     ]
@@ -140,39 +144,39 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
 
 def _shift_override(override: Override, by_s: float) -> Override:
     """Shift an override to another plan clock, so that it expires at the original time."""
-    ends = None if override.expires_at is None else override.expires_at + by_s
-    return replace(override, created_at=override.created_at + by_s, expires_at=ends)
+    expires_at = None if override.expires_at is None else override.expires_at + by_s
+    return replace(override, created_at=override.created_at + by_s, expires_at=expires_at)
 
 
-def _read(backup: Backup) -> tuple[list[Document], dict[str, Override], dict[str, str]]:
+def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override], dict[str, str]]:
     if backup.format != FORMAT:
         raise ConfigError([f"format: {backup.format} is not supported; this release reads format {FORMAT}"])
     documents: list[Document] = []
     overrides: dict[str, Override] = {}
     trust: dict[str, str] = {}
-    faults = []
+    errors = []
     for key, value in backup.records.items():
-        place = codec.parse_store_key(key)
+        parsed_key = codec.parse_store_key(key)
         try:
-            if place is None or place.slot not in (
+            if parsed_key is None or parsed_key.slot not in (
                 codec.KeyKind.DOCUMENT,
                 codec.KeyKind.OVERRIDE,
                 codec.KeyKind.TRUST,
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
-            if place.slot is codec.KeyKind.TRUST:
-                trust[place.names[0]] = msgspec.json.decode(value, type=str)
+            if parsed_key.slot is codec.KeyKind.TRUST:
+                trust[parsed_key.names[0]] = msgspec.json.decode(value, type=str)
                 continue
             record = codec.decode(key, bytes(value))
         except (RecordError, msgspec.DecodeError) as error:
-            faults.append(f"{error}; fix the record or remove it from the file")
+            errors.append(f"{error}; fix the record or remove it from the file")
             continue
         if isinstance(record, Override):
-            overrides[place.names[0]] = record
+            overrides[parsed_key.names[0]] = record
         elif isinstance(record, Document):
             documents.append(record)
-    if faults:
-        raise ConfigError(faults)
+    if errors:
+        raise ConfigError(errors)
     return documents, overrides, trust
 
 
@@ -228,31 +232,40 @@ class Restores:
         deletions last, and repeating it after a failure resumes it. Restoring overrides is an ordinary
         override change: it respects the lock and starts a waitPeriod.
         """
-        written, store = plan.prepared.documents, self._manager.store
+        written = plan.prepared.documents
+        store = self._manager.store
         lock = await transactions.require_unlocked(store, actor) if plan.overrides else []
-        bulk = transactions.guard_documents(world, written, plan.deleted, actor)
-        done: list[str] = []
+        is_bulk_deletion = transactions.guard_documents(world, written, plan.deleted, actor)
+        restored: list[str] = []
         revision = 0
         count = len(written) + len(plan.absent) + len(plan.deleted)
         for documents, absent, deleted in _transaction_batches(written, plan.absent, plan.deleted):
-            what = {"backup": backup.position, "others": [put.key for put in absent]}
+            details = {"backup": backup.position, "others": [put.key for put in absent]}
             overrides = [
-                each for put in absent if isinstance(each := codec.decode(put.key, put.value), Override)
+                record for put in absent if isinstance(record := codec.decode(put.key, put.value), Override)
             ]
-            also = _override_guards(world, overrides, lock) if overrides else ([], [])
+            guards = _override_guards(world, overrides, lock) if overrides else ([], [])
             try:
                 revision = await transactions.write_documents(
-                    store, world, documents, deleted, actor, "restore", absent=absent, also=also, what=what
+                    store,
+                    world,
+                    documents,
+                    deleted,
+                    actor,
+                    "restore",
+                    absent=absent,
+                    also=guards,
+                    what=details,
                 )
             except (StoreUnavailable, StaleWrite) as error:
-                raise _interrupted(error, len(done), count) from error
-            if also[1]:
+                raise _interrupted(error, len(restored), count) from error
+            if guards[1]:
                 world = world.evolve(revisions=world.revisions.set(keys.OVERRIDES_REVISION, revision))
-            done += [*(str(document.key) for document in documents), *(put.key for put in absent)]
-            done += [str(key) for key in deleted]
-        if bulk:
+            restored += [*(str(document.key) for document in documents), *(put.key for put in absent)]
+            restored += [str(key) for key in deleted]
+        if is_bulk_deletion:
             await transactions.accept_deletions(store, world, revision, actor, len(plan.deleted))
-        return done
+        return restored
 
 
 def _override_guards(
@@ -261,18 +274,19 @@ def _override_guards(
     """Return the extra compares and puts for a transaction that restores overrides."""
     compares, bump = transactions.overrides_guard(world)
     records = override_restore_records(world, overrides)
-    return [*compares, *lock], [
-        bump,
-        *(Put(keys.cleared(name), codec.encode(r)) for name, r in records.items()),
-    ]
+    puts = [Put(keys.cleared(name), codec.encode(record)) for name, record in records.items()]
+    return [*compares, *lock], [bump, *puts]
 
 
-def _interrupted(error: StoreUnavailable | StaleWrite, done: int, count: int) -> GtmError:
+def _interrupted(error: StoreUnavailable | StaleWrite, restored_count: int, total_count: int) -> GtmError:
     """Return an error that also says how far the restore got."""
-    text = f"{done} of {count} records are restored, {count - done} aren't; repeat the restore to continue"
+    text = (
+        f"{restored_count} of {total_count} records are restored, {total_count - restored_count} aren't; "
+        "repeat the restore to continue"
+    )
     if isinstance(error, StaleWrite):
-        kind = GuardRefused if done else _ConflictBeforeWriting
-        return kind(f"{text}\none of them was changed concurrently")
+        error_type = GuardRefused if restored_count else _ConflictBeforeWriting
+        return error_type(f"{text}\none of them was changed concurrently")
     return StoreUnavailable(f"{text}: {error}")
 
 
@@ -283,17 +297,18 @@ def _transaction_batches(
     written: Sequence[Document], absent: Sequence[Put], deleted: Sequence[DocumentKey]
 ) -> Iterator[tuple[list[Document], list[Put], list[DocumentKey]]]:
     """Split the changes into batches of one transaction each."""
-    part: list[_Change] = []
-    size = 0
-    for each in (*written, *absent, *deleted):
-        more = _size(each)
-        if part and (len(part) == BATCH_CHANGES or size + more > BATCH_BYTES):
-            yield _sorted(part)
-            part, size = [], 0
-        part.append(each)
-        size += more
-    if part:
-        yield _sorted(part)
+    batch: list[_Change] = []
+    batch_bytes = 0
+    for change in (*written, *absent, *deleted):
+        change_bytes = _size(change)
+        if batch and (len(batch) == BATCH_CHANGES or batch_bytes + change_bytes > BATCH_BYTES):
+            yield _split_by_type(batch)
+            batch = []
+            batch_bytes = 0
+        batch.append(change)
+        batch_bytes += change_bytes
+    if batch:
+        yield _split_by_type(batch)
 
 
 def _size(change: _Change) -> int:
@@ -302,9 +317,9 @@ def _size(change: _Change) -> int:
     return len(codec.encode(change)) if isinstance(change, Document) else 0
 
 
-def _sorted(part: Sequence[_Change]) -> tuple[list[Document], list[Put], list[DocumentKey]]:
+def _split_by_type(batch: Sequence[_Change]) -> tuple[list[Document], list[Put], list[DocumentKey]]:
     return (
-        [each for each in part if isinstance(each, Document)],
-        [each for each in part if isinstance(each, Put)],
-        [each for each in part if isinstance(each, DocumentKey)],
+        [change for change in batch if isinstance(change, Document)],
+        [change for change in batch if isinstance(change, Put)],
+        [change for change in batch if isinstance(change, DocumentKey)],
     )

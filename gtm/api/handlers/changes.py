@@ -131,11 +131,11 @@ class ChangeHandlers:
         world = self._manager.world
         await require_if_match(request, partial(documents_response, request, world))
         prepared = await asyncio.to_thread(prepare_text, world, body.text)
-        owned = check_file_owned(self._manager, prepared.documents, (), dry_run=body.dry_run)
+        file_errors = check_file_owned(self._manager, prepared.documents, (), dry_run=body.dry_run)
         result: dict[str, object] = {
             **prepared.shown(),
             **prepared.shown_diff(dry_run=body.dry_run),
-            "refused": [*owned, *prepared.refused],
+            "refused": [*file_errors, *prepared.refused],
             "written": [],
         }
         if actor is not None:
@@ -159,7 +159,9 @@ class ChangeHandlers:
         )
         if is_bulk:
             await until_visible(
-                self._manager, world, next(each.key for each in documents if str(each.key) == written[0])
+                self._manager,
+                world,
+                next(document.key for document in documents if str(document.key) == written[0]),
             )
         return written
 
@@ -174,16 +176,16 @@ class ChangeHandlers:
         targets = [DocumentKey(kinds[kind.lower()], *names) for kind, *names in body.documents]
         world = self._manager.world
         await require_if_match(request, partial(documents_response, request, world))
-        owned = check_file_owned(self._manager, (), targets, dry_run=body.dry_run)
+        file_errors = check_file_owned(self._manager, (), targets, dry_run=body.dry_run)
         warnings: list[str] = []
         with contained("deletion_warnings_failed"):  # a resource that breaks the gateways must stay deletable
             warnings = await asyncio.to_thread(deletion_warnings, world, set(targets))
         findings = {"findings": warnings} if warnings else {}
         if actor is None:
-            there = transactions.deletable(world, targets)
-            would = [f"removed {key}" for key in there]
-            refused = [*owned, *check_not_emptying(world, (), there)]
-            return json_response({"deleted": [], "changes": would, "refused": refused, **findings})
+            deletable = transactions.deletable(world, targets)
+            changes = [f"removed {key}" for key in deletable]
+            refused = [*file_errors, *check_not_emptying(world, (), deletable)]
+            return json_response({"deleted": [], "changes": changes, "refused": refused, **findings})
         require(request, *role_for_documents(targets))
         deleted = await transactions.delete_documents(self._manager.store, world, targets, actor)
         if len(deleted) > BATCH_OPERATIONS:
@@ -196,7 +198,7 @@ class ChangeHandlers:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         world = self._manager.world
         body.cluster = _canonical_subject(body.cluster)
-        await asyncio.to_thread(_check, body, world)
+        await asyncio.to_thread(_validate_override, body, world)
         override = Override(
             cluster=body.cluster,
             action=body.action,
@@ -221,15 +223,16 @@ class ChangeHandlers:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         if not (body.ids or body.cluster):
             raise ConfigError(["overrides: give ids or a cluster"])
-        world, subject = self._manager.world, _canonical_subject(body.cluster)
+        world = self._manager.world
+        subject = _canonical_subject(body.cluster)
         ids = body.ids or [
             override_id
             for override_id, override in sorted(world.overrides.items())
             if override.cluster == subject and body.action in (None, override.action)
         ]
         if not ids:
-            what = f"{body.action.value} " if body.action else ""
-            raise NotFound([f"{subject}: no {what}override is set; see `gtm override list`"])
+            action_text = f"{body.action.value} " if body.action else ""
+            raise NotFound([f"{subject}: no {action_text}override is set; see `gtm override list`"])
         if actor is None:
             return await dry_run_overrides(self._manager, transactions.removable(world, ids), ())
         return json_response(
@@ -281,7 +284,8 @@ def _check_address(body: NewOverride, world: World) -> None:
         raise ConfigError([f"action: an address can only be drained; {body.action} needs a cluster"])
     if body.step not in (DEFAULT_STEP, 1):
         raise ConfigError(["step: an address is drained at once; to move traffic in steps, lower its weight"])
-    fleet, known = view_fleet(world), set[str]()
+    fleet = view_fleet(world)
+    known = set[str]()
     for key, document in world.global_services().items():
         if document.spec.targets and body.service in ("", str(key)):
             known |= drainable_addresses(service_inputs_of(world, fleet, {}, key, document).destinations)
@@ -291,29 +295,30 @@ def _check_address(body: NewOverride, world: World) -> None:
         raise NotFound([f"{body.cluster}: no target{scope} has this address; {hint}"])
 
 
-def _check(body: NewOverride, world: World) -> None:
+def _validate_override(body: NewOverride, world: World) -> None:
     """Raise NotFound or ConfigError with every problem in a new override."""
     if not body.dry_run:
         require_reason(body.reason)
-    clusters, services = world.cluster_names(), {str(key) for key in world.global_services()}
+    clusters = world.cluster_names()
+    services = {str(key) for key in world.global_services()}
     if body.cluster not in clusters and not names_address(body.cluster):
         raise NotFound([f"{body.cluster}: there is no such cluster (known: {', '.join(clusters)})"])
     if body.service and body.service not in services:
         raise NotFound([f"{body.service}: there is no such service; see `gtm services`"])
     if names_address(body.cluster):
         _check_address(body, world)
-    faults = []
+    errors = []
     if (body.action is Action.WEIGHT) != (body.weight is not None):
-        faults.append("weight: is required with action weight, and not allowed with other actions")
+        errors.append("weight: is required with action weight, and not allowed with other actions")
     if body.side is not None and body.action is not Action.FORCE_DOWN:
-        faults.append("side: is allowed only with action force-down")
+        errors.append("side: is allowed only with action force-down")
     if body.weight is not None and not 0 <= body.weight <= transactions.HIGHEST_WEIGHT:
-        faults.append(f"weight: {body.weight} is not in 0..{transactions.HIGHEST_WEIGHT}")
+        errors.append(f"weight: {body.weight} is not in 0..{transactions.HIGHEST_WEIGHT}")
     if body.for_s is not None and not 0 < body.for_s < math.inf:
-        faults.append(f"for_s: {body.for_s:g} is not a positive number of seconds")
-    faults += check_ramp(body.step, body.every_s)
-    if faults:
-        raise ConfigError(faults)
+        errors.append(f"for_s: {body.for_s:g} is not a positive number of seconds")
+    errors += check_ramp(body.step, body.every_s)
+    if errors:
+        raise ConfigError(errors)
 
 
 def check_ramp(step: float, every_s: float) -> Iterator[str]:
@@ -338,6 +343,8 @@ async def dry_run_overrides(
 
 
 def _check_and_forecast(
-    world: World, ended: Sequence[str], added: Sequence[Override]
+    world: World, removed_ids: Sequence[str], new_overrides: Sequence[Override]
 ) -> tuple[list[str], Outlook]:
-    return check_switch(world, ended, added), forecast(world, with_override_changes(world, ended, added))
+    return check_switch(world, removed_ids, new_overrides), forecast(
+        world, with_override_changes(world, removed_ids, new_overrides)
+    )

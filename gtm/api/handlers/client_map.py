@@ -41,7 +41,7 @@ class ClientMapReads:
         if client_map is None or client_map.spec.maxmind is None:
             return json_response(ClientLocation())
         try:
-            place = await asyncio.to_thread(read_place, Path(client_map.spec.maxmind), client)
+            location = await asyncio.to_thread(read_place, Path(client_map.spec.maxmind), client)
         except ConfigError as error:
             return failure(503, "unavailable", list(error.faults))
-        return json_response(ClientLocation(*place))
+        return json_response(ClientLocation(*location))

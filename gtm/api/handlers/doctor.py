@@ -41,10 +41,10 @@ class Doctor:
             connected=manager.connected,
             is_awaited=lambda: request.transport is not None,
         )
-        found = await asyncio.to_thread(find_risks, fleet)
+        risks = await asyncio.to_thread(find_risks, fleet)
         checked = [rule.__name__ for rule in RULES if rule.__name__ != "bundles" or self._federator]
         if resource_file_of(manager):
-            found = [risk for risk in found if risk.rule not in _FLEET_RULES]
+            risks = [risk for risk in risks if risk.rule not in _FLEET_RULES]
             checked = [rule for rule in checked if rule not in _FLEET_RULES]
         return json_response(
             {
@@ -52,7 +52,7 @@ class Doctor:
                 "position": str(fleet.world.position),
                 "etcd_database": fleet.database,
                 "checked": checked,
-                "risks": found,
+                "risks": risks,
             }
         )
 

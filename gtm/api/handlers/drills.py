@@ -76,15 +76,15 @@ class DrillReads:
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
-        self._book = DrillRepository(manager)
+        self._repository = DrillRepository(manager)
         self._index: history.DrillIndex | None = None
 
     async def overview(self, request: web.Request) -> web.Response:
         """List the running and past drills, and show whether drills are stopped."""
         self._index = self._index or history.DrillIndex(self._manager.store)
-        found = await self._index.overview(self._manager.world.clock)
-        rows, status, headers = page(request, found["drills"], lambda row: str(row["id"]))
-        return json_response({**found, "drills": rows}, status, headers)
+        overview = await self._index.overview(self._manager.world.clock)
+        rows, status, headers = page(request, overview["drills"], lambda row: str(row["id"]))
+        return json_response({**overview, "drills": rows}, status, headers)
 
     async def one(self, request: web.Request) -> web.Response:
         """Show one drill, with its report once it has ended."""
@@ -93,27 +93,31 @@ class DrillReads:
     async def forecast(self, request: web.Request) -> web.Response:
         """Forecast a drill and run its safety checks. Nothing is changed."""
         body = await read_body(request, Wanted)
-        read = _read(body, self._manager.world)
-        judged = await self._book.judge(read.spec, lab=body.lab)
-        store, now = self._manager.store, self._manager.world.clock
-        final = await start_blockers(store, now, forced=True)
-        refusals = [*(final or await start_blockers(store, now)), *judged.refusals]
-        told = {"refusals": refusals, "final": final, "left_out": read.left_out}
-        return json_response({**msgspec.to_builtins(judged), **told})
+        scenario = _scenario_of(body, self._manager.world)
+        assessment = await self._repository.judge(scenario.spec, lab=body.lab)
+        store = self._manager.store
+        now = self._manager.world.clock
+        unforceable = await start_blockers(store, now, forced=True)
+        refusals = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
+        fields = {"refusals": refusals, "final": unforceable, "left_out": scenario.left_out}
+        return json_response({**msgspec.to_builtins(assessment), **fields})
 
 
 class DrillChanges:
     """The drill handlers that need the operator role."""
 
     def __init__(self, manager: Manager, local: LocalDrills) -> None:
-        self._manager, self._local = manager, local
-        self._book = DrillRepository(manager)
+        self._manager = manager
+        self._local_drills = local
+        self._repository = DrillRepository(manager)
 
     async def begin(self, request: web.Request) -> web.Response:
         """Acquire the lock for a drill. The caller runs the drill and sends heartbeats."""
         body = await read_body(request, Wanted)
-        spec, actor = self._wanted(request, body)
-        state = await self._book.begin(spec, actor, approval=body.approval, plan=body.plan, lab=body.lab)
+        spec, actor = self._spec_and_actor(request, body)
+        state = await self._repository.begin(
+            spec, actor, approval=body.approval, plan=body.plan, lab=body.lab
+        )
         return json_response(state)
 
     async def start(self, request: web.Request) -> web.Response:
@@ -121,75 +125,80 @@ class DrillChanges:
         faults that need a lab are not supported.
         """
         body = await read_body(request, Wanted)
-        spec, actor = self._wanted(request, body)
+        spec, actor = self._spec_and_actor(request, body)
         if body.approval:
             raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
-        return json_response(await self._local.start(spec, actor, body.plan))
+        return json_response(await self._local_drills.start(spec, actor, body.plan))
 
-    def _wanted(self, request: web.Request, body: Wanted) -> tuple[DrillPlanSpec, Actor]:
+    def _spec_and_actor(self, request: web.Request, body: Wanted) -> tuple[DrillPlanSpec, Actor]:
         actor = actor_of(request, body.reason, forced=body.force)
         require_reason(body.reason, "a drill")
-        return _read(body, self._manager.world).spec, actor
+        return _scenario_of(body, self._manager.world).spec, actor
 
     async def phase(self, request: web.Request) -> web.Response:
         """Enter a phase: repeat the safety checks and set its overrides. In the first phase, agents also
         inject their faults, and the response says what they did.
         """
-        body, drill = await read_body(request, Entering), request.match_info["id"]
+        body = await read_body(request, Entering)
+        drill = request.match_info["id"]
         actor = actor_of(request, body.reason, forced=body.force)
-        overrides = await self._book.enter(drill, body.number, actor)
-        done = await self._book.answers(drill) if body.number == 1 else ()
-        return json_response({"overrides": overrides, "done": done})
+        overrides = await self._repository.enter(drill, body.number, actor)
+        agent_actions = await self._repository.answers(drill) if body.number == 1 else ()
+        return json_response({"overrides": overrides, "done": agent_actions})
 
     async def beat(self, request: web.Request) -> web.Response:
         """Send a drill heartbeat. If the drill must end, `end` says why."""
         body = await read_body(request, Beat)
         actor_of(request, "")
-        why = await self._book.beat(request.match_info["id"], body.phase, body.events, body.progress)
-        return json_response({"end": why})
+        end_reason = await self._repository.beat(
+            request.match_info["id"], body.phase, body.events, body.progress
+        )
+        return json_response({"end": end_reason})
 
     async def restore(self, request: web.Request) -> web.Response:
         """Remove the drill's overrides."""
         body = await read_body(request, Why)
-        removed = await self._book.restore(request.match_info["id"], actor_of(request, body.reason))
+        removed = await self._repository.restore(request.match_info["id"], actor_of(request, body.reason))
         return json_response({"removed": removed})
 
     async def report(self, request: web.Request) -> web.Response:
         """Store the drill's report and end the drill."""
         body = await read_body(request, Ending)
-        await self._book.finish(request.match_info["id"], body.outcome, body.report, actor_of(request, ""))
+        await self._repository.finish(
+            request.match_info["id"], body.outcome, body.report, actor_of(request, "")
+        )
         return json_response({"kept": True})
 
     async def abort(self, request: web.Request) -> web.Response:
         """Abort the drill."""
         body = await read_body(request, Why)
-        await self._book.abort(request.match_info["id"], actor_of(request, body.reason))
+        await self._repository.abort(request.match_info["id"], actor_of(request, body.reason))
         return json_response({"aborting": True})
 
     async def approve(self, request: web.Request) -> web.Response:
         """Approve a drill that another person started."""
         body = await read_body(request, Why)
-        await self._book.approve(request.match_info["id"], actor_of(request, body.reason))
+        await self._repository.approve(request.match_info["id"], actor_of(request, body.reason))
         return json_response({"approved": True})
 
     async def stop(self, request: web.Request) -> web.Response:
         """Engage the kill switch: end all drills and block new ones."""
         body = await read_body(request, Why)
-        return json_response({"removed": await self._book.stop(actor_of(request, body.reason))})
+        return json_response({"removed": await self._repository.stop(actor_of(request, body.reason))})
 
     async def allow(self, request: web.Request) -> web.Response:
         """Release the kill switch, so that drills can run again."""
         body = await read_body(request, Why)
-        await self._book.allow(actor_of(request, body.reason))
+        await self._repository.allow(actor_of(request, body.reason))
         return json_response({"allowed": True})
 
 
-def _read(body: Wanted, world: World) -> ParsedScenario:
+def _scenario_of(body: Wanted, world: World) -> ParsedScenario:
     if bool(body.text) == bool(body.plan):
         raise ConfigError(["give a scenario's text, or the name of a DrillPlan"])
     if body.text:
         return read_scenario(body.text)
-    found = world.documents.get(DocumentKey("DrillPlan", "", body.plan))
-    if not isinstance(found, DrillPlan):
+    document = world.documents.get(DocumentKey("DrillPlan", "", body.plan))
+    if not isinstance(document, DrillPlan):
         raise NotFound([f"{body.plan}: there is no such DrillPlan; see `gtm get drillplan`"])
-    return ParsedScenario(spec=found.spec)
+    return ParsedScenario(spec=document.spec)

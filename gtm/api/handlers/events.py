@@ -32,57 +32,63 @@ class Events:
 
     def __init__(self, manager: Manager, journal: DecisionBuffer) -> None:
         self._manager = manager
-        self._journal = journal
+        self._decisions = journal
 
     async def decisions(self, request: web.Request) -> web.Response:
         """List this process's decision log, newest first."""
         subject = request.query.get("subject", "")
         kind = query_choice(request, "kind", Kind)
-        found = [
+        entries = [
             entry
-            for entry in self._journal.latest()
+            for entry in self._decisions.latest()
             if (not subject or subject == entry.subject or subject in {**entry.before, **entry.after})
             and (not kind or kind == entry.kind)
         ]
-        return json_response(*page(request, found, lambda entry: entry.id))
+        return json_response(*page(request, entries, lambda entry: entry.id))
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Stream server-sent events: the state (unnamed), `decision`, `health`, `intent` and `reset`."""
-        journal, told = self._journal, self._journal.last
+        decisions = self._decisions
+        last_sent = self._decisions.last
         last_id = request.headers.get("Last-Event-ID", "")
         if len(last_id) > 100:
             raise ConfigError(["Last-Event-ID: is not a valid event id"])
-        known = journal.number_of(last_id) if last_id else told
+        resume_after = decisions.number_of(last_id) if last_id else last_sent
         response = web.StreamResponse(headers=_HEADERS)
         await response.prepare(request)
         if request.method == "HEAD":
             return response
         changed = asyncio.Event()
-        ends = self._manager.subscribe(lambda _cycle: changed.set()), journal.wake(changed)
-        until = time.monotonic() + LONGEST_STREAM_S
-        state, told_at = b"", 0.0
+        unsubscribers = self._manager.subscribe(lambda _cycle: changed.set()), decisions.wake(changed)
+        deadline = time.monotonic() + LONGEST_STREAM_S
+        state = b""
+        last_write_at = 0.0
         try:
-            if known is None:
+            if resume_after is None:
                 await _write(response, b"event: reset\ndata: {}\n\n")
-            told = told if known is None else known
-            while time.monotonic() < until:
+            else:
+                last_sent = resume_after
+            while time.monotonic() < deadline:
                 changed.clear()
-                entries = journal.after(told)
-                told = journal.last
-                lines = [b"event: reset\ndata: {}\n\n"] if entries is None else map(_line, entries)
-                before, state = state, b"data: " + msgspec.json.encode(self._state()) + b"\n\n"
+                entries = decisions.after(last_sent)
+                last_sent = decisions.last
+                lines = [b"event: reset\ndata: {}\n\n"] if entries is None else map(_encode_event, entries)
+                previous_state = state
+                state = b"data: " + msgspec.json.encode(self._state()) + b"\n\n"
                 now = time.monotonic()
-                news = [*lines, state] if state != before or now - told_at >= AT_LEAST_EVERY_S else [*lines]
-                if news:
-                    await _write(response, b"".join(news))
-                    told_at = now
+                messages = list(lines)
+                if state != previous_state or now - last_write_at >= AT_LEAST_EVERY_S:
+                    messages.append(state)
+                if messages:
+                    await _write(response, b"".join(messages))
+                    last_write_at = now
                 await wait_for_event(changed, AT_LEAST_EVERY_S)
         except (ConnectionError, TimeoutError):
             if request.transport:
                 request.transport.abort()
         finally:
-            for end in ends:
-                end()
+            for unsubscribe in unsubscribers:
+                unsubscribe()
         return response
 
     def _state(self) -> dict[str, object]:
@@ -96,7 +102,7 @@ class Events:
         }
 
 
-def _line(entry: Entry) -> bytes:
+def _encode_event(entry: Entry) -> bytes:
     name = "decision" if entry.kind == "shares" else entry.kind
     return f"event: {name}\nid: {entry.id}\n".encode() + b"data: " + msgspec.json.encode(entry) + b"\n\n"
 

@@ -41,38 +41,42 @@ class FederationReads:
 
     async def federations(self, _request: web.Request) -> web.Response:
         """List the trust domains and the status of their bundles."""
-        return json_response([each.row() for each in self._federator.standings()] if self._federator else [])
+        return json_response(
+            [status.row() for status in self._federator.standings()] if self._federator else []
+        )
 
     async def bundle(self, request: web.Request) -> web.Response:
         """Show a trust domain's bundle document, as text."""
         domain = request.match_info["trust_domain"]
-        found = self._federator.bundle(domain) if self._federator else None
-        if found is None:
+        bundle = self._federator.bundle(domain) if self._federator else None
+        if bundle is None:
             raise NotFound(
                 [(f"{domain}: no bundle is known for this trust domain; see `gtm federation show`")]
             )
-        return json_response({"trust_domain": domain, "bundle": found})
+        return json_response({"trust_domain": domain, "bundle": bundle})
 
 
 class FederationChanges:
     """The handler that refreshes a bundle. It needs the operator role."""
 
     def __init__(self, manager: Manager, federator: Federator | None) -> None:
-        self._manager, self._federator = manager, federator
+        self._manager = manager
+        self._federator = federator
 
     async def refresh(self, request: web.Request) -> web.Response:
         """Fetch a trust bundle now."""
-        actor, name = actor_of(request, ""), request.match_info["name"]
+        actor = actor_of(request, "")
+        name = request.match_info["name"]
         if self._federator is None or not any(
-            each.federation == name for each in self._federator.standings()
+            status.federation == name for status in self._federator.standings()
         ):
             raise NotFound([f"{name}: there is no such Federation in effect; see `gtm federation show`"])
-        what = {"federation": name}
-        await transactions.record(self._manager.store, self._manager.world, actor, "refresh-bundle", what)
+        details = {"federation": name}
+        await transactions.record(self._manager.store, self._manager.world, actor, "refresh-bundle", details)
         try:
-            standing = await self._federator.refresh(name)
+            status = await self._federator.refresh(name)
         except FetchFailed as error:
             raise UpstreamError(str(error)) from error
-        if standing is None:
+        if status is None:
             raise NotFound([f"{name}: was deleted during the refresh"])
-        return json_response(standing.row())
+        return json_response(status.row())

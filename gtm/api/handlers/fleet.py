@@ -75,13 +75,15 @@ class FleetHandlers:
     def __init__(self, manager: Manager, history: ShareHistory) -> None:
         self._manager = manager
         self._history = history
-        self._adding = ThreadPoolExecutor(1, "status")
+        self._status_thread = ThreadPoolExecutor(1, "status")
 
     async def status(self, _request: web.Request) -> web.Response:
         """Show an overview of the fleet. `alarms` is empty if no alert is active."""
         database = await self._database()
-        manager, world, plan = self._manager, self._manager.world, self._manager.plan
-        found = {
+        manager = self._manager
+        world = self._manager.world
+        plan = self._manager.plan
+        status = {
             "name": manager.name,
             "version": __version__,
             "position": str(world.position),
@@ -103,10 +105,10 @@ class FleetHandlers:
             "next_change_at": plan.next_change_at,
         }
         if file := resource_file_of(manager):
-            found["standalone"] = {"file": file.path, "state_dir": file.state_dir}
-        incidents = await tracker_of(manager).update_in_thread(database, self._adding)
-        found |= {"alarms": [alert_text(incident) for incident in incidents], "incidents": incidents}
-        return json_response({**found, "clusters": await self._cluster_rows(world, plan)})
+            status["standalone"] = {"file": file.path, "state_dir": file.state_dir}
+        incidents = await tracker_of(manager).update_in_thread(database, self._status_thread)
+        status |= {"alarms": [alert_text(incident) for incident in incidents], "incidents": incidents}
+        return json_response({**status, "clusters": await self._cluster_rows(world, plan)})
 
     async def _database(self) -> Database | None:
         """`--break-glass` has no monitor, so it measures on request."""
@@ -121,7 +123,7 @@ class FleetHandlers:
     async def _cluster_rows(self, world: World, plan: RoutingPlan) -> list[fleet.View]:
         """Sum all reports on a dedicated thread, which delays no assignment and waits for no forecast."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._adding, fleet.cluster_views, world, plan)
+        return await loop.run_in_executor(self._status_thread, fleet.cluster_views, world, plan)
 
     async def clusters(self, _request: web.Request) -> web.Response:
         """List the clusters."""
@@ -133,8 +135,9 @@ class FleetHandlers:
 
     async def services(self, request: web.Request) -> web.Response:
         """List the services, with one row for each traffic source."""
-        find, kind = request.query.get("find", ""), _kind_of(request.query.get("from", ""))
-        rows = await asyncio.to_thread(fleet.service_views, self._manager.plan, find, kind)
+        search = request.query.get("find", "")
+        kind = _kind_of(request.query.get("from", ""))
+        rows = await asyncio.to_thread(fleet.service_views, self._manager.plan, search, kind)
         return json_response(*page(request, rows, lambda row: f"{row['service']} {row['source']}"))
 
     async def shares(self, request: web.Request) -> web.Response:
@@ -150,7 +153,9 @@ class FleetHandlers:
 
     async def flows(self, request: web.Request) -> web.Response:
         """List the traffic flows from each source to each cluster, for all services or for one."""
-        world, plan, service = self._manager.world, self._manager.plan, request.query.get("service", "")
+        world = self._manager.world
+        plan = self._manager.plan
+        service = request.query.get("service", "")
         if service and service not in plan.services:
             raise NotFound([f"service: {service[:300]}: there is no such service; see `gtm services`"])
         return json_response(await asyncio.to_thread(flows, world, plan, service))
@@ -166,39 +171,46 @@ class FleetHandlers:
 
     async def explain(self, request: web.Request) -> web.Response:
         """Explain a service's traffic split."""
-        world, plan, key = self._manager.world, self._manager.plan, _service_of(request)
+        world = self._manager.world
+        plan = self._manager.plan
+        key = _service_of(request)
         source = _source_of(request.query.get("from"), _planned(plan, key))
         lines = await asyncio.to_thread(explain.explain_service, world, plan, key, source)
         deviations = local_answer_alerts(self._manager, str(key))
         return json_response(
             [
                 *lines,
-                *(explain.ExplanationLine(step="local", subject=str(key), text=each) for each in deviations),
+                *(
+                    explain.ExplanationLine(step="local", subject=str(key), text=alert)
+                    for alert in deviations
+                ),
             ]
         )
 
     async def history(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured shares over the last hour."""
-        plan, key = self._manager.plan, _service_of(request)
+        plan = self._manager.plan
+        key = _service_of(request)
         source = _source_of(request.query.get("from"), _planned(plan, key))
         return json_response(self._history.of(str(key), str(source or "")))
 
     async def whatif(self, request: web.Request) -> web.StreamResponse:
         """Forecast the effect of a failure or a change in demand. Nothing is changed."""
-        asked = await read_body(request, WhatIf)
-        world, plan = self._manager.world, self._manager.plan
-        _check(asked, world.cluster_names())
-        lost = scenarios.failure_combinations(world.cluster_names(), each=asked.each, pairs=asked.pairs)
-        demand = _demand_of(asked.demand, plan)
-        if asked.at is not None:
-            expected = await expected_demand(self._manager, asked.at)
+        body = await read_body(request, WhatIf)
+        world = self._manager.world
+        plan = self._manager.plan
+        _validate_whatif(body, world.cluster_names())
+        lost = scenarios.failure_combinations(world.cluster_names(), each=body.each, pairs=body.pairs)
+        demand = _demand_of(body.demand, plan)
+        if body.at is not None:
+            expected = await expected_demand(self._manager, body.at)
             demand = {
                 name: {**expected.get(name, {}), **demand.get(name, {})} for name in {*expected, *demand}
             }
         connected = self._manager.connected
         if lost:
-            return await _forecast_each(request, world, lost, demand, asked.within_s, connected=connected)
-        return json_response(await asyncio.to_thread(_forecast, world, asked, demand, connected=connected))
+            return await _forecast_each(request, world, lost, demand, body.within_s, connected=connected)
+        return json_response(await asyncio.to_thread(_forecast, world, body, demand, connected=connected))
 
     async def documents(self, request: web.Request) -> web.Response:
         """List the stored resources, optionally filtered by kind, namespace and name."""
@@ -215,11 +227,11 @@ class FleetHandlers:
 
 async def documents_response(request: web.Request, world: World) -> web.Response:
     """Return the resources in `world` that the request's query selects."""
-    asked = {part: request.query.get(part, "") for part in ("namespace", "name")}
-    asked["kind"] = query_choice(request, "kind", KINDS)
+    filters = {field: request.query.get(field, "") for field in ("namespace", "name")}
+    filters["kind"] = query_choice(request, "kind", KINDS)
     implied = query_choice(request, "implied", ("true", "false")) == "true"
-    found = await asyncio.to_thread(partial(fleet.document_views, world, **asked, implied=implied))
-    return json_response(*page(request, found, _document_name))
+    documents = await asyncio.to_thread(partial(fleet.document_views, world, **filters, implied=implied))
+    return json_response(*page(request, documents, _document_name))
 
 
 def _document_name(document: fleet.View) -> str:
@@ -232,22 +244,22 @@ def _service_of(request: web.Request) -> ServiceKey:
 
 
 def _planned(plan: RoutingPlan, key: ServiceKey) -> ServicePlan:
-    found = plan.services.get(str(key))
-    if found is None:
+    service_plan = plan.services.get(str(key))
+    if service_plan is None:
         raise NotFound([f"{key}: there is no such service; see `gtm services`"])
-    return found
+    return service_plan
 
 
-def _source_of(text: str | None, planned: ServicePlan) -> Source | None:
+def _source_of(text: str | None, service_plan: ServicePlan) -> Source | None:
     """Parse `clients:eu`, `cluster:eu` or a bare name, which means a cluster or else a client locality."""
     if not text:
         return None
-    known = {str(route.source): route.source for route in planned.routes}
+    known = {str(route.source): route.source for route in service_plan.routes}
     spellings = [text] if ":" in text else [f"{kind.value}:{text}" for kind in BARE]
-    found = next((known[each] for each in spellings if each in known), None)
-    if found is None:
+    source = next((known[spelling] for spelling in spellings if spelling in known), None)
+    if source is None:
         raise NotFound([f"from: {text}: there is no such source (known: {', '.join(known)})"])
-    return found
+    return source
 
 
 def _kind_of(text: str) -> SourceKind | None:
@@ -257,12 +269,12 @@ def _kind_of(text: str) -> SourceKind | None:
         raise ConfigError([f"from: {text[:100]} is neither clients nor cluster"]) from None
 
 
-def _demand_of(wanted: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> scenarios.Wanted:
+def _demand_of(requested: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> scenarios.Wanted:
     """Validate the demand by service and source, and expand bare names. All errors are raised together."""
-    faults: list[str] = []
+    errors: list[str] = []
     missing: list[str] = []
-    found: dict[str, dict[str, float]] = {}
-    for service, rates in wanted.items():
+    demand: dict[str, dict[str, float]] = {}
+    for service, rates in requested.items():
         planned = plan.services.get(service)
         if planned is None:
             missing.append(f"demand: {service}: there is no such service; see `gtm services`")
@@ -271,48 +283,50 @@ def _demand_of(wanted: Mapping[str, Mapping[str, float]], plan: RoutingPlan) -> 
             try:
                 source = _source_of(text, planned)
             except NotFound as error:
-                missing += [fault.replace("from: ", f"demand: {service}: ", 1) for fault in error.faults]
+                missing += [message.replace("from: ", f"demand: {service}: ", 1) for message in error.faults]
                 continue
             if not 0 <= rate <= MAX_WHATIF_RATE:  # also rejects NaN
-                faults.append(
+                errors.append(
                     f"demand: {service}: {text}: {rate:g} isn't a rate from 0 to {MAX_WHATIF_RATE:g}"
                 )
-            found.setdefault(service, {})[str(source)] = rate
-    if faults:
-        raise ConfigError([*missing, *faults])
+            demand.setdefault(service, {})[str(source)] = rate
+    if errors:
+        raise ConfigError([*missing, *errors])
     if missing:
         raise NotFound(missing)
-    return found
+    return demand
 
 
-def _check(asked: WhatIf, known: Sequence[str]) -> None:
+def _validate_whatif(body: WhatIf, clusters: Sequence[str]) -> None:
     """Raise NotFound for unknown clusters, and ConfigError for an invalid combination of options."""
-    named = [*asked.without, *asked.drain, *(name for link in asked.cut for name in link)]
-    unknown = [name for name in dict.fromkeys(named) if name not in known]
+    named = [*body.without, *body.drain, *(name for link in body.cut for name in link)]
+    unknown = [name for name in dict.fromkeys(named) if name not in clusters]
     if unknown:
-        raise NotFound([f"{name}: there is no such cluster (known: {', '.join(known)})" for name in unknown])
-    if not (asked.each or asked.pairs or named or asked.demand or asked.at is not None):
+        raise NotFound(
+            [f"{name}: there is no such cluster (known: {', '.join(clusters)})" for name in unknown]
+        )
+    if not (body.each or body.pairs or named or body.demand or body.at is not None):
         raise ConfigError(["whatif: set at least one of without, drain, cut, demand, at, each and pairs"])
-    if (asked.each or asked.pairs) and named:
+    if (body.each or body.pairs) and named:
         raise ConfigError(["whatif: each and pairs cannot be combined with without, drain or cut"])
-    if not 0 < asked.within_s <= LONGEST_S:
-        raise ConfigError([f"within_s: {asked.within_s:g} isn't a time up to {LONGEST_S:g} seconds"])
-    loops = [one for one, other in asked.cut if one == other]
+    if not 0 < body.within_s <= LONGEST_S:
+        raise ConfigError([f"within_s: {body.within_s:g} isn't a time up to {LONGEST_S:g} seconds"])
+    loops = [first for first, second in body.cut if first == second]
     if loops:
         raise ConfigError([f"cut: {name} has no link to itself" for name in loops])
 
 
-def _forecast(world: World, asked: WhatIf, demand: scenarios.Wanted, *, connected: bool) -> fleet.View:
+def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, connected: bool) -> fleet.View:
     after = scenarios.with_demand(world, demand) if demand else world
-    if asked.cut:
-        after = scenarios.without_links(after, asked.cut)
-    for name in asked.drain:
+    if body.cut:
+        after = scenarios.without_links(after, body.cut)
+    for name in body.drain:
         after = scenarios.with_drain(after, name)
     planned = replan(None, world)
-    loss = after_loss(after, replan(planned.memory, after), asked.without, connected=connected)
-    found = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
+    loss = after_loss(after, replan(planned.memory, after), body.without, connected=connected)
+    outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     result: fleet.View = fleet.plain(
-        msgspec.structs.replace(found, undetected=loss.undetected or msgspec.UNSET)
+        msgspec.structs.replace(outlook, undetected=loss.undetected or msgspec.UNSET)
     )
     return result
 
@@ -331,19 +345,19 @@ async def _forecast_each(
     This takes minutes in a large fleet, so it stops when the client disconnects or after `within_s`.
     `X-Total-Count` gives the number of losses requested.
     """
-    until = time.monotonic() + within_s
+    deadline = time.monotonic() + within_s
     if demand:
         world = await asyncio.to_thread(scenarios.with_demand, world, demand)
     planned = await asyncio.to_thread(replan, None, world)
-    now = await asyncio.to_thread(forecast_baseline, world, planned.plan)
-    carries = load_by_cluster(now)
-    lost = sorted(lost, key=lambda names: (len(names), -sum(carries.get(name, 0.0) for name in names)))
+    baseline = await asyncio.to_thread(forecast_baseline, world, planned.plan)
+    loads = load_by_cluster(baseline)
+    lost = sorted(lost, key=lambda names: (len(names), -sum(loads.get(name, 0.0) for name in names)))
 
     def loss_of(names: Sequence[str]) -> bytes:
         after = after_loss(world, planned, names, connected=connected)
-        found = forecast_from_baseline(now, after.world, after.plan)
-        found = msgspec.structs.replace(found, undetected=after.undetected or msgspec.UNSET)
-        loss = Loss(**{name: getattr(found, name) for name in Loss.__struct_fields__})
+        outlook = forecast_from_baseline(baseline, after.world, after.plan)
+        outlook = msgspec.structs.replace(outlook, undetected=after.undetected or msgspec.UNSET)
+        loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(names)) + b":" + msgspec.json.encode(loss)
 
     headers = {"Content-Type": "application/json; charset=utf-8", "X-Total-Count": str(len(lost))}
@@ -351,7 +365,7 @@ async def _forecast_each(
     await response.prepare(request)
     with suppress(ConnectionError):  # the client stopped waiting
         for number, names in enumerate(lost):
-            if number and time.monotonic() > until:
+            if number and time.monotonic() > deadline:
                 break
             line = await asyncio.to_thread(loss_of, names)
             await response.write((b",\n" if number else b"{") + line)

@@ -45,8 +45,11 @@ class ForecastHandlers:
 
     async def forecast(self, request: web.Request) -> web.Response:
         """Forecast a service's demand and overloads for `for_s` seconds: a day by default, 7 days at most."""
-        service, forecaster = self._service(request), require_forecaster(self._manager)
-        world, plan, for_s = self._manager.world, self._manager.plan, _duration(request, "86400")
+        service = self._service(request)
+        forecaster = require_forecaster(self._manager)
+        world = self._manager.world
+        plan = self._manager.plan
+        for_s = _duration(request, "86400")
         if for_s > MAX_HORIZON_S:
             raise ConfigError(["for_s: forecasts reach at most 7 days ahead"])
         await forecaster.copy_seeds(service)
@@ -56,14 +59,16 @@ class ForecastHandlers:
             if TOTAL not in sources:
                 fix = "Wait for load reports from the agents, or import history with `gtm seed-demand`"
                 raise NotFound([f"{service}: no demand is known for the last 7 days. {fix}"])
-            (room,) = headrooms(world, plan, {service})
-            return forecast_demand(room, sources.pop(TOTAL), sources, forecaster.clock(), for_s)
+            (headroom,) = headrooms(world, plan, {service})
+            return forecast_demand(headroom, sources.pop(TOTAL), sources, forecaster.clock(), for_s)
 
         return json_response(await asyncio.to_thread(work))
 
     async def drain(self, request: web.Request) -> web.Response:
         """Forecast whether the other clusters can carry the demand while `cluster` is drained for `for_s`."""
-        forecaster, world, plan = require_forecaster(self._manager), self._manager.world, self._manager.plan
+        forecaster = require_forecaster(self._manager)
+        world = self._manager.world
+        plan = self._manager.plan
         cluster, service = request.query.get("cluster", ""), request.query.get("service", "")
         for_s = min(_duration(request, ""), MAX_HORIZON_S)
         if cluster not in world.cluster_names():
@@ -73,24 +78,31 @@ class ForecastHandlers:
         await forecaster.copy_seeds(service)
 
         def work() -> DrainAdvice:
-            names = {name for name, each in plan.services.items() if cluster in each.clusters}
-            rooms = headrooms(world, plan, names & {service} if service else names)
-            return _drain_advice(forecaster, sorted(rooms, key=lambda room: -room.demand), cluster, for_s)
+            names = {name for name, service_plan in plan.services.items() if cluster in service_plan.clusters}
+            service_headrooms = headrooms(world, plan, names & {service} if service else names)
+            return _drain_advice(
+                forecaster, sorted(service_headrooms, key=lambda headroom: -headroom.demand), cluster, for_s
+            )
 
         return json_response(await asyncio.to_thread(work))
 
     async def seed(self, request: web.Request) -> web.Response:
         """Import the history of a service's demand for all managers. It replaces an earlier import."""
         actor = actor_of(request, "")
-        service, seed = self._service(request), await read_body(request, Seed)
+        service = self._service(request)
+        seed = await read_body(request, Seed)
         forecaster = require_forecaster(self._manager)
-        now, series, key = step_at(forecaster.clock()), seed.series(), keys.demand_seed(service)
+        now = step_at(forecaster.clock())
+        series = seed.series()
+        key = keys.demand_seed(service)
         if seed.rates and not now - HISTORY_STEPS < series.last <= now + 1:
             raise ConfigError([f"start: the rates must end within the last {HISTORY_DAYS} days"])
         change = Put(key, msgspec.json.encode(seed)) if seed.rates else Delete(key)
         result = SeedResult(service, sum(rate is not None for rate in seed.rates))
-        what = msgspec.structs.asdict(result)
-        await transactions.commit(self._manager.store, self._manager.world, [], [change], actor, "seed", what)
+        details = msgspec.structs.asdict(result)
+        await transactions.commit(
+            self._manager.store, self._manager.world, [], [change], actor, "seed", details
+        )
         await forecaster.copy_seeds(service)
         return json_response(result)
 
@@ -112,13 +124,17 @@ def _duration(request: web.Request, default: str) -> float:
 
 
 def _drain_advice(
-    forecaster: DemandForecaster, rooms: list[Headroom], cluster: str, for_s: float
+    forecaster: DemandForecaster, service_headrooms: list[Headroom], cluster: str, for_s: float
 ) -> DrainAdvice:
-    now_s, deadline = forecaster.clock(), time.thread_time() + _DRAIN_ADVICE_S
-    steps, warnings = steps_between(now_s, now_s + for_s), []
-    for room in rooms:
-        if room.limits is None or time.thread_time() > deadline:
+    now_s = forecaster.clock()
+    deadline = time.thread_time() + _DRAIN_ADVICE_S
+    steps = steps_between(now_s, now_s + for_s)
+    warnings = []
+    for headroom in service_headrooms:
+        if headroom.limits is None or time.thread_time() > deadline:
             continue
-        if history := forecaster.history(room.service).get(TOTAL):
-            warnings.append(drain_warning(room, predict(history, steps), cluster, now_s))
-    return DrainAdvice(now_s + for_s, len(warnings), len(rooms) - len(warnings), [*filter(None, warnings)])
+        if history := forecaster.history(headroom.service).get(TOTAL):
+            warnings.append(drain_warning(headroom, predict(history, steps), cluster, now_s))
+    return DrainAdvice(
+        now_s + for_s, len(warnings), len(service_headrooms) - len(warnings), [*filter(None, warnings)]
+    )

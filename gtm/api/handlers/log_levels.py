@@ -26,7 +26,7 @@ from gtm.store import keys
 from gtm.store.protocol import Put
 from gtm.store.ranges import read_entry
 
-_ANSWERED_WITHIN_S = 13.0
+_REPLY_TIMEOUT_S = 13.0
 """Longer than an agent waits for an Envoy. Two such waits fit into the client's timeout."""
 _POLL_S = 0.2
 
@@ -53,14 +53,18 @@ class LogLevelHandlers:
     async def override(self, request: web.Request) -> web.Response:
         """Set a gateway's log levels for a limited time. This replaces an earlier override."""
         body = await read_body(request, NewLogLevels)
-        actor, (cluster, name) = actor_of(request, body.reason), self._gateway(request)
+        actor = actor_of(request, body.reason)
+        cluster, name = self._gateway(request)
         if not body.levels:
             raise ConfigError(["levels: is empty; name a logger, or use DELETE to restore the levels"])
         replicas = (await self._query(cluster, name)).replicas
         known = sorted({logger for replica in replicas.values() for logger in replica.levels})
         if unknown := sorted(body.levels.keys() - {ALL_LOGGERS, *known}):
             raise ConfigError(
-                [f"{name} has no logger {sanitize_input(one)}; {suggest_name(one, known)}" for one in unknown]
+                [
+                    f"{name} has no logger {sanitize_input(logger)}; {suggest_name(logger, known)}"
+                    for logger in unknown
+                ]
             )
         override = LogOverride(levels=body.levels, for_s=body.for_s, until_s=time.time() + body.for_s)
         details = {"levels": body.levels, "for_s": body.for_s}
@@ -74,7 +78,8 @@ class LogLevelHandlers:
         return await self._write(*self._gateway(request), b"", actor, "reset-log-level", {})
 
     def _gateway(self, request: web.Request) -> tuple[str, str]:
-        cluster, name = request.match_info["cluster"], request.match_info["name"]
+        cluster = request.match_info["cluster"]
+        name = request.match_info["name"]
         if name not in self._manager.world.gateways.get(cluster, {}):
             shown = sanitize_input(f"{cluster}/{name}")
             raise NotFound([f"{shown}: there is no such gateway; see `gtm xds status`"])
@@ -89,26 +94,31 @@ class LogLevelHandlers:
         action: str,
         details: dict[str, object],
     ) -> web.Response:
-        manager, put = self._manager, Put(keys.log_override(cluster, name), value)
-        what = {"gateway": f"{cluster}/{name}", **details}
-        done = await transactions.commit(manager.store, manager.world, [], [put], actor, action, what)
-        return json_response(await self._response(cluster, name, done.revision))
+        manager = self._manager
+        put = Put(keys.log_override(cluster, name), value)
+        audit_details = {"gateway": f"{cluster}/{name}", **details}
+        committed = await transactions.commit(
+            manager.store, manager.world, [], [put], actor, action, audit_details
+        )
+        return json_response(await self._response(cluster, name, committed.revision))
 
     async def _query(self, cluster: str, name: str) -> GatewayLogLevels:
-        done = await self._manager.store.commit([], [Put(keys.log_query(cluster, name), b"")])
-        return await self._response(cluster, name, done.revision)
+        committed = await self._manager.store.commit([], [Put(keys.log_query(cluster, name), b"")])
+        return await self._response(cluster, name, committed.revision)
 
     async def _response(self, cluster: str, name: str, revision: int) -> GatewayLogLevels:
         """Wait for the agent's response. Raises UpstreamError unless some replica reported its levels."""
-        until = time.monotonic() + _ANSWERED_WITHIN_S
+        deadline = time.monotonic() + _REPLY_TIMEOUT_S
         while (report := await self._report(cluster, name)) is None or report.revision < revision:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise UpstreamError(
                     f"{cluster}: its agent did not respond; check that it runs, and upgrade it if it is "
                     "older than the managers"
                 )
             await asyncio.sleep(_POLL_S)
-        errors = [f"{node_id}: {each.error}" for node_id, each in report.replicas.items() if each.error]
+        errors = [
+            f"{node_id}: {replica.error}" for node_id, replica in report.replicas.items() if replica.error
+        ]
         if len(errors) == len(report.replicas):
             raise UpstreamError(errors[0] if errors else f"{name}: no Envoy is connected to the agent")
         return report

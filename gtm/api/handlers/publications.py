@@ -2,7 +2,7 @@
 """The HTTP handlers for DNS publications: their status, dry runs, and publishing on demand.
 
 `gtm.dns.publish` does the writing. Followers can publish as well as the leader, because updates are
-conditional. A forced removal of held names is audited before it is made.
+conditional. A forced removal of names that are pending deletion is audited before it is made.
 """
 
 from collections.abc import Sequence
@@ -88,22 +88,24 @@ class PublicationChanges:
     """The handler that publishes on demand."""
 
     def __init__(self, manager: Manager, publisher: Publisher | None) -> None:
-        self._manager, self._publisher = manager, publisher
+        self._manager = manager
+        self._publisher = publisher
 
     async def publish(self, request: web.Request) -> web.Response:
         """Publish now. With `dry_run`, only report the changes."""
-        body, name = await read_body(request, PublishOnce), request.match_info["name"]
+        body = await read_body(request, PublishOnce)
+        name = request.match_info["name"]
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         if self._publisher is None:
             raise NotFound([f"{self._manager.name} publishes nothing; ask a manager"])
-        once = self._publisher.once(name)
-        if once is None:
+        publish_once = self._publisher.once(name)
+        if publish_once is None:
             raise NotFound([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
         if actor is not None and body.force:
-            what = {"publication": name}
-            await transactions.record(self._manager.store, self._manager.world, actor, "publish", what)
+            details = {"publication": name}
+            await transactions.record(self._manager.store, self._manager.world, actor, "publish", details)
         try:
-            result = await once(dry_run=body.dry_run, force=body.force)
+            result = await publish_once(dry_run=body.dry_run, force=body.force)
         except ConfigError:
             raise
         except GtmError as error:

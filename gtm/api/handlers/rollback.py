@@ -29,7 +29,8 @@ from gtm.store.bulk.stored_format import Previous
 from gtm.store.protocol import Entry
 from gtm.store.ranges import read_entry, read_values
 
-_CATCH_UP_S, BULK_CATCH_UP_S = 5.0, 120.0
+_CATCH_UP_S = 5.0
+BULK_CATCH_UP_S = 120.0
 
 
 class Rollback(DryRunRequest):
@@ -44,15 +45,20 @@ class _Record(msgspec.Struct):
 
     sequence: int = 0
     who: str = ""
+    """The caller's name."""
     proof: str = ""
+    """The authentication method."""
     why: str = ""
+    """The reason that the caller gave."""
     action: str = ""
     forced: bool = False
     wall_time_s: float = 0.0
     documents: list[str] = []
     deleted: list[str] = []
     before: str = ""
+    """The previous values of the resources, as `audit_log.pack` encodes them."""
     bulk: str = ""
+    """The ID of the bulk change, or empty for a single transaction."""
 
 
 _COMMON_FIELDS = frozenset(_Record.__struct_fields__) | {"previous", "plan_time"}
@@ -60,11 +66,12 @@ _COMMON_FIELDS = frozenset(_Record.__struct_fields__) | {"previous", "plan_time"
 
 @dataclass(slots=True)
 class RollbackPlan:
-    """The writes that undo a change. `since` names the resources that were changed again later."""
+    """The writes that undo a change."""
 
     documents: list[Document] = field(default_factory=list)
     deleted: list[DocumentKey] = field(default_factory=list)
     since: list[str] = field(default_factory=list)
+    """The resources that were changed again after the audit record."""
 
 
 class AuditLog:
@@ -75,7 +82,8 @@ class AuditLog:
 
     async def audit(self, request: web.Request) -> web.Response:
         """List the audit log, newest first."""
-        store, after = self._manager.store, request.query.get("after", "")
+        store = self._manager.store
+        after = request.query.get("after", "")
         limit = page_limit(request)
         first, last = await asyncio.gather(audit_store.first_sequence(store), audit_store.read_head(store))
         end = last.sequence + 1
@@ -85,9 +93,11 @@ class AuditLog:
                 raise unknown_row(after)
         listed = await audit_store.keys_before(store, end, limit or end, first)
         records = [entry for entry in listed if audit_log.sequence_of(entry.key)]
-        kept = await staging.undoable_ids(store)
+        undoable_ids = await staging.undoable_ids(store)
         rows = [
-            _row(entry, kept) async for _, chunk in read_values(store, records) for entry in reversed(chunk)
+            _row(entry, undoable_ids)
+            async for _, chunk in read_values(store, records)
+            for entry in reversed(chunk)
         ]
         oldest = audit_log.sequence_of(records[0].key) if records else 0
         total = last.sequence - first + 1 if first else 0
@@ -95,7 +105,7 @@ class AuditLog:
 
 
 def _row(entry: Entry, undoable_bulk: Collection[str]) -> dict[str, object]:
-    record = _read(entry)
+    record = _decode_record(entry)
     return {
         "record": record.sequence,
         "at": record.wall_time_s,
@@ -120,39 +130,48 @@ class Rollbacks:
         """Roll back a change of resources. With `dry_run`, only report the changes."""
         body = await read_body(request, Rollback)
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
-        manager, entry = self._manager, await self._entry(body.record)
-        world, undoing = await self._undoing(entry)
-        prepared = await asyncio.to_thread(prepare, world, undoing.documents, undoing.deleted)
-        owned = check_file_owned(manager, undoing.documents, undoing.deleted, dry_run=body.dry_run)
-        refused = [*owned, *_changed_since_errors(body.record, undoing.since), *prepared.refused]
-        result = {**prepared.shown(), "refused": refused, "changed_since": undoing.since, "written": []}
+        manager = self._manager
+        entry = await self._entry(body.record)
+        world, rollback_plan = await self._plan_rollback(entry)
+        prepared = await asyncio.to_thread(prepare, world, rollback_plan.documents, rollback_plan.deleted)
+        file_errors = check_file_owned(
+            manager, rollback_plan.documents, rollback_plan.deleted, dry_run=body.dry_run
+        )
+        refused = [*file_errors, *_changed_since_errors(body.record, rollback_plan.since), *prepared.refused]
+        result = {**prepared.shown(), "refused": refused, "changed_since": rollback_plan.since, "written": []}
         result |= prepared.shown_diff(dry_run=body.dry_run)
         if actor is not None:
-            require(request, *role_for_documents([*(d.key for d in undoing.documents), *undoing.deleted]))
+            require(
+                request,
+                *role_for_documents(
+                    [*(document.key for document in rollback_plan.documents), *rollback_plan.deleted]
+                ),
+            )
             transactions.raise_unless_forced(refused, actor)
             result["written"] = await transactions.change_documents(
                 manager.store,
                 world,
-                undoing.documents,
-                undoing.deleted,
+                rollback_plan.documents,
+                rollback_plan.deleted,
                 actor,
                 "rollback",
                 what={"undoes": body.record},
             )
         return json_response(result)
 
-    async def _undoing(self, entry: Entry) -> tuple[World, RollbackPlan]:
-        manager, record = self._manager, _read(entry)
+    async def _plan_rollback(self, entry: Entry) -> tuple[World, RollbackPlan]:
+        manager = self._manager
+        record = _decode_record(entry)
         if not record.bulk:
             await wait_until_caught_up(manager, entry.mod_revision)
             world = manager.world
             return world, await asyncio.to_thread(undo, world, entry)
         try:
-            previous, end = await staging.read_undo(manager.store, record.bulk)
-            await wait_until_caught_up(manager, end, BULK_CATCH_UP_S)
+            previous, end_revision = await staging.read_undo(manager.store, record.bulk)
+            await wait_until_caught_up(manager, end_revision, BULK_CATCH_UP_S)
             world = manager.world
             return world, await asyncio.to_thread(
-                _undo_bulk, world, previous, range(entry.mod_revision, end + 1)
+                _undo_bulk, world, previous, range(entry.mod_revision, end_revision + 1)
             )
         except (ValueError, RecordError) as error:
             raise ConfigError(
@@ -173,12 +192,12 @@ class Rollbacks:
         raise NotFound([f"record {number}: is not in the audit log; see `gtm rollback`"])
 
 
-def _changed_since_errors(record: int, since: Sequence[str]) -> list[str]:
-    if not since:
+def _changed_since_errors(record: int, changed_since: Sequence[str]) -> list[str]:
+    if not changed_since:
         return []
     return [
         (
-            f"changed again since record {record}: {', '.join(since)}: roll back the later changes "
+            f"changed again since record {record}: {', '.join(changed_since)}: roll back the later changes "
             "first, or they will be lost"
         )
     ]
@@ -186,47 +205,65 @@ def _changed_since_errors(record: int, since: Sequence[str]) -> list[str]:
 
 def undo(world: World, entry: Entry) -> RollbackPlan:
     """Return the writes that undo an audit record. Raises ConfigError if it cannot be undone."""
-    record = _read(entry)
+    record = _decode_record(entry)
     if not record.before:
-        what = "changed no resources" if not record.documents else "has no previous values recorded"
-        raise ConfigError([f"record {record.sequence}: {record.action} {what}, so it can't be undone"])
+        problem = "changed no resources" if not record.documents else "has no previous values recorded"
+        raise ConfigError([f"record {record.sequence}: {record.action} {problem}, so it can't be undone"])
     try:
         before = audit_log.unpack(record.before)
-        found = RollbackPlan()
+        rollback_plan = RollbackPlan()
         for key, value in before.items():
-            _undo_one(world, key, value, (entry.mod_revision,), found, gone=key in record.deleted)
+            _undo_key(
+                world, key, value, (entry.mod_revision,), rollback_plan, was_deleted=key in record.deleted
+            )
     except (ValueError, RecordError) as error:
         raise ConfigError(
             [f"record {record.sequence}: {error}; apply the earlier manifests instead"]
         ) from error
-    return found
+    return rollback_plan
 
 
 def _undo_bulk(world: World, previous: Sequence[Previous], revisions: range) -> RollbackPlan:
-    found = RollbackPlan()
-    for each in previous:
-        _undo_one(world, each.key, each.value, revisions, found, gone=each.deleted)
-    return found
+    rollback_plan = RollbackPlan()
+    for previous_value in previous:
+        _undo_key(
+            world,
+            previous_value.key,
+            previous_value.value,
+            revisions,
+            rollback_plan,
+            was_deleted=previous_value.deleted,
+        )
+    return rollback_plan
 
 
-def _undo_one(
-    world: World, key: str, value: bytes | None, at: Collection[int], found: RollbackPlan, *, gone: bool
+def _undo_key(
+    world: World,
+    key: str,
+    value: bytes | None,
+    revisions: Collection[int],
+    rollback_plan: RollbackPlan,
+    *,
+    was_deleted: bool,
 ) -> None:
-    """`at` are the revisions that the change wrote. A resource with another revision was changed since."""
-    place = codec.parse_store_key(key)
-    if place is None or place.slot is not codec.KeyKind.DOCUMENT:
+    """The change wrote `revisions`. A resource with another revision was changed since."""
+    parsed_key = codec.parse_store_key(key)
+    if parsed_key is None or parsed_key.slot is not codec.KeyKind.DOCUMENT:
         raise ValueError(f"{key}: is not a resource key")
-    name = DocumentKey(*place.names)
-    now = world.revisions.get(key, 0)
-    if now not in ((0,) if gone else at):
-        found.since.append(str(name))
+    document_key = DocumentKey(*parsed_key.names)
+    current_revision = world.revisions.get(key, 0)
+    expected_revisions = (0,) if was_deleted else revisions
+    if current_revision not in expected_revisions:
+        rollback_plan.since.append(str(document_key))
     if value is not None:
         document = codec.decode(key, value)
         assert isinstance(document, Document)  # every key below config/ is a resource
-        if world.documents.get(name) != document or transactions.is_missing_from_store(world, name):
-            found.documents.append(document)
-    elif now:
-        found.deleted.append(name)
+        if world.documents.get(document_key) != document or transactions.is_missing_from_store(
+            world, document_key
+        ):
+            rollback_plan.documents.append(document)
+    elif current_revision:
+        rollback_plan.deleted.append(document_key)
 
 
 async def wait_until_caught_up(manager: Manager, revision: int, within_s: float = _CATCH_UP_S) -> None:
@@ -241,13 +278,13 @@ async def wait_until_caught_up(manager: Manager, revision: int, within_s: float 
 def _details(entry: Entry) -> dict[str, object]:
     """Return the action-specific fields of a record, such as its drill or its overrides."""
     try:
-        whole = msgspec.json.decode(entry.value, type=dict[str, object])
+        fields = msgspec.json.decode(entry.value, type=dict[str, object])
     except msgspec.DecodeError:
         return {}
-    return {name: value for name, value in whole.items() if name not in _COMMON_FIELDS}
+    return {name: value for name, value in fields.items() if name not in _COMMON_FIELDS}
 
 
-def _read(entry: Entry) -> _Record:
+def _decode_record(entry: Entry) -> _Record:
     try:
         return msgspec.json.decode(entry.value, type=_Record)
     except msgspec.DecodeError:

@@ -85,9 +85,9 @@ class RolloutHandlers:
         actor = actor_of(request, body.reason, forced=body.force)
         if bool(body.wave) != bool(body.step):
             raise ConfigError(["wave: give both wave and step, or neither"])
-        at = (body.wave, body.step) if body.step else None
+        wave_and_step = (body.wave, body.step) if body.step else None
         return json_response(
-            await self._repository(request).promote(actor, body.run_id, full=body.full, at=at)
+            await self._repository(request).promote(actor, body.run_id, full=body.full, at=wave_and_step)
         )
 
     async def abort(self, request: web.Request) -> web.Response:

@@ -23,7 +23,7 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put
 
-_OFF = (Action.DRAIN, Action.FORCE_DOWN)
+_OFF_ACTIONS = (Action.DRAIN, Action.FORCE_DOWN)
 
 
 class Switch(DryRunRequest):
@@ -56,35 +56,37 @@ class Switches:
         """Switch clusters on and off in one transaction. With `dry_run`, only forecast the effect."""
         body = await read_body(request, Switch)
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
-        world, store = self._manager.world, self._manager.store
-        _check(body, world)
-        ended = [
+        world = self._manager.world
+        store = self._manager.store
+        _validate_switch(body, world)
+        removed_ids = [
             name
             for name, override in sorted(world.overrides.items())
-            if override.cluster in body.on and override.action in _OFF
+            if override.cluster in body.on and override.action in _OFF_ACTIONS
         ]
         owner = caller_of(request).name
         drains = [_drain(cluster, body, owner, world.clock) for cluster in body.off]
         if actor is None:
-            return await dry_run_overrides(self._manager, ended, drains)
-        refusals = await asyncio.to_thread(check_switch, world, ended, drains)
+            return await dry_run_overrides(self._manager, removed_ids, drains)
+        refusals = await asyncio.to_thread(check_switch, world, removed_ids, drains)
         transactions.raise_unless_forced(refusals, actor)
-        added = {f"{Action.DRAIN.value}-{each.cluster}-{uuid.uuid4().hex[:8]}": each for each in drains}
-        if added or ended:
+        added = {f"{Action.DRAIN.value}-{drain.cluster}-{uuid.uuid4().hex[:8]}": drain for drain in drains}
+        if added or removed_ids:
             compares, bump = transactions.overrides_guard(world)
             compares += await transactions.require_unlocked(store, actor)
-            operations = transactions.removals(world, ended)
-            operations += [Put(keys.override(name), codec.encode(each)) for name, each in added.items()]
-            what = {"overrides": [*added], "removed": ended, "overruled": refusals}
-            await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", what)
-        return json_response({"set": [*added], "removed": ended})
+            operations = transactions.removals(world, removed_ids)
+            operations += [Put(keys.override(name), codec.encode(drain)) for name, drain in added.items()]
+            details = {"overrides": [*added], "removed": removed_ids, "overruled": refusals}
+            await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", details)
+        return json_response({"set": [*added], "removed": removed_ids})
 
     async def lock(self, request: web.Request) -> web.Response:
         """Lock overrides against changes. Running drills can still remove their own."""
         body = await read_body(request, Lock)
         actor = actor_of(request, body.reason)
         require_reason(body.reason)
-        store, text = self._manager.store, f"by {actor.name}: {body.reason}"
+        store = self._manager.store
+        text = f"by {actor.name}: {body.reason}"
         await transactions.require_unlocked(store, actor)
         put = Put(keys.OVERRIDES_LOCK, text.encode())
         await transactions.commit(store, self._manager.world, [Compare(put.key, 0)], [put], actor, "lock", {})
@@ -115,17 +117,18 @@ def _drain(cluster: str, body: Switch, owner: str, now: float) -> Override:
     )
 
 
-def _check(body: Switch, world: World) -> None:
+def _validate_switch(body: Switch, world: World) -> None:
     if not body.dry_run:
         require_reason(body.reason)
-    named, known = [*body.on, *body.off], world.cluster_names()
+    named = [*body.on, *body.off]
+    known = world.cluster_names()
     missing = [name for name in named if name not in known]
     if missing:
-        there = ", ".join(known)
-        raise NotFound([f"{name}: there is no such cluster (known: {there})" for name in missing])
-    faults = []
+        known_text = ", ".join(known)
+        raise NotFound([f"{name}: there is no such cluster (known: {known_text})" for name in missing])
+    errors = []
     if not named or len(set(named)) != len(named):
-        faults.append("on, off: name at least one cluster, and each once")
-    faults += check_ramp(body.step, body.every_s)
-    if faults:
-        raise ConfigError(faults)
+        errors.append("on, off: name at least one cluster, and each once")
+    errors += check_ramp(body.step, body.every_s)
+    if errors:
+        raise ConfigError(errors)

@@ -25,7 +25,8 @@ from gtm.model.errors import ConfigError
 
 EVERY_S = 2.0
 SHORTEST_RANGE_S = 60
-COSTLY_S, LONGEST_REST_S = 0.25, 5.0
+COSTLY_S = 0.25
+LONGEST_REST_S = 5.0
 """After a costly update, requests reuse its result for a while, so that many viewers cannot slow planning."""
 _QUERIES = "gtm_dns_queries_total"
 Result = TypeVar("Result")
@@ -35,10 +36,13 @@ class TrafficReads:
     """Handlers that every authenticated caller can use, and the sampling behind them."""
 
     def __init__(self, manager: Manager, registry: CollectorRegistry) -> None:
-        self._manager, self._registry = manager, registry
-        self._traffic, self._checks, self._dns = TrafficTable(), CheckTable(), DnsRateTable()
+        self._manager = manager
+        self._registry = registry
+        self._traffic = TrafficTable()
+        self._checks = CheckTable()
+        self._dns = DnsRateTable()
         self._thread = ThreadPoolExecutor(1, "traffic")
-        self._seen: tuple[object, object, bool] = (None, None, False)
+        self._last_inputs: tuple[object, object, bool] = (None, None, False)
         self._rest_until = 0.0
 
     async def run(self, _application: web.Application) -> AsyncIterator[None]:
@@ -54,11 +58,12 @@ class TrafficReads:
 
     async def service(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured traffic by cluster, now and over time."""
-        name, range_s = "{namespace}/{name}".format_map(request.match_info), _range_of(request)
-        found = await self._current(lambda: self._traffic.service(name, time.time(), range_s))
-        if found is None:
+        name = "{namespace}/{name}".format_map(request.match_info)
+        range_s = _range_of(request)
+        traffic = await self._current(lambda: self._traffic.service(name, time.time(), range_s))
+        if traffic is None:
             raise _unknown_service(name)
-        return json_response(found)
+        return json_response(traffic)
 
     async def graph(self, request: web.Request) -> web.Response:
         """Show the sources and clusters of the worst and busiest services."""
@@ -66,10 +71,10 @@ class TrafficReads:
 
     async def checks(self, request: web.Request) -> web.Response:
         """List the checked addresses with their votes and history, the worst first."""
-        service, find = request.query.get("service", ""), request.query.get("find", "")
+        service, search = request.query.get("service", ""), request.query.get("find", "")
         if service and service not in self._manager.plan.services:
             raise _unknown_service(service)
-        rows = await self._current(lambda: self._checks.rows(service, find))
+        rows = await self._current(lambda: self._checks.rows(service, search))
         return json_response(*page(request, rows, row_key))
 
     async def dns_rates(self, request: web.Request) -> web.Response:
@@ -79,16 +84,22 @@ class TrafficReads:
 
     async def _current(self, read: Callable[[], Result]) -> Result:
         """Bring the tables up to date, then call `read`."""
-        world, plan, connected = self._manager.world, self._manager.plan, self._manager.connected
+        world = self._manager.world
+        plan = self._manager.plan
+        connected = self._manager.connected
 
         def work() -> Result:
-            is_seen = world is self._seen[0] and plan is self._seen[1] and connected == self._seen[2]
-            if not is_seen and time.monotonic() >= self._rest_until:
-                began = time.thread_time()
+            is_unchanged = (
+                world is self._last_inputs[0]
+                and plan is self._last_inputs[1]
+                and connected == self._last_inputs[2]
+            )
+            if not is_unchanged and time.monotonic() >= self._rest_until:
+                started_s = time.thread_time()
                 self._traffic.update(time.time(), world, plan, connected=connected)
                 self._checks.update(time.time(), world, plan)
-                self._seen = (world, plan, connected)
-                if (cost_s := time.thread_time() - began) > COSTLY_S:
+                self._last_inputs = (world, plan, connected)
+                if (cost_s := time.thread_time() - started_s) > COSTLY_S:
                     self._rest_until = time.monotonic() + min(LONGEST_REST_S, 4 * cost_s)
             return read()
 

@@ -20,7 +20,7 @@ MIN_GZIP_BYTES = 1024
 """Smaller responses are not compressed."""
 _GZIP_SUFFIX = "-gzip"
 """The ETag suffix of a compressed response, which has other bytes for the same state."""
-_READING = frozenset({"GET", "HEAD"})
+_READ_METHODS = frozenset({"GET", "HEAD"})
 
 
 @web.middleware
@@ -29,41 +29,49 @@ async def conditional_middleware(request: web.Request, handler: Handler) -> web.
     route = declared_route(request)
     if route:
         _check_queries(request, route.queries)
-    if request.method not in _READING and "If-Match" in request.headers and not (route and route.conditional):
+    if (
+        request.method not in _READ_METHODS
+        and "If-Match" in request.headers
+        and not (route and route.conditional)
+    ):
         raise StaleWrite
     limit = route.max_body_bytes if route else request.client_max_size
     response = await _within_body_limit(request, handler, limit)
-    if request.method not in _READING or response.status != 200 or not isinstance(response, web.Response):
+    if (
+        request.method not in _READ_METHODS
+        or response.status != 200
+        or not isinstance(response, web.Response)
+    ):
         return response
     body = response.body
     if not isinstance(body, bytes):
         return response
-    packs = len(body) >= MIN_GZIP_BYTES and _takes_gzip(request)
+    should_compress = len(body) >= MIN_GZIP_BYTES and _accepts_gzip(request)
     tag = etag_of(body)
-    response.etag = tag + _GZIP_SUFFIX * packs
+    response.etag = tag + _GZIP_SUFFIX if should_compress else tag
     response.headers["Vary"] = "Accept-Encoding"
     response.headers.setdefault("Cache-Control", "private, no-cache")
     if _etag_matches(request.if_none_match, tag):
-        kept = {name: value for name, value in response.headers.items() if name != "Content-Type"}
-        kept.pop("Content-Length", None)
-        return web.Response(status=304, headers=kept)
-    if packs:
+        headers = {name: value for name, value in response.headers.items() if name != "Content-Type"}
+        headers.pop("Content-Length", None)
+        return web.Response(status=304, headers=headers)
+    if should_compress:
         response.body = await asyncio.to_thread(gzip.compress, body, 5)
         response.headers["Content-Encoding"] = "gzip"
     return response
 
 
-async def _within_body_limit(request: web.Request, handler: Handler, limit: int) -> web.StreamResponse:
+async def _within_body_limit(request: web.Request, handler: Handler, max_bytes: int) -> web.StreamResponse:
     """Call the handler with a limit on the request body, which applies after decompression."""
-    fault = f"{request.path}: the body is too large; the limit is {limit} bytes, uncompressed"
-    if (request.content_length or 0) > limit:
-        raise RecordError(fault)
+    message = f"{request.path}: the body is too large; the limit is {max_bytes} bytes, uncompressed"
+    if (request.content_length or 0) > max_bytes:
+        raise RecordError(message)
     try:
         return await handler(
-            request if limit == request.client_max_size else request.clone(client_max_size=limit)
+            request if max_bytes == request.client_max_size else request.clone(client_max_size=max_bytes)
         )
     except web.HTTPRequestEntityTooLarge as error:
-        raise RecordError(fault) from error
+        raise RecordError(message) from error
 
 
 def etag_of(body: bytes) -> str:
@@ -80,21 +88,24 @@ async def require_if_match(request: web.Request, show: Callable[[], Awaitable[we
 
 
 def _etag_matches(tags: tuple[ETag, ...] | None, tag: str) -> bool:
-    return any(each.value == "*" or each.value.removesuffix(_GZIP_SUFFIX) == tag for each in tags or ())
+    return any(
+        candidate.value == "*" or candidate.value.removesuffix(_GZIP_SUFFIX) == tag
+        for candidate in tags or ()
+    )
 
 
 def _check_queries(request: web.Request, known: tuple[str, ...]) -> None:
     unknown = [name for name in dict.fromkeys(request.query) if name not in known]
     if unknown:
-        what = f"known: {', '.join(known)}" if known else "it has none"
+        hint = f"known: {', '.join(known)}" if known else "it has none"
         raise ConfigError(
             [
-                f"?{sanitize_input(name)}: {request.path} has no such query parameter ({what})"
+                f"?{sanitize_input(name)}: {request.path} has no such query parameter ({hint})"
                 for name in unknown
             ]
         )
 
 
-def _takes_gzip(request: web.Request) -> bool:
+def _accepts_gzip(request: web.Request) -> bool:
     accepted = request.headers.get("Accept-Encoding", "")
     return re.search(r"(?i)\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))", accepted) is not None

@@ -24,14 +24,19 @@ def page(
     Without `limit`, return all rows after `after`. Raises NotFound if no row has the key `after`, and
     ConfigError if `limit` is not from 1 to 10000.
     """
-    total, after = len(rows), request.query.get("after", "")
+    total = len(rows)
+    after = request.query.get("after", "")
     if after:
-        start = next((place for place, row in enumerate(rows, start=1) if key(row) == after), None)
+        start = next((position for position, row in enumerate(rows, start=1) if key(row) == after), None)
         if start is None:
             raise unknown_row(after)
         rows = rows[start:]
-    part = rows[: page_limit(request)]
-    return part, 200, page_headers(request, total, key(part[-1]) if len(part) < len(rows) else "")
+    page_rows = rows[: page_limit(request)]
+    return (
+        page_rows,
+        200,
+        page_headers(request, total, key(page_rows[-1]) if len(page_rows) < len(rows) else ""),
+    )
 
 
 def page_limit(request: web.Request) -> int | None:

@@ -23,18 +23,20 @@ async def with_progress(
     task = asyncio.ensure_future(errors(request, lambda _request: work(fractions.put_nowait)))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))
     stream = web.StreamResponse(headers={"Content-Type": "application/json"})
-    sent, started = 0, False
+    sent_percent = 0
+    has_started = False
     try:
         while (fraction := await fractions.get()) is not None:
-            more = max(0, int(fraction * PERCENT) - sent)
-            sent, started = sent + more, True
+            added_percent = max(0, int(fraction * PERCENT) - sent_percent)
+            sent_percent = sent_percent + added_percent
+            has_started = True
             with suppress(ConnectionError):
                 await stream.prepare(request)
-                await stream.write(b"\n" * more)
+                await stream.write(b"\n" * added_percent)
     finally:
         task.cancel()
     response = task.result()
-    if not started:
+    if not has_started:
         return response
     assert isinstance(response, web.Response)
     assert isinstance(response.body, bytes)

@@ -58,7 +58,7 @@ def failure(status: int, code: str, faults: list[str]) -> web.Response:
 
 def sanitize_input(said: str) -> str:
     """Truncate client input and replace its control characters, so that it is safe to print."""
-    return "".join(each if each.isprintable() else "?" for each in said[:100])
+    return "".join(character if character.isprintable() else "?" for character in said[:100])
 
 
 _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
@@ -82,7 +82,8 @@ def query_choice(request: web.Request, name: str, known: Iterable[str]) -> str:
 
     Raises ConfigError for any other value, because an empty result would hide the typo.
     """
-    text, by_name = request.query.get(name, ""), {each.lower(): each for each in known}
+    text = request.query.get(name, "")
+    by_name = {choice.lower(): choice for choice in known}
     if text and text.lower() not in by_name:
         raise ConfigError(
             [f"{name}: {sanitize_input(text)} is unknown (known: {', '.join(by_name.values())})"]
@@ -98,8 +99,8 @@ def peer_of(request: web.Request) -> SpiffeId:
             raise PermissionError("the connection isn't encrypted")
         return peer_spiffe_id_from_ssl(ssl_object)
     except PermissionError as error:
-        wanted = "present a client certificate of the control plane, or a token in Authorization: Bearer"
-        raise Unauthenticated(f"{error}; {wanted}") from error
+        hint = "present a client certificate of the control plane, or a token in Authorization: Bearer"
+        raise Unauthenticated(f"{error}; {hint}") from error
 
 
 @web.middleware
@@ -155,18 +156,18 @@ def _aiohttp_error(request: web.Request, error: web.HTTPException) -> web.Respon
         return web.Response(status=204, headers={"Allow": error.headers["Allow"]})
     match error.status:
         case 404:
-            fault = f"{request.path}: there is no such route; docs/reference/api.md lists them"
+            message = f"{request.path}: there is no such route; docs/reference/api.md lists them"
         case 405:
-            fault = (
+            message = (
                 f"{request.path}: {request.method} is not supported (allowed: "
                 f"{error.headers.get('Allow', '')})"
             )
         case 413:
-            fault = f"{request.path}: the body is too large; send less at a time"
+            message = f"{request.path}: the body is too large; send less at a time"
         case _:
-            fault = f"{request.path}: {error.reason}"
+            message = f"{request.path}: {error.reason}"
     codes = {404: "not-found", 405: "method", 413: "too-large"}
-    response = failure(error.status, codes.get(error.status, "invalid"), [fault])
+    response = failure(error.status, codes.get(error.status, "invalid"), [message])
     if "Allow" in error.headers:
         response.headers["Allow"] = error.headers["Allow"]
     return response

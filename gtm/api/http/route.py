@@ -55,7 +55,8 @@ def add_routes(router: web.UrlDispatcher, routes: Iterable[ApiRoute], instances:
     by_class = {type(instance).__name__: instance for instance in instances}
     for route in routes:
         owner = route.handler.__qualname__.rpartition(".")[0]
-        handler = _RouteHandler(route.handler, *([by_class[owner]] if owner else []))
+        bound_arguments = [by_class[owner]] if owner else []
+        handler = _RouteHandler(route.handler, *bound_arguments)
         handler.route = route
         router.add_routes([web.route(route.method, PREFIX + route.path, handler)])  # GET also adds HEAD
 

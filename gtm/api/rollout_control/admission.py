@@ -53,17 +53,17 @@ def _check_serving_version(previous: RolloutRecord | None, record: RolloutRecord
     succeeded = previous.phase is RolloutPhase.SUCCEEDED
     if record.moves_subsets:
         serving = previous.new_subset if succeeded else previous.old_subset
-        unused = bool(serving) and record.old_subset != serving
+        is_old_version_unused = bool(serving) and record.old_subset != serving
     else:
-        unused = bool(
+        is_old_version_unused = bool(
             set(record.old_clusters) & set(previous.old_clusters if succeeded else previous.new_clusters)
         )
-    if not unused:
+    if not is_old_version_unused:
         return []
-    left_on = previous.new_version if succeeded else previous.old_version
+    serving_version = previous.new_version if succeeded else previous.old_version
     refusal = (
-        f"rollout {previous.name} left the traffic on {left_on}, so starting from {record.old_version} "
-        f"would move traffic there without checks; set `from` to {left_on}"
+        f"rollout {previous.name} left the traffic on {serving_version}, so starting from "
+        f"{record.old_version} would move traffic there without checks; set `from` to {serving_version}"
     )
     return [refusal]
 
@@ -71,8 +71,8 @@ def _check_serving_version(previous: RolloutRecord | None, record: RolloutRecord
 def _check_capacity(world: World, plan: RoutingPlan, service: ServiceKey, record: RolloutRecord) -> list[str]:
     """A move between clusters ends like a drain of the old ones, so it must pass a drain's checks."""
     planned = plan.services.get(str(service))
-    parts = planned.clusters if planned else {}
-    if not any(parts[name].healthy for name in record.new_clusters if name in parts):
+    clusters = planned.clusters if planned else {}
+    if not any(clusters[name].healthy for name in record.new_clusters if name in clusters):
         return []  # the rollout waits until the new clusters are deployed
     world = world.evolve(rollouts=world.rollouts.delete(service)) if service in world.rollouts else world
     for name in record.old_clusters:

@@ -31,7 +31,7 @@ from gtm.rollout.commands import start_errors
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
 
-_KEPT_REASON_LENGTH = 500
+_MAX_REASON_LENGTH = 500
 """A run keeps up to 50 reasons in one record, so it shortens them. The audit log has the whole text."""
 _RETRY_FOR_S = 20.0
 """How long a command is retried after conflicts. This is shorter than the client's timeout."""
@@ -76,12 +76,14 @@ class RolloutRepository:
             raise ConfigError(["rollouts need the agents' traffic signals, and `gtm up` has no agents"])
 
         async def attempt() -> StoredRun:
-            manager, run = self._manager, await self._stored_run()
+            manager = self._manager
+            run = await self._stored_run()
             if run and trigger and run.record.trigger == trigger:
                 return run
             if run and run.record.active:
                 raise GuardRefused(f"rollout {self._name} is {run.record.phase}; wait for it or abort it")
-            world, plan = manager.world, manager.plan
+            world = manager.world
+            plan = manager.plan
             rollout = self._resource(world)
             # The checks read `world`, so it must include every change that the caller has already made.
             compares = [await self._require_loaded(world, keys.document(self._key))]
@@ -95,7 +97,7 @@ class RolloutRepository:
                 rollout,
                 run_id=uuid.uuid4().hex[:12],
                 by=actor.name,
-                reason=actor.reason[:_KEPT_REASON_LENGTH],
+                reason=actor.reason[:_MAX_REASON_LENGTH],
                 trigger=trigger,
                 plan=plan.services.get(str(rollout.service)),
             )
@@ -151,17 +153,19 @@ class RolloutRepository:
         """Apply `command`. With `check`, the locks and the common safety checks apply too."""
 
         async def attempt() -> StoredRun:
-            manager, run = self._manager, await self._stored_run()
+            manager = self._manager
+            run = await self._stored_run()
             if run is None:
                 if self._resource(manager.world) is None:
                     raise self._not_found()
                 raise GuardRefused(f"rollout {self._name} has not been started; see `gtm rollout start`")
             if run_id not in ("", run.record.run_id):
                 raise GuardRefused(f"rollout {self._name} was started again; see `gtm rollout status`")
-            record = command(run.record, manager.world.clock, actor.name, actor.reason[:_KEPT_REASON_LENGTH])
+            record = command(run.record, manager.world.clock, actor.name, actor.reason[:_MAX_REASON_LENGTH])
             if record == run.record:
                 return run
-            compares, refusals = [Compare(keys.rollout(run.service), run.mod_revision)], []
+            compares = [Compare(keys.rollout(run.service), run.mod_revision)]
+            refusals = []
             if check is not None:
                 compares += await self._require_locks_free(actor)
                 refusals = check(run.record)
@@ -181,17 +185,18 @@ class RolloutRepository:
         actor: Actor,
         compares: Sequence[Compare],
         overruled: Sequence[str],
-        more: Sequence[Put] = (),
+        extra_puts: Sequence[Put] = (),
     ) -> StoredRun:
-        puts = [Put(keys.rollout(run.service), codec.encode(run.record)), *more]
-        what = {
+        puts = [Put(keys.rollout(run.service), codec.encode(run.record)), *extra_puts]
+        details = {
             "rollout": self._name,
             "service": str(run.service),
             "run_id": run.record.run_id,
             "overruled": list(overruled),
         }
-        store, world = self._manager.store, self._manager.world
-        await transactions.commit(store, world, compares, puts, actor, f"{verb}-rollout", what)
+        store = self._manager.store
+        world = self._manager.world
+        await transactions.commit(store, world, compares, puts, actor, f"{verb}-rollout", details)
         return run
 
     async def _require_locks_free(self, actor: Actor) -> list[Compare]:
@@ -210,29 +215,28 @@ class RolloutRepository:
 
     async def _stored_run(self) -> StoredRun | None:
         """Read the latest run. The last known good record replaces an unreadable one, so abort works."""
-        namespace, found = self._key.namespace, []
+        namespace = self._key.namespace
+        runs = []
         for entry in (await self._manager.store.list(keys.rollout(ServiceKey(namespace, "")))).entries:
             service = ServiceKey(namespace, entry.key.rpartition("/")[2])
             if record := read(entry, RolloutRecord) or self._manager.world.rollouts.get(service):
-                found.append(StoredRun(service, record, entry.mod_revision))
-        return self._latest(found)
+                runs.append(StoredRun(service, record, entry.mod_revision))
+        return self._latest(runs)
 
     def _latest(self, runs: Sequence[StoredRun]) -> StoredRun | None:
-        own = [run for run in runs if run.record.name == self._key.name]
-        return max(own, key=lambda run: recency(run.record), default=None)
+        own_runs = [run for run in runs if run.record.name == self._key.name]
+        return max(own_runs, key=lambda run: recency(run.record), default=None)
 
     def _resource(self, world: World) -> Rollout | None:
-        found = world.documents.get(self._key)
-        return found if isinstance(found, Rollout) else None
+        document = world.documents.get(self._key)
+        return document if isinstance(document, Rollout) else None
 
     def _row(self, run: StoredRun | None) -> RolloutRow:
         world = self._manager.world
         if run is not None:
-            known, planned = (
-                world.rollouts.get(run.service),
-                self._manager.plan.services.get(str(run.service)),
-            )
-            is_planned = known is not None and known.events == run.record.events
+            loaded_record = world.rollouts.get(run.service)
+            planned = self._manager.plan.services.get(str(run.service))
+            is_planned = loaded_record is not None and loaded_record.events == run.record.events
             split = planned.subset_split if planned and is_planned else None
             return run_row(run.service, run.record, world.clock, split or None)
         if (rollout := self._resource(world)) is None:

@@ -11,8 +11,11 @@ from msgspec.structs import replace
 
 from gtm.notify.message import lines, one_line
 
-MAX_EVENTS, MAX_BYTES, MAX_AGE_S = 500, 2 << 20, 30 * 86_400
-MAX_STEPS, MAX_SERVICES = 40, 500
+MAX_EVENTS = 500
+MAX_BYTES = 2 << 20
+MAX_AGE_S = 30 * 86_400
+MAX_STEPS = 40
+MAX_SERVICES = 500
 _FIRST_STEPS_KEPT = 5
 _EVENTS_PER_WRITE = 12
 _SAME_STEP_S = 2.0
@@ -78,6 +81,7 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
     topic: str = ""
     """Later health changes with the same topic may become steps of this event."""
     relapses: int = 0
+    """How many times the failure recurred shortly after a return."""
 
     def public(self) -> TimelineEvent:
         fields = {name: getattr(self, name) for name in TimelineEvent.__struct_fields__}
@@ -94,7 +98,8 @@ class Draft:
     def __init__(self, events: Mapping[str, StoredEvent], now_s: float, plan_time: float) -> None:
         self.events = dict(events)
         self.changed: set[str] = set()
-        self.now_s, self._plan_time = now_s, plan_time
+        self.now_s = now_s
+        self._plan_time = plan_time
 
     @property
     def is_full(self) -> bool:
@@ -109,7 +114,8 @@ class Draft:
 
     def event(self, source: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()) -> StoredEvent:
         """Return the event that `source` identifies. If there is none, return a new one that is not saved."""
-        event_id, at_s = hashlib.sha256(source.encode()).hexdigest()[:16], round(at_s, 3)
+        event_id = hashlib.sha256(source.encode()).hexdigest()[:16]
+        at_s = round(at_s, 3)
         return self.events.get(event_id) or StoredEvent(
             id=event_id, kind=kind, started_s=at_s, updated_s=at_s, summary="", clusters=tuple(clusters)
         )
@@ -152,15 +158,16 @@ def beyond_limits(events: Mapping[str, StoredEvent], sizes: Mapping[str, int], n
     """
     oldest_first = sorted(events.values(), key=lambda event: event.updated_s)
     deleted = [event.id for event in oldest_first if event.updated_s < now_s - MAX_AGE_S]
-    kept, unreadable = oldest_first[len(deleted) :], sorted(sizes.keys() - events.keys())
-    size = sum(sizes.values()) - sum(sizes[event_id] for event_id in deleted)
-    while len(sizes) - len(deleted) > MAX_EVENTS or size > MAX_BYTES:
+    remaining = oldest_first[len(deleted) :]
+    unreadable = sorted(sizes.keys() - events.keys())
+    total_bytes = sum(sizes.values()) - sum(sizes[event_id] for event_id in deleted)
+    while len(sizes) - len(deleted) > MAX_EVENTS or total_bytes > MAX_BYTES:
         if unreadable:
             deleted.append(unreadable.pop())
         else:
-            kind, count = Counter(event.kind for event in kept).most_common(1)[0]
-            oldest = next(event for event in kept if event.kind is kind or count == 1)
-            kept.remove(oldest)
+            kind, count = Counter(event.kind for event in remaining).most_common(1)[0]
+            oldest = next(event for event in remaining if event.kind is kind or count == 1)
+            remaining.remove(oldest)
             deleted.append(oldest.id)
-        size -= sizes[deleted[-1]]
+        total_bytes -= sizes[deleted[-1]]
     return deleted

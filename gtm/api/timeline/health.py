@@ -77,7 +77,8 @@ def record_changes(
 
 def record_stages(draft: Draft, before: Mapping[str, str], world: World) -> dict[str, str]:
     """Add a step for each stage that differs from `before`, and return the stages that are now recorded."""
-    recorded, stages = dict(before), _stages(world)
+    recorded = dict(before)
+    stages = _stages(world)
     for key in sorted({*before, *stages}):
         stage, _, cluster = key.partition(" ")
         text, services = stages.get(key, ("", set()))
@@ -105,12 +106,12 @@ def record_stages(draft: Draft, before: Mapping[str, str], world: World) -> dict
 
 def _is_leaving(world: World, cluster: str, services: Collection[str]) -> bool:
     """Return whether a drain or a failure, which has an event of its own, has interrupted a ramp."""
-    wanted = set(services)
+    service_names = set(services)
     return any(
         path.partition("/")[0] == cluster
         for service, ledger in world.service_ledgers.items()
         for path in (*ledger.out, *ledger.drains)
-        if str(service) in wanted
+        if str(service) in service_names
     )
 
 
@@ -121,7 +122,8 @@ def _stages(world: World) -> dict[str, tuple[str, set[str]]]:
         for name, ledger in world.cluster_ledgers.items()
         if ledger.lost and name in world.clusters()
     }
-    services, percents = defaultdict[str, set[str]](set), dict[str, int]()
+    services = defaultdict[str, set[str]](set)
+    percents = dict[str, int]()
     for service, ledger in world.service_ledgers.items():
         for key, text in _recoveries(ledger):
             texts[key] = text
@@ -146,7 +148,8 @@ def _recoveries(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
 
 
 def _record(draft: Draft, message: Message, at_s: float) -> None:
-    topic, cluster = _TOPICS[message.type], message.cluster
+    topic = _TOPICS[message.type]
+    cluster = message.cluster
     event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
     event = event.including(message.services)
     summary = topic.sentence.format(cluster=cluster, services=_describe(event.services))
@@ -186,12 +189,16 @@ def _covers(event: StoredEvent, services: Collection[str]) -> bool:
 
 def _latest(draft: Draft, topic: str, cluster: str, services: Collection[str]) -> StoredEvent | None:
     """Return a cluster's latest event with this topic. If `services` are given, it must have one of them."""
-    wanted = set(services)
+    service_names = set(services)
     candidates = (
         event
         for event in draft.events.values()
         if (event.topic, event.clusters) == (topic, (cluster,))
-        and (not wanted or len(event.services) > MAX_SERVICES or not wanted.isdisjoint(event.services))
+        and (
+            not service_names
+            or len(event.services) > MAX_SERVICES
+            or not service_names.isdisjoint(event.services)
+        )
     )
     return max(candidates, key=lambda event: event.started_s, default=None)
 

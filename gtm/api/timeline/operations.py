@@ -45,7 +45,9 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     action: str
     wall_time_s: float
     who: str = ""
+    """The caller's name."""
     why: str = ""
+    """The reason that the caller gave."""
     documents: tuple[str, ...] = ()
     deleted: tuple[str, ...] = ()
     resources: int = 0
@@ -53,6 +55,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     override: str = ""
     overrides: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
+    """The IDs of the overrides that a switchover removed."""
     drill: str = ""
     phase: int = 0
     outcome: str = ""
@@ -64,11 +67,12 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
 def record_audit(
     draft: Draft, record: AuditRecord, world: World, drill: State | None, active: set[str]
 ) -> bool:
-    """Add one audit record, and update the `active` overrides. Return False if only a part of it fitted."""
+    """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
     added: Sequence[str] = [record.override] if record.override else ()
     removed: Sequence[str] = record.overrides if record.action == "remove-override" else ()
     if record.action == "switch":
-        added, removed = record.overrides, record.removed
+        added = record.overrides
+        removed = record.removed
     if record.documents:
         _record_apply(draft, record)
     elif drill and record.action in _DRILL_SENTENCES:
@@ -87,7 +91,7 @@ def record_audit(
 
 
 def record_overrides(draft: Draft, world: World, active: set[str]) -> None:
-    """Make `active` match the state, after every audit record that the state includes is recorded.
+    """Match the active overrides to the state, after every audit record that the state includes is recorded.
 
     The audit log lacks expiries, and has no record of its own for an override that a backup restored.
     """
@@ -119,8 +123,8 @@ def record_rollouts(
     recorded = {str(key): before[str(key)] for key in world.rollouts if str(key) in before}
     for key, run in world.rollouts.items():
         service = str(key)
-        run_id, last = before.get(service, ("", 0))
-        steps = [step for step in run.events if run_id != run.run_id or step.number > last]
+        run_id, last_step = before.get(service, ("", 0))
+        steps = [step for step in run.events if run_id != run.run_id or step.number > last_step]
         if draft.is_full or not steps:
             continue
         versions = f"from {run.old_version} to {run.new_version}"
@@ -169,12 +173,14 @@ def _record_override(draft: Draft, record: AuditRecord, override_id: str, overri
     if event.steps:
         return
     if override:
-        action, cluster = override.action, override.cluster
+        action = override.action
+        cluster = override.cluster
     sentence = f"{record.who} {_OVERRIDE_SENTENCES[action].format(cluster=cluster)}"
     if override and override.weight is not None:
         sentence += f" with {override.weight}"
     if override and override.service:
-        event, sentence = event.including([override.service]), f"{sentence} for {override.service}"
+        event = event.including([override.service])
+        sentence = f"{sentence} for {override.service}"
     steps = [record.with_reason(sentence)]
     if override and override.expires_at is not None:
         lifetime_s = round(override.expires_at - override.created_at, 3)

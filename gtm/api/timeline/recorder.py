@@ -22,7 +22,8 @@ from gtm.notify.records import decode, pack, unpack
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
 
-_AUDIT_RECORDS_PER_WRITE, _DELETES_PER_WRITE = 8, 64
+_AUDIT_RECORDS_PER_WRITE = 8
+_DELETES_PER_WRITE = 64
 _AUDIT_BACKFILL = 100
 """A new timeline starts with this many of the audit records that already exist."""
 _Audited = tuple[int, AuditRecord | None, State | None]
@@ -33,7 +34,8 @@ class TimelineRecorder:
     """One manager's writer. `clock` returns Unix time."""
 
     def __init__(self, store: Store, clock: Callable[[], float] = time.time) -> None:
-        self._store, self._clock = store, clock
+        self._store = store
+        self._clock = clock
         self._reader = TimelineReader(store)
         self._idle: tuple[World, int] | None = None
         """The last state, and the audit log's revision, in which nothing was left to record."""
@@ -48,13 +50,13 @@ class TimelineRecorder:
         stored = await self._reader.read()
         if stored.head and world.position < stored.head.position:
             return False
-        last = (await audit_store.read_head(self._store)).sequence
+        last_sequence = (await audit_store.read_head(self._store)).sequence
         head = stored.head or Head(
             position=world.position,
-            audit_sequence=max(0, last - _AUDIT_BACKFILL),
+            audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
             changes=pack(Changes(clock=world.clock)),
         )
-        if head.audit_sequence > last:  # the audit log was deleted, and its numbers start again
+        if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)
         audited = await self._read_audit(head.audit_sequence, world)
         operations = await asyncio.to_thread(_operations, stored, head, audited, world, plan, self._clock())
@@ -103,7 +105,8 @@ def _operations(
     changes = record_changes(draft, unpack(head.changes), world, plan, backfill=stored.head is None)
     stages = record_stages(draft, head.stages, world)
     rollouts = record_rollouts(draft, head.rollouts, world)
-    sequence, overrides = head.audit_sequence, set(head.overrides)
+    sequence = head.audit_sequence
+    overrides = set(head.overrides)
     for number, record, drill in audited:
         if draft.is_full or (record and not record_audit(draft, record, world, drill, overrides)):
             break

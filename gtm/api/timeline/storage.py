@@ -25,9 +25,11 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
     audit_sequence: int
     changes: StoredChanges
     stages: dict[str, str] = {}
+    """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
     """The overrides whose end is not recorded yet."""
     rollouts: dict[str, tuple[str, int]] = {}
+    """Each service's run ID and its last recorded step."""
 
 
 @dataclass(frozen=True, slots=True)

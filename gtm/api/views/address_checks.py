@@ -61,20 +61,25 @@ class CheckTable:
     def update(self, at_s: float, world: World, plan: RoutingPlan) -> None:
         """Take in a planning cycle."""
         before, self._inputs = self._inputs, {}
-        voting, voters, fleet = frozenset(electorate(world).rounds), target_voters(world), None
+        voting = frozenset(electorate(world).rounds)
+        voters = target_voters(world)
+        fleet = None
         vantages: dict[str, dict[str, Vantage]] = {}
-        for witness, own in sorted(world.vantages.items()):
-            for cluster, vantage in own.items():
+        for witness, witness_vantages in sorted(world.vantages.items()):
+            for cluster, vantage in witness_vantages.items():
                 vantages.setdefault(cluster, {})[witness] = vantage
         for cluster, verdict in plan.clusters.items():
-            seen = vantages.get(cluster, {})
-            self._inputs[cluster] = (verdict, seen, voting)
+            cluster_vantages = vantages.get(cluster, {})
+            self._inputs[cluster] = (verdict, cluster_vantages, voting)
             if self._inputs[cluster] != before.get(cluster):
-                self._set(at_s, cluster, "", list(_gateway_statuses(cluster, verdict, seen, voting)))
+                self._set(
+                    at_s, cluster, "", list(_gateway_statuses(cluster, verdict, cluster_vantages, voting))
+                )
         for key, document in world.global_services().items():
             if not (document.spec.targets or document.spec.health_check):
                 continue
-            votes, ledger = world.target_votes.get(key), world.service_ledgers.get(key)
+            votes = world.target_votes.get(key)
+            ledger = world.service_ledgers.get(key)
             self._inputs[key] = (document, plan.services.get(str(key)), votes, ledger, voters)
             if self._inputs[key] != before.get(key):
                 fleet = fleet or view_fleet(world)
@@ -84,32 +89,34 @@ class CheckTable:
 
     def rows(self, service: str = "", find: str = "") -> list[AddressCheck]:
         """Return the addresses of one service or of all, the worst first. `find` matches any name."""
-        order, wanted = get_args(CheckState), find.lower()
+        order = get_args(CheckState)
+        search_text = find.lower()
         return sorted(
             (
                 row
                 for row in chain.from_iterable(self._rows.values())
-                if service in ("", row.service) and wanted in row_key(row).lower()
+                if service in ("", row.service) and search_text in row_key(row).lower()
             ),
             key=lambda row: (order.index(row.state), row_key(row)),
         )
 
-    def _set(self, at_s: float, key: ServiceKey | str, service: str, found: list[TargetStatus]) -> None:
-        past = {(row.cluster, row.target, row.address): row.history for row in self._rows.get(key, ())}
+    def _set(self, at_s: float, key: ServiceKey | str, service: str, statuses: list[TargetStatus]) -> None:
+        histories = {(row.cluster, row.target, row.address): row.history for row in self._rows.get(key, ())}
         self._rows[key] = []
-        for each in found:
-            state, history = _state_of(each), past.get((each.cluster, each.target, each.address), ())
+        for status in statuses:
+            state = _state_of(status)
+            history = histories.get((status.cluster, status.target, status.address), ())
             if not history or history[-1].state != state:
-                reason = next((f"{vote.reason} ({vote.witness})" for vote in _failures(each)), "")
+                reason = next((f"{vote.reason} ({vote.witness})" for vote in _failures(status)), "")
                 history = (*history, CheckChange(at_s=at_s, state=state, reason=reason))[-KEPT_CHANGES:]
             self._rows[key].append(
                 AddressCheck(
                     service=service,
-                    cluster=each.cluster,
-                    target=each.target,
-                    address=each.address,
+                    cluster=status.cluster,
+                    target=status.target,
+                    address=status.address,
                     state=state,
-                    votes=each.votes,
+                    votes=status.votes,
                     history=history,
                 )
             )
@@ -134,25 +141,25 @@ def _state_of(status: TargetStatus) -> CheckState:
 def _gateway_statuses(
     cluster: str, verdict: ClusterVerdict, vantages: Mapping[str, Vantage], voting: frozenset[str]
 ) -> Iterator[TargetStatus]:
-    for side, in_rotation in (
+    for listener, in_rotation in (
         (Side.INGRESS, verdict.ingress_gateways),
         (Side.PUBLIC, verdict.public_gateways),
     ):
         for gateway in verdict.gateways:
-            if not getattr(gateway.ports, side.value):
+            if not getattr(gateway.ports, listener.value):
                 continue
             votes = tuple(
                 WitnessVote(
                     witness=witness, healthy=up, counts=witness in voting, reason="" if up else "unreachable"
                 )
                 for witness, vantage in vantages.items()
-                if (up := getattr(vantage.gateways.get(gateway.name), side.value, None)) is not None
+                if (up := getattr(vantage.gateways.get(gateway.name), listener.value, None)) is not None
             )
             yield TargetStatus(
                 cluster=cluster,
-                target=f"gateway {gateway.name}, {side.value} listener",
+                target=f"gateway {gateway.name}, {listener.value} listener",
                 address=", ".join(gateway.addresses),
                 checked=True,
-                healthy=gateway.name in in_rotation and side.value not in verdict.sides_out,
+                healthy=gateway.name in in_rotation and listener.value not in verdict.sides_out,
                 votes=votes,
             )

@@ -53,12 +53,14 @@ class IncidentTracker:
         """Follow the state until cancelled, so that start times do not depend on when somebody asks."""
         analyzed: object = None
         while True:
-            began, world = time.monotonic(), self._manager.world
+            started_s = time.monotonic()
+            world = self._manager.world
             if world.documents is not analyzed:
-                analyzed, self._findings = world.documents, await asyncio.to_thread(routing_findings, world)
+                self._findings = await asyncio.to_thread(routing_findings, world)
+                analyzed = world.documents
             if self._manager.ready:
                 await self.update_in_thread()
-            rest_s = min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - began))
+            rest_s = min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - started_s))
             await asyncio.sleep(max(UPDATE_EVERY_S, rest_s))
 
     @property
@@ -81,8 +83,13 @@ class IncidentTracker:
 
     def _compute(self, world: World, plan: RoutingPlan, facts: ProcessFacts) -> list[Incident]:
         with self._lock:
-            last = self._inputs
-            if last is None or last[0] is not world or last[1] is not plan or last[2] != facts:
+            last_inputs = self._inputs
+            if (
+                last_inputs is None
+                or last_inputs[0] is not world
+                or last_inputs[1] is not plan
+                or last_inputs[2] != facts
+            ):
                 self._incidents = compute_incidents(world, plan, replace(facts, previous=self._incidents))
                 self._inputs = world, plan, facts
                 is_large = len(plan.services) * len(plan.clusters) > LARGE_FLEET
@@ -90,7 +97,8 @@ class IncidentTracker:
             return list(self._incidents)
 
     def _facts(self, database: Database | None) -> ProcessFacts:
-        manager, forecaster = self._manager, forecaster_of(self._manager)
+        manager = self._manager
+        forecaster = forecaster_of(self._manager)
         return ProcessFacts(
             name=manager.name,
             now_s=float(round(time.time())),

@@ -76,11 +76,11 @@ class DecisionBuffer:
 
     async def run(self, _application: web.Application) -> AsyncIterator[None]:
         """Record decisions while the application runs (an aiohttp cleanup context)."""
-        following = asyncio.create_task(self._follow(), name="decision log")
-        following.add_done_callback(_log_failure)
+        task = asyncio.create_task(self._follow(), name="decision log")
+        task.add_done_callback(_log_failure)
         yield
-        following.cancel()
-        await asyncio.wait({following})
+        task.cancel()
+        await asyncio.wait({task})
 
     @property
     def _first(self) -> int:
@@ -101,9 +101,9 @@ class DecisionBuffer:
         finally:
             unsubscribe()
 
-    def _add(self, found: list[Decision], plan: RoutingPlan) -> None:
+    def _add(self, decisions: list[Decision], plan: RoutingPlan) -> None:
         now = time.time()
-        for decision in found:
+        for decision in decisions:
             self._count += 1
             self._entries.append(
                 Entry(
@@ -118,8 +118,8 @@ class DecisionBuffer:
             reader.set()
 
 
-def _log_failure(following: asyncio.Task[None]) -> None:
+def _log_failure(task: asyncio.Task[None]) -> None:
     """Log a failure of the decision log. It must be visible, but must not stop the manager."""
-    error = None if following.cancelled() else following.exception()
+    error = None if task.cancelled() else task.exception()
     if error is not None:
         _log.error("decision_log_ended", exc_info=error)

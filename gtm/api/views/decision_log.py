@@ -45,78 +45,89 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
 
 def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, RoutingPlan]) -> list[Decision]:
     """Return all differences: overrides first, then health, then traffic splits."""
-    (old_world, old), (new_world, new) = before, after
-    found = list(_intent(old_world.overrides, new_world.overrides))
+    old_world, old = before
+    new_world, new = after
+    decisions = list(_intent(old_world.overrides, new_world.overrides))
     for name in sorted(changed_keys(new.clusters, old.clusters)):
-        found += _liveness(name, old.clusters.get(name), new.clusters.get(name))
+        decisions += _liveness(name, old.clusters.get(name), new.clusters.get(name))
     shares: list[Decision] = []
     for name in sorted(changed_keys(new.services, old.services)):
-        was, now = old.services.get(name), new.services.get(name)
-        found += _health(name, was, now)
-        shares += _shares(name, was, now)
-    return found + shares
+        old_service = old.services.get(name)
+        new_service = new.services.get(name)
+        decisions += _health(name, old_service, new_service)
+        shares += _shares(name, old_service, new_service)
+    return decisions + shares
 
 
 def _intent(old: Mapping[str, Override], new: Mapping[str, Override]) -> Iterator[Decision]:
     for override_id in sorted(set(old) ^ set(new)):
         override = new.get(override_id) or old[override_id]
-        what: dict[str, int | str] = {override.cluster: override.action.value}
+        actions: dict[str, int | str] = {override.cluster: override.action.value}
         yield Decision(
             kind=Kind.INTENT,
             subject=override.service or override.cluster,
-            before={} if override_id in new else what,
-            after=what if override_id in new else {},
+            before={} if override_id in new else actions,
+            after=actions if override_id in new else {},
             reason=f"{override.owner}: {override.reason}" if override_id in new else "removed or expired",
         )
 
 
 def _liveness(name: str, old: ClusterVerdict | None, new: ClusterVerdict | None) -> Iterator[Decision]:
-    was, now = _liveness_text(old), _liveness_text(new)
-    if was != now:
-        before: dict[str, int | str] = {name: was} if was else {}
-        yield Decision(kind=Kind.HEALTH, subject=name, before=before, after={name: now} if now else {})
+    old_text, new_text = _liveness_text(old), _liveness_text(new)
+    if old_text != new_text:
+        before: dict[str, int | str] = {name: old_text} if old_text else {}
+        yield Decision(
+            kind=Kind.HEALTH, subject=name, before=before, after={name: new_text} if new_text else {}
+        )
 
 
 def _liveness_text(verdict: ClusterVerdict | None) -> str:
     if verdict is None:
         return ""
-    outs = [f"{side} unreachable" for side in verdict.sides_out]
+    unreachable = [f"{listener} unreachable" for listener in verdict.sides_out]
     links = [f"not reached from {name}" for name in verdict.links_down]
-    return ", ".join([verdict.liveness.value, *outs, *links])
+    return ", ".join([verdict.liveness.value, *unreachable, *links])
 
 
 def _health(service: str, old: ServicePlan | None, new: ServicePlan | None) -> Iterator[Decision]:
-    was, now = _counts(old), _counts(new)
-    moved = sorted(name for name in was.keys() | now.keys() if was.get(name) != now.get(name))
-    if moved:
+    old_counts, new_counts = _counts(old), _counts(new)
+    changed = sorted(
+        name for name in old_counts.keys() | new_counts.keys() if old_counts.get(name) != new_counts.get(name)
+    )
+    if changed:
         yield Decision(
             kind=Kind.HEALTH,
             subject=service,
-            before={name: was[name] for name in moved if name in was},
-            after={name: now[name] for name in moved if name in now},
+            before={name: old_counts[name] for name in changed if name in old_counts},
+            after={name: new_counts[name] for name in changed if name in new_counts},
         )
 
 
 def _counts(plan: ServicePlan | None) -> dict[str, int | str]:
-    parts = plan.clusters if plan else {}
-    return {name: f"{part.healthy} of {part.total} healthy" for name, part in parts.items()}
+    clusters = plan.clusters if plan else {}
+    return {name: f"{cluster.healthy} of {cluster.total} healthy" for name, cluster in clusters.items()}
 
 
 def _shares(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[Decision]:
     """Return one entry for all sources that change in the same way, so that one failure is one line."""
-    was = {str(route.source): route for route in old.routes} if old else {}
-    now = {str(route.source): route for route in new.routes} if new else {}
-    alike: dict[tuple[object, ...], list[str]] = {}
-    made: dict[tuple[object, ...], Decision] = {}
-    for source in sorted(was.keys() | now.keys()):
-        before, after = _targets(was.get(source)), _targets(now.get(source))
+    old_routes = {str(route.source): route for route in old.routes} if old else {}
+    new_routes = {str(route.source): route for route in new.routes} if new else {}
+    sources_by_change: dict[tuple[object, ...], list[str]] = {}
+    decisions: dict[tuple[object, ...], Decision] = {}
+    for source in sorted(old_routes.keys() | new_routes.keys()):
+        before, after = _targets(old_routes.get(source)), _targets(new_routes.get(source))
         if before == after:
             continue
-        reason = _change_reason(before, after, now.get(source))
+        reason = _change_reason(before, after, new_routes.get(source))
         key = (tuple(before.items()), tuple(after.items()), reason)
-        alike.setdefault(key, []).append(source)
-        made[key] = Decision(kind=Kind.SHARES, subject=service, before=before, after=after, reason=reason)
-    return [msgspec.structs.replace(made[key], sources=tuple(sources)) for key, sources in alike.items()]
+        sources_by_change.setdefault(key, []).append(source)
+        decisions[key] = Decision(
+            kind=Kind.SHARES, subject=service, before=before, after=after, reason=reason
+        )
+    return [
+        msgspec.structs.replace(decisions[key], sources=tuple(sources))
+        for key, sources in sources_by_change.items()
+    ]
 
 
 def _targets(route: Route | None) -> dict[str, int | str]:
@@ -129,9 +140,11 @@ def _change_reason(
     """Return the reasons of the clusters whose share changed, largest loss first."""
     if route is None:
         return "the source was removed"
-    every: tuple[Exclusion | Fallback | Target, ...] = (*route.excluded, *route.fallbacks, *route.targets)
-    parts = {part.cluster: part for part in every}
-    moved = [name for name in parts if before.get(name) != after.get(name)]
-    moved.sort(key=lambda name: int(after.get(name, 0)) - int(before.get(name, 0)))
-    told = [str(parts[name].because) for name in moved]
-    return "; ".join(dict.fromkeys([*told, *([str(route.outcome)] if route.outcome else [])]))
+    entries: tuple[Exclusion | Fallback | Target, ...] = (*route.excluded, *route.fallbacks, *route.targets)
+    by_cluster = {entry.cluster: entry for entry in entries}
+    changed = [name for name in by_cluster if before.get(name) != after.get(name)]
+    changed.sort(key=lambda name: int(after.get(name, 0)) - int(before.get(name, 0)))
+    reasons = [str(by_cluster[name].because) for name in changed]
+    if route.outcome:
+        reasons.append(str(route.outcome))
+    return "; ".join(dict.fromkeys(reasons))

@@ -40,10 +40,12 @@ class DnsRateTable:
                 if labels[label]:
                     totals[label][labels[label]] += round(value)
         self._window.append((monotonic_s, totals))
-        began_s, before = self._window[0]
-        for label in _LABELS if monotonic_s > began_s else ():
+        started_s, before = self._window[0]
+        if monotonic_s <= started_s:
+            return
+        for label in _LABELS:
             rates = {
-                name: [float(f"{(count - before[label][name]) / (monotonic_s - began_s):.2g}")]
+                name: [float(f"{(count - before[label][name]) / (monotonic_s - started_s):.2g}")]
                 for name, count in totals[label].items()
             }
             self._history.record(at_s, label, rates)
@@ -51,8 +53,8 @@ class DnsRateTable:
     def read(self, now_s: float, range_s: float) -> DnsRates:
         """Return the last `range_s` seconds."""
 
-        def of(label: str) -> TimeSeries:
+        def series_of(label: str) -> TimeSeries:
             busiest = self._window[-1][1][label].most_common(CHARTED) if self._window else []
             return self._history.read(label, sorted(name for name, _ in busiest), now_s, range_s)
 
-        return DnsRates(by_rcode=of("rcode"), by_cluster=of("cluster"))
+        return DnsRates(by_rcode=series_of("rcode"), by_cluster=series_of("cluster"))

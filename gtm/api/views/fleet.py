@@ -51,12 +51,16 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
         for name, report in by_cluster.items():
             reported.setdefault(name, []).append(report)
     targets: dict[str, list[ServiceCluster]] = {}
-    for service in plan.services.values() if world.target_clusters() else ():
-        for name, part in service.clusters.items():
-            targets.setdefault(name, []).append(part)
-    rows, declared, services_out = [], world.clusters(), _services_out(world, plan)
+    if world.target_clusters():
+        for service in plan.services.values():
+            for name, service_cluster in service.clusters.items():
+                targets.setdefault(name, []).append(service_cluster)
+    rows = []
+    declared = world.clusters()
+    services_out = _services_out(world, plan)
     for name, view in view_fleet(world).items():
         verdict = plan.clusters.get(name)
+        liveness = verdict.liveness if verdict else None
         reports = targets.get(name, []) if view.is_agentless else reported.get(name, [])
         rows.append(
             {
@@ -80,9 +84,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[View]:
                 "services": len(reports),
                 "endpoints": sum(report.total for report in reports),
                 "healthy": sum(report.healthy for report in reports),
-                "why": NO_AGENT
-                if view.is_agentless
-                else liveness_sentence(name, verdict.liveness if verdict else None),
+                "why": NO_AGENT if view.is_agentless else liveness_sentence(name, liveness),
             }
         )
     return rows
@@ -132,12 +134,12 @@ def witness_views(world: World) -> list[View]:
     for name, witness in world.witnesses().items():
         heartbeat = world.heartbeats.get(name)
         ledger = world.cluster_ledgers.get(name)
-        sights: Mapping[str, Vantage] = world.vantages.get(name, Map())
+        vantages: Mapping[str, Vantage] = world.vantages.get(name, Map())
         unreachable = sorted(
-            f"{cluster}/{side}"
-            for cluster, vantage in sights.items()
-            for side in ("ingress", "public")
-            if any(getattr(sight, side) is False for sight in vantage.gateways.values())
+            f"{cluster}/{listener}"
+            for cluster, vantage in vantages.items()
+            for listener in ("ingress", "public")
+            if any(getattr(reachability, listener) is False for reachability in vantage.gateways.values())
         )
         rows.append(
             {
@@ -161,22 +163,25 @@ def service_views(plan: RoutingPlan, find: str = "", kind: SourceKind | None = N
     """Return one row per service and source, with the traffic split and its reason. `find` filters by a
     substring of the name or a host, and `kind` by the kind of source.
     """
-    wanted = find.lower()
-    return [
-        {
-            "service": name,
-            "hosts": service.hosts,
-            "source": str(route.source),
-            "targets": route.weights,
-            "fallbacks": [fallback.cluster for fallback in route.fallbacks],
-            "because": _because(route),
-            "ttl_s": service.ttl_s,
-        }
-        for name, service in sorted(plan.services.items())
-        if wanted in " ".join((name, *service.hosts)).lower()
-        for route in service.routes
-        if kind in (None, route.source.kind)
-    ]
+    search_text = find.lower()
+    rows: list[View] = []
+    for name, service in sorted(plan.services.items()):
+        if search_text not in " ".join((name, *service.hosts)).lower():
+            continue
+        rows += [
+            {
+                "service": name,
+                "hosts": service.hosts,
+                "source": str(route.source),
+                "targets": route.weights,
+                "fallbacks": [fallback.cluster for fallback in route.fallbacks],
+                "because": _because(route),
+                "ttl_s": service.ttl_s,
+            }
+            for route in service.routes
+            if kind in (None, route.source.kind)
+        ]
+    return rows
 
 
 def share_views(world: World, plan: RoutingPlan) -> list[View]:
@@ -206,14 +211,14 @@ def _cluster_shares(
     for route in service.routes:
         for target in route.targets:
             reasons.setdefault(target.cluster, str(target.because))
-    nothing = ServiceReport()
+    empty_report = ServiceReport()
     counts: dict[str, ServiceCluster | ServiceReport] = {**service.clusters, **reports}
     return {
         cluster: {
             "share": round(shares.get(cluster, 0.0), 4),
             "reason": reasons.get(cluster, "no share"),
-            "healthy": counts.get(cluster, nothing).healthy,
-            "total": counts.get(cluster, nothing).total,
+            "healthy": counts.get(cluster, empty_report).healthy,
+            "total": counts.get(cluster, empty_report).total,
             "unweighted_share": round(unweighted.get(cluster, 0.0), 4),
         }
         for cluster in sorted(reasons.keys() | counts.keys())
@@ -248,16 +253,18 @@ def _target_rows(world: World, service: ServiceKey) -> list[TargetStatus]:
 def _failback_rows(ledger: ServiceLedger, now: float) -> list[View]:
     """Return the failback state by cluster and listener: time out of rotation, reason and flap penalty."""
     rows = []
-    for place in sorted(ledger.out.keys() | ledger.penalty.keys() | ledger.returned.keys()):
-        cluster, _, side = place.partition("/")
-        absence, penalty = ledger.out.get(place), ledger.penalty.get(place)
-        returned, reuse = ledger.returned.get(place), reuse_at(penalty)
+    for path in sorted(ledger.out.keys() | ledger.penalty.keys() | ledger.returned.keys()):
+        cluster, _, listener = path.partition("/")
+        removal = ledger.out.get(path)
+        penalty = ledger.penalty.get(path)
+        returned = ledger.returned.get(path)
+        reuse = reuse_at(penalty)
         rows.append(
             {
                 "cluster": cluster,
-                "side": side,
-                "out_s": max(0.0, now - absence.at) if absence else None,
-                "reason": absence.reason if absence else "",
+                "side": listener,
+                "out_s": max(0.0, now - removal.at) if removal else None,
+                "reason": removal.reason if removal else "",
                 "returned_s": max(0.0, now - returned) if returned is not None else None,
                 "penalty": round(decayed_penalty(penalty, now)) if penalty else 0,
                 "out_above": SUPPRESS_ABOVE,
@@ -309,7 +316,7 @@ def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bo
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
             "assignment": assignments.get(cluster, ""),
-            "remaining": {side: plain(found) for side, found in status.remaining.items()},
+            "remaining": {listener: plain(traffic) for listener, traffic in status.remaining.items()},
             "nacks": [
                 {
                     "type": nack.type_url.rpartition(".")[2],
@@ -325,12 +332,12 @@ def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bo
 
 
 def _gateway_state(
-    world: World, cluster: str, status: GatewayStatus, offered: str, *, connected: bool
+    world: World, cluster: str, status: GatewayStatus, assignment_digest: str, *, connected: bool
 ) -> View:
     """Return the sync state, its start time, and the reason if the agent's SYNCED cannot be trusted. That
     status stays in etcd after the agent is gone, and an agent without a manager may have an old assignment.
     """
-    state, since_s, why = "SYNCED", status.since_s, ""
+    state, since_s, reason = "SYNCED", status.since_s, ""
     if not status.connected:
         state = "DISCONNECTED"
     elif status.nacks:
@@ -338,18 +345,16 @@ def _gateway_state(
     elif status.applied_digest != status.wanted_digest:
         state = "PENDING"
     elif not connected:
-        state, since_s, why = "UNKNOWN", 0.0, "this manager can't reach etcd"
+        state, since_s, reason = "UNKNOWN", 0.0, "this manager can't reach etcd"
     elif liveness_of(world, cluster) is not Liveness.FRESH:
-        state, since_s, why = "UNKNOWN", 0.0, "its agent is silent"
-    elif (unserved_s := control_plane.unserved_s(beat := world.heartbeats[cluster])) > MOVING_S:
-        state, since_s, why = (
-            "PENDING",
-            beat.wall_time_s - unserved_s,
-            ("its agent is not connected to a manager"),
-        )
-    elif offered and status.assignment not in {"", offered}:
-        state, since_s, why = "PENDING", 0.0, "its agent's assignment differs from this manager's"
-    return {"state": state, "since_s": since_s, "why": why}
+        state, since_s, reason = "UNKNOWN", 0.0, "its agent is silent"
+    elif (unserved_s := control_plane.unserved_s(heartbeat := world.heartbeats[cluster])) > MOVING_S:
+        state = "PENDING"
+        since_s = heartbeat.wall_time_s - unserved_s
+        reason = "its agent is not connected to a manager"
+    elif assignment_digest and status.assignment not in {"", assignment_digest}:
+        state, since_s, reason = "PENDING", 0.0, "its agent's assignment differs from this manager's"
+    return {"state": state, "since_s": since_s, "why": reason}
 
 
 def alarms(

@@ -42,7 +42,8 @@ def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
     current = figures.current_demand(demand, silent)
     names = [service] if service else list(plan.services)
     planned = defaultdict[tuple[str, str], _PlannedFlow](_PlannedFlow)
-    source_rates, source_routes = defaultdict[str, float](float), Counter[str]()
+    source_rates = defaultdict[str, float](float)
+    source_routes = Counter[str]()
     for name in names:
         rates = offered_load(demand, name)
         current_rates = rates if len(current) == len(demand) else offered_load(current, name)
@@ -61,7 +62,8 @@ def flows(world: World, plan: RoutingPlan, service: str = "") -> list[Flow]:
     pairs = {(source, cluster) for source, percentages in arrivals.items() for cluster in percentages}
     rows = []
     for source, cluster in sorted(planned.keys() | pairs):
-        flow, source_rate = planned[source, cluster], source_rates[source]
+        flow = planned[source, cluster]
+        source_rate = source_rates[source]
         # A source that sends no traffic weights all services equally.
         share = 100 * flow.rate / source_rate if source_rate else flow.weight / max(1, source_routes[source])
         measured = figures.arrival_percentage(arrivals.get(source, {}), cluster, silent)

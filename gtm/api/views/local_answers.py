@@ -36,5 +36,6 @@ def local_answer_alerts(manager: Manager, service: str = "") -> list[str]:
         shown = [answer for answer in answers if service in ("", answer.service)]
         alerts += [alert_text(local_answer_incident(node, [answer])) for answer in shown]
         if not shown and count > len(answers):
-            alerts.append(f"{node} differs from the plan in {count} cases; ask its API whether this is one")
+            hint = "query its API to see whether this service is affected"
+            alerts.append(f"{node} differs from the plan in {count} cases; {hint}")
     return alerts

@@ -104,7 +104,9 @@ def rollout_rows(world: World) -> list[RolloutRow]:
     """Return every Rollout and every run whose resource is gone, by name and without events."""
     rows = {
         row.name: row
-        for row in (unstarted_row(each) for each in world.documents.values() if isinstance(each, Rollout))
+        for row in (
+            unstarted_row(document) for document in world.documents.values() if isinstance(document, Rollout)
+        )
     }
     for service, record in sorted(world.rollouts.items(), key=lambda item: recency(item[1])):
         row = run_row(service, msgspec.structs.replace(record, events=()), world.clock)
@@ -118,7 +120,8 @@ def recency(record: RolloutRecord) -> tuple[bool, float]:
 
 
 def unstarted_row(rollout: Rollout) -> RolloutRow:
-    subsets, clusters = rollout.spec.subsets, rollout.spec.clusters
+    subsets = rollout.spec.subsets
+    clusters = rollout.spec.clusters
     old, new = (subsets.old, subsets.new) if subsets else ("", "")
     if clusters:
         old, new = ", ".join(clusters.old), ", ".join(clusters.new)
@@ -152,7 +155,7 @@ def run_row(
         weight=record.weight,
         baked_s=round(record.baked_s, 1),
         step_requests=round(record.requests),
-        actual_weights={name: each for name, each in weights.items() if each != record.weight_in(name)},
+        actual_weights={name: weight for name, weight in weights.items() if weight != record.weight_in(name)},
         elapsed_s=round(max(0.0, end - record.started_at), 1),
         planned_s=record.planned_duration_s,
         waves=tuple(
@@ -179,7 +182,8 @@ def _wave_weight(record: RolloutRecord, index: int) -> int:
 
 
 def _version(name: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:
-    rate, latency = sample.success_rate, latency_quantile_ms(sample.latency, limits.latency_percentile / 100)
+    rate = sample.success_rate
+    latency = latency_quantile_ms(sample.latency, limits.latency_percentile / 100)
     return VersionRow(
         name=name,
         requests=round(sample.requests),

@@ -29,14 +29,14 @@ async def sampling(
         await cancel_and_wait(task)
 
 
-async def _sample(manager: Manager, take: Callable[[], Awaitable[None]], every_s: float) -> None:
+async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float) -> None:
     while True:
         if not manager.ready:
             await asyncio.sleep(1.0)
             continue
-        began = time.monotonic()
+        started_s = time.monotonic()
         try:
-            await take()
+            await take_sample()
         except Exception:  # a gap in a chart must not stop the manager
             _log.exception("history_sample_failed")
-        await asyncio.sleep(max(every_s, min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - began))))
+        await asyncio.sleep(max(every_s, min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - started_s))))

@@ -47,7 +47,7 @@ class _Rendered(NamedTuple):
 
 
 class ServiceMetrics:
-    """The cache of one process. `rendered` counts the services that it had to render."""
+    """The cache of one process. It counts the services that it had to render."""
 
     def __init__(self, max_pairs: int = MAX_PAIRS) -> None:
         self._max_pairs = max_pairs
@@ -64,28 +64,29 @@ class ServiceMetrics:
 
     def render(self, world: World, plan: RoutingPlan) -> bytes:
         """The blocking form of `text`."""
-        demand, each = demand_of(world, self._demand), self._max_pairs // max(1, len(plan.services))
+        demand = demand_of(world, self._demand)
+        max_clusters = self._max_pairs // max(1, len(plan.services))
         silent = figures.SilentClusters.of(plan)
-        shared = (each, silent, set(world.signal_reports) - set(world.heartbeats))
-        known = self._services if shared == self._shared else {}
-        changed = changed_services(self._demand, demand) if known else frozenset()
+        shared = (max_clusters, silent, set(world.signal_reports) - set(world.heartbeats))
+        cache = self._services if shared == self._shared else {}
+        changed = changed_services(self._demand, demand) if cache else frozenset()
         services = {}
         for name, service in plan.services.items():
             key = ServiceKey.parse(name)
             inputs = (service, world.signals.get(key), world.service_ledgers.get(key))
-            found = known.get(name)
-            if found is None or name in changed or list(map(id, inputs)) != list(map(id, found.inputs)):
+            rendered = cache.get(name)
+            if rendered is None or name in changed or list(map(id, inputs)) != list(map(id, rendered.inputs)):
                 lines = defaultdict[str, str](str)
-                for family, labels, value in _samples(world, key, service, demand, silent, each):
+                for family, labels, value in _samples(world, key, service, demand, silent, max_clusters):
                     # Resource names contain nothing that a label value must escape.
                     lines[family.name] += f'{family.name}{{{labels}service="{name}"}} {value:.6g}\n'
-                found = _Rendered(inputs, lines)
+                rendered = _Rendered(inputs, lines)
                 self.rendered += 1
-            services[name] = found
+            services[name] = rendered
         self._demand, self._shared, self._services = demand, shared, services
         return "".join(
             f"# HELP {family.name} {family.documentation}\n# TYPE {family.name} gauge\n"
-            + "".join(found.lines.get(family.name, "") for found in services.values())
+            + "".join(rendered.lines.get(family.name, "") for rendered in services.values())
             for family in _FAMILIES
         ).encode()
 
@@ -99,17 +100,20 @@ def _samples(
     max_clusters: int,
 ) -> Iterator[tuple[GaugeMetricFamily, str, float]]:
     """Yield one service's samples. A value that is unknown has no sample."""
-    signals, clusters = figures.current_signals(world, key, silent), service.clusters
+    signals = figures.current_signals(world, key, silent)
+    clusters = service.clusters
     if rates := offered_load(figures.current_demand(demand, silent), str(key)):
         yield _DEMAND, "", sum(rates.values())
-    if attempts := sum(each.requests_per_second for each in signals.values()):
-        yield _ERRORS, "", sum(each.errors / each.window_s for each in signals.values()) / attempts
+    if attempts := sum(signal.requests_per_second for signal in signals.values()):
+        yield _ERRORS, "", sum(signal.errors / signal.window_s for signal in signals.values()) / attempts
     healthy, endpoints = figures.endpoint_counts(service, silent)
     if endpoints or not any(map(silent.includes, clusters)):
         yield _HEALTHY, "", healthy / max(1, endpoints)
     ledger = world.service_ledgers.get(key)
     out = {path.partition("/")[0] for path in (ledger.out if ledger else ())} & clusters.keys()
-    impaired = {name for name, each in (service.impaired or {}).items() if each.is_confirmed} - out
+    impaired = {
+        name for name, impairment in (service.impaired or {}).items() if impairment.is_confirmed
+    } - out
     yield _CLUSTERS, 'state="ok",', len(clusters.keys() - out - impaired)
     yield _CLUSTERS, 'state="impaired",', len(impaired)
     yield _CLUSTERS, 'state="out",', len(out)

@@ -49,13 +49,13 @@ class Past(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Samples:
-    """A ring buffer of percentages for each key, one byte per sample, for at most `most` keys.
+    """A ring buffer of percentages for each key, one byte per sample, for a limited number of keys.
 
     At the limit, existing keys stay, and client sources take priority over in-cluster sources.
     """
 
     def __init__(self, most: int = MAX_SERIES) -> None:
-        self._most = most
+        self._max_series = most
         self._times: deque[float] = deque(maxlen=KEPT)
         self._count = 0
         self._rings: dict[_Key, bytearray] = {}
@@ -101,14 +101,14 @@ class Samples:
             ],
         )
 
-    def _put(self, key: _Key, place: int, percent: int) -> None:
+    def _put(self, key: _Key, offset: int, percent: int) -> None:
         ring = self._rings.get(key)
         if ring is None:
-            if len(self._rings) >= self._most:
+            if len(self._rings) >= self._max_series:
                 return
             # Before this sample, the key had no planned share and no measurement.
             ring = self._rings[key] = bytearray(KEPT) + bytearray([UNKNOWN]) * KEPT
-        ring[place] = percent
+        ring[offset] = percent
 
 
 class ShareHistory:
@@ -128,17 +128,17 @@ class ShareHistory:
             yield
 
     async def _sample(self) -> None:
-        await asyncio.to_thread(self._take, self._manager.world, self._manager.plan)
+        await asyncio.to_thread(self._add_sample, self._manager.world, self._manager.plan)
 
-    def _take(self, world: World, plan: RoutingPlan) -> None:
+    def _add_sample(self, world: World, plan: RoutingPlan) -> None:
         self._demand = demand_of(world, self._demand)
         self._samples.add(time.time(), plan, self._demand)
 
 
 def _planned(plan: RoutingPlan) -> Iterator[tuple[_Key, int]]:
     for kind in (SourceKind.CLIENTS, SourceKind.CLUSTER):
-        for service, found in plan.services.items():
-            for route in found.routes:
+        for service, service_plan in plan.services.items():
+            for route in service_plan.routes:
                 if route.source.kind is kind:
                     for target in route.targets:
                         yield (service, str(route.source), target.cluster), target.weight

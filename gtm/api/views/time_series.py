@@ -38,17 +38,19 @@ class TimeSeries(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SeriesStore:
-    """Groups of named series that have the same `metrics`. Reads keep the spikes of those in `peaks`."""
+    """Groups of named series that have the same `metrics`. Reads keep the spikes of the peak metrics."""
 
     def __init__(
         self, metrics: Sequence[str], *, peaks: Collection[str] = (), max_points: int = MAX_POINTS
     ) -> None:
-        self._metrics, self._peaks, self._max_points = metrics, peaks, max_points
+        self._metrics = metrics
+        self._peaks = peaks
+        self._max_points = max_points
         self._point = struct.Struct(f"<d{len(metrics)}f")
         self._groups: dict[str, dict[str, bytearray]] = {}
         self._no_data = self._pack(0.0, ())[8:]
         self._since = self._latest = -math.inf
-        self._series = 0
+        self._series_count = 0
         self.points = 0
 
     def record(self, at_s: float, group: str, current: Mapping[str, Values]) -> None:
@@ -56,15 +58,19 @@ class SeriesStore:
         self._latest = at_s = max(at_s, self._latest)  # the wall clock can be set back
         if self._since == -math.inf:
             self._since = at_s
-        known = self._groups.get(group, {})
-        for name in known.keys() | current.keys():
+        group_series = self._groups.get(group, {})
+        for name in group_series.keys() | current.keys():
             point = self._pack(at_s, current.get(name, ()))
-            if name not in known and point[8:] != self._no_data and self._series < self._max_points // 2:
-                known[name] = bytearray()
-                self._groups[group] = known
-                self._series += 1
-            if name in known and not known[name].endswith(point[8:]):
-                known[name] += point
+            if (
+                name not in group_series
+                and point[8:] != self._no_data
+                and self._series_count < self._max_points // 2
+            ):
+                group_series[name] = bytearray()
+                self._groups[group] = group_series
+                self._series_count += 1
+            if name in group_series and not group_series[name].endswith(point[8:]):
+                group_series[name] += point
                 self.points += 1
         if at_s - self._since > 1.1 * RETENTION_S:
             self._drop_before(at_s - RETENTION_S)
@@ -78,19 +84,20 @@ class SeriesStore:
 
     def read(self, group: str, names: Iterable[str], now_s: float, range_s: float) -> TimeSeries:
         """Return the last `range_s` seconds. Steps are aligned, so that a chart is steady between reads."""
-        now_s, step = max(now_s, self._latest), range_s / STEPS
+        now_s = max(now_s, self._latest)
+        step = range_s / STEPS
         last = math.ceil(now_s / step)
         times = [*(number * step for number in range(last - STEPS, last)), now_s]
-        known = self._groups.get(group, {})
-        found = [
-            NamedSeries(name=name, values=self._resample(known[name], times, step))
+        group_series = self._groups.get(group, {})
+        resampled = [
+            NamedSeries(name=name, values=self._resample(group_series[name], times, step))
             for name in names
-            if name in known
+            if name in group_series
         ]
-        return TimeSeries(at_s=times, series=[each for each in found if _has_data(each)])
+        return TimeSeries(at_s=times, series=[series for series in resampled if _has_data(series)])
 
     def _pack(self, at_s: float, values: Values) -> bytes:
-        numbers = (math.nan if each is None else min(each, 1e30) for each in values)
+        numbers = (math.nan if value is None else min(value, 1e30) for value in values)
         return self._point.pack(at_s, *numbers, *[math.nan] * (len(self._metrics) - len(values)))
 
     def _resample(
@@ -98,7 +105,7 @@ class SeriesStore:
     ) -> dict[str, list[float | None]]:
         """Return each metric's value at each time, or for a peak metric its maximum since the time before."""
         points = list(self._point.iter_unpack(data[self._offset_at(data, times[0] - step) :]))
-        found: dict[str, list[float | None]] = {metric: [] for metric in self._metrics}
+        values: dict[str, list[float | None]] = {metric: [] for metric in self._metrics}
         end = 0
         for at_s in times:
             begin = end
@@ -106,30 +113,34 @@ class SeriesStore:
                 end += 1
             latest = points[end - 1 : end] if end and at_s >= self._since else []
             for column, metric in enumerate(self._metrics, start=1):
-                seen = latest + points[begin:end] if latest and metric in self._peaks else latest
-                value = max((each[column] for each in seen if not math.isnan(each[column])), default=None)
-                found[metric].append(None if value is None else round(value, 4))
-        return found
+                candidates = latest + points[begin:end] if latest and metric in self._peaks else latest
+                value = max(
+                    (point[column] for point in candidates if not math.isnan(point[column])), default=None
+                )
+                values[metric].append(None if value is None else round(value, 4))
+        return values
 
     def _offset_at(self, data: bytearray, at_s: float) -> int:
         """Return the offset of the point that is in effect at a time, or 0 if none is."""
         size = self._point.size
         after = bisect_right(
-            range(0, len(data), size), at_s, key=lambda at: self._point.unpack_from(data, at)[0]
+            range(0, len(data), size), at_s, key=lambda offset: self._point.unpack_from(data, offset)[0]
         )
         return max(0, after - 1) * size
 
     def _drop_before(self, since_s: float) -> None:
-        self._since, self.points, self._series = since_s, 0, 0
-        for group, known in list(self._groups.items()):
-            for name, data in list(known.items()):
+        self._since = since_s
+        self.points = 0
+        self._series_count = 0
+        for group, group_series in list(self._groups.items()):
+            for name, data in list(group_series.items()):
                 del data[: self._offset_at(data, since_s)]
                 if data[8:] == self._no_data:
-                    del known[name]
+                    del group_series[name]
                 else:
                     self.points += len(data) // self._point.size
-            self._series += len(known)
-            if not known:
+            self._series_count += len(group_series)
+            if not group_series:
                 del self._groups[group]
 
 

@@ -141,7 +141,8 @@ class TrafficTable:
     """The current traffic and its history. An update recomputes only the services that changed."""
 
     def __init__(self) -> None:
-        self._world, self._plans = World(), dict[str, ServicePlan]()
+        self._world = World()
+        self._plans = dict[str, ServicePlan]()
         self._demand: Demand = {}
         self._demand_in_effect: Demand = {}
         self._silent = figures.SilentClusters()
@@ -159,12 +160,12 @@ class TrafficTable:
             frozenset(name for name, verdict in plan.clusters.items() if verdict.sides_out),
         )
         fleet_changed = fleet != (self._silent, self._reporting, self._unreachable)
-        moved = changed_services(self._demand, demand)
+        demand_changed = changed_services(self._demand, demand)
         changed = [
             name
             for name, service in plan.services.items()
             if fleet_changed
-            or name in moved
+            or name in demand_changed
             or service is not self._plans.get(name)
             or world.signals.get(key := ServiceKey.parse(name)) is not self._world.signals.get(key)
         ]
@@ -183,12 +184,13 @@ class TrafficTable:
 
     def services(self, find: str = "") -> list[ServiceSummary]:
         """Return the services whose name or host contains `find`, the worst first and then the busiest."""
-        order, wanted = get_args(Health), find.lower()
+        order = get_args(Health)
+        search_text = find.lower()
         return sorted(
             (
                 row
                 for row in self._summaries.values()
-                if wanted in " ".join((row.service, *row.hosts)).lower()
+                if search_text in " ".join((row.service, *row.hosts)).lower()
             ),
             key=lambda row: (order.index(row.health), -(row.requests_per_s or 0), row.service),
         )
@@ -213,10 +215,12 @@ class TrafficTable:
         """Return the graph of the first services of `services`."""
         matching = self.services(find)
         shown = sorted(matching[:GRAPHED_SERVICES], key=lambda row: (row.health == "healthy", row.service))
-        callers, backends = [], []
+        callers = []
+        backends = []
         demand = figures.current_demand(self._demand, self._silent)
         for name in (row.service for row in shown):
-            rates, routes = offered_load(demand, name), figures.live_routes(self._plans[name], self._silent)
+            rates = offered_load(demand, name)
+            routes = figures.live_routes(self._plans[name], self._silent)
             callers += [
                 GraphEdge(service=name, peer=source, requests_per_s=rates.get(source))
                 for source in (str(route.source) for route in routes)
@@ -239,23 +243,25 @@ class TrafficTable:
         return figures.current_signals(self._world, ServiceKey.parse(name), self._silent)
 
     def _summary(self, name: str) -> ServiceSummary:
-        plan, signals, silent = self._plans[name], self._signals(name), self._silent
+        plan = self._plans[name]
+        signals = self._signals(name)
+        silent = self._silent
         healthy, total = figures.endpoint_counts(plan, silent)
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
-        is_up = any(part.healthy for cluster, part in plan.clusters.items() if cluster not in silent.lost)
+        is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost)
         causes: dict[Health, list[str]] = {
             "impaired": _impaired(plan, ImpairmentState.IMPAIRED),
             "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],
             "recovering": _impaired(plan, ImpairmentState.RECOVERING),
             "degraded": sorted(
                 cluster
-                for cluster, part in plan.clusters.items()
+                for cluster, counts in plan.clusters.items()
                 if silent.includes(cluster)
                 or cluster in self._unreachable
-                or part.healthy < DEGRADED_BELOW * part.total
+                or counts.healthy < DEGRADED_BELOW * counts.total
             ),
         }
-        health: Health = next((each for each in causes if causes[each]), "healthy") if is_up else "down"
+        health: Health = next((state for state in causes if causes[state]), "healthy") if is_up else "down"
         return ServiceSummary(
             service=name,
             hosts=plan.hosts,
@@ -267,21 +273,25 @@ class TrafficTable:
         )
 
     def _clusters(self, name: str) -> list[ClusterTraffic]:
-        plan, signals = self._plans[name], self._signals(name)
+        plan = self._plans[name]
+        signals = self._signals(name)
         planned = figures.planned_shares(plan, offered_load(self._demand_in_effect, name), self._silent)
         impaired = _impaired(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
-        whole = sum(signal.requests_per_second for signal in signals.values())
-        return [
-            ClusterTraffic(
-                cluster=cluster,
-                impaired=cluster in impaired,
-                planned_share=round(planned.get(cluster, 0.0), 3),
-                measured_share=round(own.requests_per_second / whole, 3) if own and whole else None,
-                **_measure([own] if own else []),
+        total_rate = sum(signal.requests_per_second for signal in signals.values())
+        rows = []
+        for cluster in sorted(plan.clusters.keys() | signals.keys()):
+            signal = signals.get(cluster)
+            share = round(signal.requests_per_second / total_rate, 3) if signal and total_rate else None
+            rows.append(
+                ClusterTraffic(
+                    cluster=cluster,
+                    impaired=cluster in impaired,
+                    planned_share=round(planned.get(cluster, 0.0), 3),
+                    measured_share=share,
+                    **_measure([signal] if signal else []),
+                )
             )
-            for cluster in sorted(plan.clusters.keys() | signals.keys())
-            for own in [signals.get(cluster)]
-        ]
+        return rows
 
     def _subsets(self, name: str, service_rate: float | None) -> list[SubsetTraffic]:
         endpoints = defaultdict[str, list[LocalityHealth]](list)
@@ -313,7 +323,7 @@ class TrafficTable:
 
 def _measure(signals: Collection[Signal]) -> dict[str, float | None]:
     """Return the fields of `MeasuredTraffic`. Windows differ, so counts are weighted as rates."""
-    rate = sum(each.requests_per_second for each in signals)
+    rate = sum(signal.requests_per_second for signal in signals)
     if not rate:
         return {"requests_per_s": 0.0} if signals else {}
     latency = _merged_latency(signals)
@@ -345,11 +355,15 @@ def _response_rates(traffic: MeasuredTraffic) -> dict[str, list[float]]:
 def _merged_latency(signals: Collection[Signal]) -> tuple[int, ...]:
     if len(signals) == 1:
         return next(iter(signals)).latency
-    return merge_latency([round(3600 * count / each.window_s) for count in each.latency] for each in signals)
+    return merge_latency(
+        [round(3600 * count / signal.window_s) for count in signal.latency] for signal in signals
+    )
 
 
 def _impaired(plan: ServicePlan, *states: ImpairmentState) -> list[str]:
-    return sorted(cluster for cluster, each in (plan.impaired or {}).items() if each.state in states)
+    return sorted(
+        cluster for cluster, impairment in (plan.impaired or {}).items() if impairment.state in states
+    )
 
 
 def _is_failing(signal: Signal) -> bool:

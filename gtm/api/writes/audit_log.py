@@ -42,7 +42,7 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The two hashes that tie a record into the chain. `previous` is None if the record is unreadable."""
+    """The two hashes that tie a record into the chain. An unreadable record has no previous hash."""
 
     previous: str | None
     digest: str
@@ -107,29 +107,33 @@ def check_chain(records: Sequence[tuple[str, bytes]]) -> list[str]:
 def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[str]:
     """Like `check_chain`, from each record's hashes and the value of `audit/_head`."""
     records = sorted(key for key in links if sequence_of(key))
-    faults = [f"{key}: is not an audit record" for key in sorted(links.keys() - set(records))]
+    problems = [f"{key}: is not an audit record" for key in sorted(links.keys() - set(records))]
     if stored_head is None:
-        return [*faults, f"{HEAD}: is missing, so the end of the log can't be checked"] if records else faults
+        return (
+            [*problems, f"{HEAD}: is missing, so the end of the log can't be checked"]
+            if records
+            else problems
+        )
     try:
         head = read_head(stored_head, 0)
     except ValueError as error:
-        return [*faults, str(error)]
+        return [*problems, str(error)]
     last = key_of(head.sequence)
     present = [*(key for key in records if key < last), last]
-    follows: str | None = None
-    for before, key in zip(["", *present], present, strict=False):
-        if before and sequence_of(key) - sequence_of(before) > 1:
-            faults.append(f"between {before} and {key}: records are missing")
-            follows = None
+    expected_digest: str | None = None
+    for previous_key, key in zip(["", *present], present, strict=False):
+        if previous_key and sequence_of(key) - sequence_of(previous_key) > 1:
+            problems.append(f"between {previous_key} and {key}: records are missing")
+            expected_digest = None
         link = links.get(key)
         if link is None:
-            faults.append(f"{key}: is missing")
-        elif follows is not None and link.previous != follows:
-            faults.append(f"{key}: doesn't follow the record before it; one of them was altered")
-        follows = link.digest if link else None
-    if follows is not None and follows != head.digest:
-        faults.append(f"{last}: does not match {HEAD}; it was altered")
-    return faults + [f"{key}: is beyond the end of the log" for key in records if key > last]
+            problems.append(f"{key}: is missing")
+        elif expected_digest is not None and link.previous != expected_digest:
+            problems.append(f"{key}: doesn't follow the record before it; one of them was altered")
+        expected_digest = link.digest if link else None
+    if expected_digest is not None and expected_digest != head.digest:
+        problems.append(f"{last}: does not match {HEAD}; it was altered")
+    return problems + [f"{key}: is beyond the end of the log" for key in records if key > last]
 
 
 def check_start(stored_checkpoint: bytes | None, first: int, link: Link | None) -> list[str]:

@@ -18,10 +18,10 @@ async def read_head(store: Store) -> audit_log.Head:
     A head that is missing, unreadable or set back must not block a change or cause a record to be
     overwritten. The log then continues after its last record, and the break in the chain stays visible.
     """
-    found = await read_entry(store, audit_log.HEAD)
-    revision = found.mod_revision if found else 0
+    entry = await read_entry(store, audit_log.HEAD)
+    revision = entry.mod_revision if entry else 0
     try:
-        head = audit_log.read_head(found.value, revision) if found else audit_log.Head()
+        head = audit_log.read_head(entry.value, revision) if entry else audit_log.Head()
     except ValueError:
         head = audit_log.head_after_break("", revision)
     beyond = (await store.list(PREFIX, start=audit_log.key_of(head.sequence + 1), keys_only=True)).entries
@@ -42,10 +42,10 @@ async def last_change_revision(store: Store) -> int:
 async def first_sequence(store: Store) -> int:
     """The number of the oldest stored record, or 0 if there is none."""
     start = audit_log.key_of(1)
-    while found := (await store.list(PREFIX, start=start, limit=1, keys_only=True)).entries:
-        if sequence := audit_log.sequence_of(found[0].key):
+    while entries := (await store.list(PREFIX, start=start, limit=1, keys_only=True)).entries:
+        if sequence := audit_log.sequence_of(entries[0].key):
             return sequence
-        start = key_after(found[0].key)
+        start = key_after(entries[0].key)
     return 0
 
 
@@ -55,11 +55,12 @@ async def keys_before(store: Store, sequence: int, limit: int, first: int) -> li
     `first` is the number of the oldest record. etcd loads a whole range to sort it in descending order, so
     this reads ranges of numbers instead. The ranges widen quickly where records are missing.
     """
-    found: list[Entry] = []
+    entries: list[Entry] = []
     span = limit
-    while sequence > 0 and len(found) < limit:
+    while sequence > 0 and len(entries) < limit:
         low = sequence - span if sequence - span > first else 0
         start = audit_log.key_of(low) if low else PREFIX
-        found[:0] = await read_range(store, start, audit_log.key_of(sequence), limit + 1, keys_only=True)
-        sequence, span = low, span * 4
-    return found[-limit:]
+        entries[:0] = await read_range(store, start, audit_log.key_of(sequence), limit + 1, keys_only=True)
+        sequence = low
+        span = span * 4
+    return entries[-limit:]

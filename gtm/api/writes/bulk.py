@@ -48,14 +48,14 @@ async def write_bulk(
     Raises StaleWrite if one of the resources is not at its previous revision, ConfigError if etcd's limits
     are below its defaults, and StoreUnavailable.
     """
-    expected = {each.key: each.mod_revision for each in previous}
+    expected = {previous_value.key: previous_value.mod_revision for previous_value in previous}
     try:
         async with staging.stage(
-            store, writes, previous, confirm_as=confirm_as, progress=lambda done: progress(done / 2)
+            store, writes, previous, confirm_as=confirm_as, progress=lambda fraction: progress(fraction / 2)
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))
             try:
-                revision = await staging.finish(store, lambda done: progress((1 + done) / 2))
+                revision = await staging.finish(store, lambda fraction: progress((1 + fraction) / 2))
             except StoreUnavailable as error:
                 text = "the change is committed and takes effect as a whole once a manager can write to etcd"
                 raise StoreUnavailable(f"{text}: {error}") from error
@@ -85,9 +85,9 @@ class _ConflictCheck:
         if self._passed_at is None or await self._resources_changed_since(self._passed_at):
             await staging.finish(self._store)
             listing = await self._store.list("config/", keys_only=True)
-            found = {entry.key: entry.mod_revision for entry in listing.entries}
+            revisions = {entry.key: entry.mod_revision for entry in listing.entries}
             for key, revision in self._expected.items():
-                if found.get(key, 0) != revision:
+                if revisions.get(key, 0) != revision:
                     raise StaleWrite(f"{key}: another change was written first; apply again")
         self._passed_at = head.sequence
 
@@ -108,7 +108,8 @@ async def until_visible(manager: Manager, before: World, written: DocumentKey) -
 
     A bulk change takes seconds to load. It is written either way, so a timeout is not an error.
     """
-    key, changed = keys.document(written), asyncio.Event()
+    key = keys.document(written)
+    changed = asyncio.Event()
     unsubscribe = manager.subscribe(lambda _cycle: changed.set())
     try:
         with suppress(TimeoutError):

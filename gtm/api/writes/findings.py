@@ -24,6 +24,6 @@ def findings_of(
     """Return `told`, followed by the findings that need only the resources. Parsing a zone is slow, so only
     the zones in `new` are checked, or all zones if `new` is None.
     """
-    found = [*told, *rules.analyze(documents, created)]
-    found += document_findings(documents if new is None else new, found)
-    return [*found, *patch_findings(documents, created)]
+    findings = [*told, *rules.analyze(documents, created)]
+    findings += document_findings(documents if new is None else new, findings)
+    return [*findings, *patch_findings(documents, created)]

@@ -24,7 +24,7 @@ from gtm.xds.listener_changes import drain_warnings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlannedChange:
-    """A planned change. `refused` has its failed safety checks: new errors, and emptying the fleet."""
+    """A planned change. It fails a safety check if it adds an error or empties the fleet."""
 
     documents: Sequence[Document]
     changes: list[str]
@@ -33,7 +33,7 @@ class PlannedChange:
     diff: Sequence[str] = ()
 
     def shown(self) -> dict[str, object]:
-        findings = [str(each) for each in self.findings]
+        findings = [str(finding) for finding in self.findings]
         return {"changes": self.changes, "findings": findings, "refused": self.refused}
 
     def shown_diff(self, *, dry_run: bool) -> dict[str, object]:
@@ -60,16 +60,16 @@ def prepare(
 ) -> PlannedChange:
     """Plan writing `documents` and deleting `deleted`. `findings` are listed first in the result."""
     changed = with_changes_applied(world, documents, deleted)
-    present, merged = world.documents, changed.documents
-    stored, wanted = (
-        [document for document in found.values() if not is_implied(document)] for found in (present, merged)
-    )
-    changes = diff.diff(stored, wanted)
-    same = sorted(document.key for document in documents if present.get(document.key) == document)
-    restored = [f"restored {key}" for key in same if is_missing_from_store(world, key)]
+    present = world.documents
+    merged = changed.documents
+    stored = [document for document in present.values() if not is_implied(document)]
+    proposed = [document for document in merged.values() if not is_implied(document)]
+    changes = diff.diff(stored, proposed)
+    unchanged = sorted(document.key for document in documents if present.get(document.key) == document)
+    restored = [f"restored {key}" for key in unchanged if is_missing_from_store(world, key)]
     before = {str(finding) for finding in findings_of(list(present.values()), world.created, new=())}
-    new = [found for found in documents if present.get(found.key) != found]
-    after = findings_of(list(merged.values()), world.created, new=new)
+    changed_documents = [document for document in documents if present.get(document.key) != document]
+    after = findings_of(list(merged.values()), world.created, new=changed_documents)
     errors = [str(finding) for finding in after if finding.severity is Severity.ERROR]
     errors += [
         (
@@ -99,8 +99,8 @@ def deletion_warnings(world: World, deleted: Collection[DocumentKey]) -> list[st
 def with_changes_applied(
     world: World, documents: Iterable[Document], deleted: Collection[DocumentKey] = ()
 ) -> World:
-    kept = {key: document for key, document in world.documents.items() if key not in deleted}
-    return world.evolve(documents=Map(kept | {document.key: document for document in documents}))
+    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
+    return world.evolve(documents=Map(remaining | {document.key: document for document in documents}))
 
 
 def _is_observed(document: Document) -> bool:

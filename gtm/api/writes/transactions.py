@@ -31,7 +31,8 @@ from gtm.store.protocol import Change, Committed, Compare, Delete, Put, Store
 
 HIGHEST_WEIGHT = 1_000_000
 _ATTEMPTS = 10
-_TRY_OPERATIONS, _TRY_BYTES = 1024, 5 * 1024 * 1024
+_MAX_SINGLE_OPERATIONS = 1024
+_MAX_SINGLE_BYTES = 5 * 1024 * 1024
 """A change up to this size is tried as one transaction first, because etcd's limits may be raised."""
 
 
@@ -70,9 +71,9 @@ async def apply_documents(
 
 def _changed(world: World, documents: Sequence[Document]) -> list[Document]:
     return [
-        doc
-        for doc in documents
-        if world.documents.get(doc.key) != doc or is_missing_from_store(world, doc.key)
+        document
+        for document in documents
+        if world.documents.get(document.key) != document or is_missing_from_store(world, document.key)
     ]
 
 
@@ -88,14 +89,14 @@ async def delete_documents(
 
 def deletable(world: World, targets: Sequence[DocumentKey]) -> list[DocumentKey]:
     """Return `targets` without duplicates. Raises ConfigError if it is empty or names an unknown resource."""
-    wanted = list(dict.fromkeys(targets))
-    if not wanted:
+    unique_keys = list(dict.fromkeys(targets))
+    if not unique_keys:
         raise ConfigError(["name at least one resource"])
-    written = {key for key in wanted if key in world.documents and not is_implied(world.documents[key])}
-    missing = [key for key in wanted if key not in written and keys.document(key) not in world.rejected]
+    written = {key for key in unique_keys if key in world.documents and not is_implied(world.documents[key])}
+    missing = [key for key in unique_keys if key not in written and keys.document(key) not in world.rejected]
     if missing:
         raise ConfigError([f"{key}: there is no such resource; see `gtm get`" for key in missing])
-    return wanted
+    return unique_keys
 
 
 async def change_documents(
@@ -115,11 +116,11 @@ async def change_documents(
     """
     if not (written or deleted):
         return []
-    bulk = await asyncio.to_thread(guard_documents, world, written, deleted, actor)
+    is_bulk_deletion = await asyncio.to_thread(guard_documents, world, written, deleted, actor)
     revision = await write_documents(
-        store, world, written, deleted, actor, action, what=what, confirm=bulk, progress=progress
+        store, world, written, deleted, actor, action, what=what, confirm=is_bulk_deletion, progress=progress
     )
-    if bulk:
+    if is_bulk_deletion:
         await accept_deletions(store, world, revision, actor, len(deleted))
     return [str(key) for key in (*(document.key for document in written), *deleted)]
 
@@ -131,7 +132,7 @@ def guard_documents(
     followers keep pending until it is confirmed.
     """
     raise_unless_forced(check_not_emptying(world, written, deleted), actor)
-    return _would_be_held(world, deleted)
+    return _would_be_pending(world, deleted)
 
 
 def check_not_emptying(
@@ -139,19 +140,24 @@ def check_not_emptying(
 ) -> list[str]:
     """Return the failed safety checks of a change: a bulk deletion, or no active cluster left."""
     refusals = []
-    if _would_be_held(world, deleted):
+    if _would_be_pending(world, deleted):
         refusals.append(
             f"this deletes {len(deleted)} of {len(world.documents)} resources, more than 30 % of "
             "all resources, clusters or hosts at once: delete fewer at a time"
         )
-    left = {key: document for key, document in world.documents.items() if key not in deleted}
-    left |= {document.key: document for document in written}
-    before = any(cluster.spec.state == "active" for cluster in world.clusters().values())
-    has_targets = any(isinstance(each, GlobalService) and each.spec.targets for each in left.values())
+    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
+    remaining |= {document.key: document for document in written}
+    had_active_cluster = any(cluster.spec.state == "active" for cluster in world.clusters().values())
+    has_targets = any(
+        isinstance(document, GlobalService) and document.spec.targets for document in remaining.values()
+    )
     if (
-        before
+        had_active_cluster
         and not has_targets
-        and not any(isinstance(each, Cluster) and each.spec.state == "active" for each in left.values())
+        and not any(
+            isinstance(document, Cluster) and document.spec.state == "active"
+            for document in remaining.values()
+        )
     ):
         refusals.append("this leaves no active cluster, so no traffic would be served: keep one active")
     return refusals
@@ -179,15 +185,20 @@ async def write_documents(
     """
     writes, previous, before = await asyncio.to_thread(_encode, world, written, deleted)
     names = [str(key) for key in (*(document.key for document in written), *deleted)]
-    gone = [keys.document(key) for key in deleted]
-    other_compares, other_puts = [*(Compare(put.key, 0) for put in absent), *also[0]], [*absent, *also[1]]
+    deleted_keys = [keys.document(key) for key in deleted]
+    guard_compares, guard_puts = also
+    other_compares = [*(Compare(put.key, 0) for put in absent), *guard_compares]
+    other_puts = [*absent, *guard_puts]
     if before is not None:
-        compares = [*(Compare(each.key, each.mod_revision) for each in previous), *other_compares]
+        compares = [
+            *(Compare(previous_value.key, previous_value.mod_revision) for previous_value in previous),
+            *other_compares,
+        ]
         operations = [
             *(Delete(key) if value is None else Put(key, value) for key, value in writes),
             *other_puts,
         ]
-        body = {"documents": names, "deleted": gone, "before": before, **(what or {})}
+        body = {"documents": names, "deleted": deleted_keys, "before": before, **(what or {})}
         try:
             return await _commit_after_bulk(store, world, compares, operations, actor, action, body)
         except _Oversized:
@@ -197,13 +208,14 @@ async def write_documents(
     async def commit_staged(staged: Staged, check: Check) -> Committed:
         body = {
             "documents": audited_names(names),
-            "deleted": audited_names(gone),
+            "deleted": audited_names(deleted_keys),
             "before": "",
             "bulk": staged.id,
             "resources": len(names),
             **(what or {}),
         }
-        compares, puts = [*staged.compares, *other_compares], [*staged.operations, *other_puts]
+        compares = [*staged.compares, *other_compares]
+        puts = [*staged.operations, *other_puts]
         return await commit(store, world, compares, puts, actor, action, body, check=check)
 
     confirm_as = (actor.name, actor.reason) if confirm else None
@@ -229,12 +241,12 @@ def _encode(
         )
         for (key, value), (stored, _) in zip(values, writes, strict=True)
     ]
-    if len(writes) > _TRY_OPERATIONS or size_of(writes) > _TRY_BYTES:
+    if len(writes) > _MAX_SINGLE_OPERATIONS or size_of(writes) > _MAX_SINGLE_BYTES:
         return writes, previous, None
-    old = {each.key: each.value for each in previous}
-    before = audit_log.pack(old)
+    old_values = {previous_value.key: previous_value.value for previous_value in previous}
+    before = audit_log.pack(old_values)
     # Replacing what only a bulk change could store must be possible to roll back too.
-    return writes, previous, before if before or size_of(old.items()) <= MAX_INLINE_BYTES else None
+    return writes, previous, before if before or size_of(old_values.items()) <= MAX_INLINE_BYTES else None
 
 
 async def _commit_after_bulk(
@@ -272,33 +284,35 @@ async def write_override(store: Store, world: World, override: Override, actor: 
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
     put = Put(keys.override(override_id), codec.encode(override))
-    what = {"override": override_id, "overruled": refusals}
-    await commit(store, world, compares, [put, bump], actor, override.action.value, what)
+    details = {"override": override_id, "overruled": refusals}
+    await commit(store, world, compares, [put, bump], actor, override.action.value, details)
     return override_id
 
 
 async def remove_overrides(store: Store, world: World, ids: Sequence[str], actor: Actor) -> list[str]:
     """Remove overrides by id; raises ConfigError for unknown ones, GuardRefused within a waitPeriod."""
-    wanted = removable(world, ids)
-    refusals = await asyncio.to_thread(check_switch, world, wanted, ())
+    unique_ids = removable(world, ids)
+    refusals = await asyncio.to_thread(check_switch, world, unique_ids, ())
     raise_unless_forced(refusals, actor)
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
-    what = {"overrides": wanted, "overruled": refusals}
-    await commit(store, world, compares, [*removals(world, wanted), bump], actor, "remove-override", what)
-    return wanted
+    details = {"overrides": unique_ids, "overruled": refusals}
+    await commit(
+        store, world, compares, [*removals(world, unique_ids), bump], actor, "remove-override", details
+    )
+    return unique_ids
 
 
 def removable(world: World, ids: Sequence[str]) -> list[str]:
     """Return `ids` without duplicates. Raises ConfigError for an unknown id."""
-    wanted = list(dict.fromkeys(ids))
+    unique_ids = list(dict.fromkeys(ids))
     known = {*world.overrides, *(key.removeprefix(keys.override("")) for key in world.rejected)}
-    missing = [override_id for override_id in wanted if override_id not in known]
+    missing = [override_id for override_id in unique_ids if override_id not in known]
     if missing:
         raise ConfigError(
             [f"override {override_id}: not found; see `gtm override list`" for override_id in missing]
         )
-    return wanted
+    return unique_ids
 
 
 def raise_unless_forced(refusals: Sequence[str], actor: Actor) -> None:
@@ -318,8 +332,8 @@ def removals(world: World, ids: Sequence[str]) -> list[Put | Delete]:
 
 async def locked(store: Store) -> str:
     """Return who locked overrides and why, or "" if they are unlocked."""
-    found = (await store.list(keys.OVERRIDES_LOCK)).entries
-    return found[0].value.decode(errors="replace") if found else ""
+    entries = (await store.list(keys.OVERRIDES_LOCK)).entries
+    return entries[0].value.decode(errors="replace") if entries else ""
 
 
 async def lock_refusals(store: Store) -> list[str]:
@@ -357,7 +371,7 @@ async def record(store: Store, world: World, actor: Actor, action: str, what: Ma
     await commit(store, world, [], [], actor, action, what)
 
 
-def _would_be_held(world: World, targets: Collection[DocumentKey]) -> bool:
+def _would_be_pending(world: World, targets: Collection[DocumentKey]) -> bool:
     """Return whether followers would keep this deletion pending, by running their own rule."""
     revision = world.position.revision + 1
     changes = [Change(keys.document(key), None, revision) for key in targets]
@@ -366,8 +380,10 @@ def _would_be_held(world: World, targets: Collection[DocumentKey]) -> bool:
 
 def overrides_guard(world: World) -> tuple[list[Compare], Put]:
     """Return the compare and put that make a change fail if another override changed after its checks."""
-    now = world.revisions.get(keys.OVERRIDES_REVISION, 0)
-    return [Compare(keys.OVERRIDES_REVISION, now)], Put(keys.OVERRIDES_REVISION, str(now + 1).encode())
+    revision = world.revisions.get(keys.OVERRIDES_REVISION, 0)
+    return [Compare(keys.OVERRIDES_REVISION, revision)], Put(
+        keys.OVERRIDES_REVISION, str(revision + 1).encode()
+    )
 
 
 async def commit(
@@ -423,7 +439,7 @@ class _HeadMoved(StaleWrite):
 
 def _oversized(operations: Sequence[Put | Delete], error: RecordError) -> str:
     """Describe the oversized transaction and how to fix it."""
-    sizes = {each.key: len(each.value) for each in operations if isinstance(each, Put)}
+    sizes = {operation.key: len(operation.value) for operation in operations if isinstance(operation, Put)}
     largest = max(sizes, key=lambda key: sizes[key], default="")
     return (
         f"{len(operations)} changes don't fit into one transaction: {error}. They have "
@@ -444,7 +460,7 @@ def check_file_owned(
     if file is None:
         return []
     stored = manager.world.documents
-    changed = [*(each.key for each in written if stored.get(each.key) != each), *deleted]
+    changed = [*(document.key for document in written if stored.get(document.key) != document), *deleted]
     refusals = [
         f"{key}: comes from {file.path}; edit that file instead" for key in changed if key in file.owned
     ]
