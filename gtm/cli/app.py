@@ -176,7 +176,7 @@ _SECTIONS: dict[str, Verbs] = {
         "version": ("commands.version", "version", "Print the version of this program."),
     },
 }
-VERBS: Verbs = {name: verb for section in _SECTIONS.values() for name, verb in section.items()}
+VERBS: Verbs = {name: command for section in _SECTIONS.values() for name, command in section.items()}
 
 
 app = typer.Typer(
@@ -196,8 +196,8 @@ app = typer.Typer(
 )
 
 
-def _version(value: bool) -> None:
-    if value:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         typer.echo(__version__)
         raise typer.Exit
 
@@ -205,7 +205,7 @@ def _version(value: bool) -> None:
 @app.callback()
 def _main(
     _version_flag: bool = typer.Option(
-        False, "--version", callback=_version, is_eager=True, help="Print the version."
+        False, "--version", callback=_print_version, is_eager=True, help="Print the version."
     ),
 ) -> None:
     pass

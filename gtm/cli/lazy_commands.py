@@ -13,19 +13,19 @@ from typer.main import get_command, get_group
 
 Verbs = Mapping[str, tuple[str, str, str]]
 """Maps a command name to its module in gtm.cli, its function or Typer group, and its summary."""
-_Typers = Any
+_TyperObject = Any
 """A command, context or formatter. Typer does not export their base types."""
-_MOST_COLUMNS = 100
+_MAX_COLUMNS = 100
 
 
 def _write_dl(
-    self: _Typers, rows: Sequence[tuple[str, str]], col_max: int = 30, col_spacing: int = 2
+    self: _TyperObject, rows: Sequence[tuple[str, str]], col_max: int = 30, col_spacing: int = 2
 ) -> None:
     """Write a definition list. The description of a long name starts on the next line."""
     _FORMATTER.write_dl(self, rows, min(col_max, self.width // 4), col_spacing)
 
 
-def _write_text(self: _Typers, text: str) -> None:
+def _write_text(self: _TyperObject, text: str) -> None:
     """Write paragraphs. Example commands are not wrapped, so they can be copied."""
     for number, paragraph in enumerate(text.split("\n\n")):
         self.write("\n" if number else "")
@@ -42,19 +42,21 @@ _HELP = type("Help", (_FORMATTER,), {"write_dl": _write_dl, "write_text": _write
 class _Context(typer.Context):
     """Formats help to the terminal's width, without boxes, which truncate names and hinder screen readers."""
 
-    def make_formatter(self) -> _Typers:
-        return _HELP(width=min(shutil.get_terminal_size().columns, _MOST_COLUMNS) - 1)
+    def make_formatter(self) -> _TyperObject:
+        return _HELP(width=min(shutil.get_terminal_size().columns, _MAX_COLUMNS) - 1)
 
 
 class FileListCommand(TyperCommand):
     """A command whose repeatable `--file` also takes several values at once, as in `-f *.yaml`."""
 
-    def parse_args(self, ctx: _Typers, args: list[str]) -> list[str]:
+    def parse_args(self, ctx: _TyperObject, args: list[str]) -> list[str]:
         """Repeat `--file` for each word that directly follows its value."""
-        options: list[_Typers] = [each for each in self.params if each.param_type_name == "option"]
-        if not any(each.multiple and "--file" in each.opts for each in options):
+        options: list[_TyperObject] = [
+            parameter for parameter in self.params if parameter.param_type_name == "option"
+        ]
+        if not any(option.multiple and "--file" in option.opts for option in options):
             return super().parse_args(ctx, args)
-        takes_value = {name for each in options if not each.is_flag for name in each.opts}
+        takes_value = {name for option in options if not option.is_flag for name in option.opts}
         words, expanded, after_file = iter(args), list[str](), False
         for word in words:
             if word == "-" or not word.startswith("-"):
@@ -77,75 +79,75 @@ def group_of(verbs: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[
             super().__init__(**{**arguments, "rich_markup_mode": None})
             self.commands = _Commands(verbs)
 
-        def list_commands(self, _context: _Typers) -> list[str]:
+        def list_commands(self, _context: _TyperObject) -> list[str]:
             return list(verbs)
 
-        def get_command(self, _context: _Typers, name: str) -> _Typers:
-            return _Listed(name, verbs[name][2], self.commands) if name in verbs else None
+        def get_command(self, _context: _TyperObject, name: str) -> _TyperObject:
+            return _LazyCommand(name, verbs[name][2], self.commands) if name in verbs else None
 
-        def format_commands(self, _context: _Typers, formatter: _Typers) -> None:
+        def format_commands(self, _context: _TyperObject, formatter: _TyperObject) -> None:
             width = max(map(len, verbs))
             for title, members in (sections or {"Commands": verbs}).items():
                 with formatter.section(title):
-                    formatter.write_dl([(name.ljust(width), each[2]) for name, each in members.items()])
+                    formatter.write_dl([(name.ljust(width), entry[2]) for name, entry in members.items()])
 
     return Group
 
 
-class _Listed(TyperCommand):
+class _LazyCommand(TyperCommand):
     """A placeholder in command lists. It loads the real command when it is invoked."""
 
-    def __init__(self, name: str, summary: str, commands: Mapping[str, _Typers]) -> None:
+    def __init__(self, name: str, summary: str, commands: Mapping[str, _TyperObject]) -> None:
         super().__init__(name, help=summary, short_help=summary)
         self._commands = commands
 
     def make_context(
-        self, info_name: str | None, args: list[str], parent: _Typers = None, **extra: object
-    ) -> _Typers:
+        self, info_name: str | None, args: list[str], parent: _TyperObject = None, **extra: object
+    ) -> _TyperObject:
         return self._commands[self.name or ""].make_context(info_name, args, parent, **extra)
 
 
-class _Commands(MutableMapping[str, _Typers]):
+class _Commands(MutableMapping[str, _TyperObject]):
     """Commands by name, each loaded on first access."""
 
-    def __init__(self, verbs: Verbs) -> None:
-        self._verbs = verbs
-        self._made: dict[str, _Typers] = {}
+    def __init__(self, command_table: Verbs) -> None:
+        self._command_table = command_table
+        self._loaded: dict[str, _TyperObject] = {}
 
-    def __getitem__(self, name: str) -> _Typers:
-        if name not in self._made:
-            self._made[name] = _load(name, *self._verbs[name])
-        return self._made[name]
+    def __getitem__(self, name: str) -> _TyperObject:
+        if name not in self._loaded:
+            self._loaded[name] = _load(name, *self._command_table[name])
+        return self._loaded[name]
 
-    def __setitem__(self, name: str, command: _Typers) -> None:
-        self._made[name] = command
+    def __setitem__(self, name: str, command: _TyperObject) -> None:
+        self._loaded[name] = command
 
     def __delitem__(self, name: str) -> None:
-        del self._made[name]
+        del self._loaded[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._verbs)
+        return iter(self._command_table)
 
     def __len__(self) -> int:
-        return len(self._verbs)
+        return len(self._command_table)
 
 
-def _load(name: str, module: str, attribute: str, summary: str) -> _Typers:
-    found = getattr(import_module(f"gtm.cli.{module}"), attribute)
-    if isinstance(found, typer.Typer):
-        family = get_group(found)
-        family.name, family.help = name, summary
-        return _laid_out(family)
-    alone = typer.Typer(add_completion=False)
-    alone.command(name, cls=FileListCommand)(found)
-    return _laid_out(get_command(alone))
+def _load(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
+    target = getattr(import_module(f"gtm.cli.{module}"), attribute)
+    if isinstance(target, typer.Typer):
+        group = get_group(target)
+        group.name, group.help = name, summary
+        return _apply_help_layout(group)
+    single_command_app = typer.Typer(add_completion=False)
+    single_command_app.command(name, cls=FileListCommand)(target)
+    return _apply_help_layout(get_command(single_command_app))
 
 
-def _laid_out(command: _Typers) -> _Typers:
+def _apply_help_layout(command: _TyperObject) -> _TyperObject:
     """Apply gtm's help layout to a command, and list its subcommands with their whole first paragraph."""
     command.rich_markup_mode, command.context_class = None, _Context
-    below = getattr(command, "commands", {})
-    for each in () if isinstance(below, _Commands) else below.values():
-        each.short_help = " ".join((each.help or "").partition("\n\n")[0].split())
-        _laid_out(each)
+    subcommands = getattr(command, "commands", {})
+    for subcommand in () if isinstance(subcommands, _Commands) else subcommands.values():
+        subcommand.short_help = " ".join((subcommand.help or "").partition("\n\n")[0].split())
+        _apply_help_layout(subcommand)
     return command

@@ -98,30 +98,32 @@ def _with_namespace(file: Path, text: str, namespace: str) -> str:
 
     Each YAML document is rewritten as JSON on its first line, so findings still point to the right resource.
     """
-    documents, faults = read_text(text)
+    documents, syntax_errors = read_text(text)
     changed = [_set_namespace(file, document.value, namespace) for document in documents]
-    if faults or not any(changed):
+    if syntax_errors or not any(changed):
         return text  # the loader reports syntax errors
     lines: list[str] = []
     for document in documents:
         lines += [""] * (document.line - 1 - len(lines))
         lines.append(f"--- {json.dumps(document.value, ensure_ascii=False)}")
-    return _UNPRINTABLE_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", "\n".join(lines))
+    return _UNPRINTABLE_IN_YAML.sub(lambda match: f"\\u{ord(match[0]):04x}", "\n".join(lines))
 
 
-def _set_namespace(file: Path, value: Raw, namespace: str) -> bool:
+def _set_namespace(file: Path, resource: Raw, namespace: str) -> bool:
     """Set the namespace of a resource, or of the items of a List. Return whether anything changed."""
-    if not isinstance(value, dict):
+    if not isinstance(resource, dict):
         return False
-    kind, metadata, items = str(value.get("kind")), value.get("metadata"), value.get("items")
+    kind, metadata, items = str(resource.get("kind")), resource.get("metadata"), resource.get("items")
     if kind.endswith("List") and isinstance(items, list):
         return sum(_set_namespace(file, item, namespace) for item in items) > 0
     if not is_namespaced(kind) or not isinstance(metadata, dict):
         return False
-    own = metadata.get("namespace")
-    if own and own != namespace:
+    declared_namespace = metadata.get("namespace")
+    if declared_namespace and declared_namespace != namespace:
         raise ConfigError(
-            [f"{file}: {kind}/{own}/{metadata.get('name')}: conflicts with --namespace {namespace}"]
+            [
+                f"{file}: {kind}/{declared_namespace}/{metadata.get('name')}: conflicts with --namespace {namespace}"
+            ]
         )
-    value["metadata"] = {**metadata, "namespace": namespace}
-    return not own
+    resource["metadata"] = {**metadata, "namespace": namespace}
+    return not declared_namespace

@@ -17,19 +17,19 @@ NamespaceOption = Annotated[
 
 def split_name(text: str, namespace: str) -> tuple[str, str]:
     """Return (namespace, name). Raises ConfigError if `text` names a namespace other than `namespace`."""
-    own, _, name = text.rpartition("/")
-    if own and namespace and own != namespace:
+    explicit_namespace, _, name = text.rpartition("/")
+    if explicit_namespace and namespace and explicit_namespace != namespace:
         raise ConfigError([f"{text}: conflicts with --namespace {namespace}"])
-    return own or namespace, name
+    return explicit_namespace or namespace, name
 
 
 def unique_namespace(name: str, namespaces: Iterable[str]) -> str:
     """Return the only namespace that has `name`, or '' if none does. Raises ConfigError if several do."""
-    found = sorted(set(namespaces))
-    if len(found) > 1:
-        choices = ", ".join(f"{namespace}/{name}" for namespace in found)
+    candidates = sorted(set(namespaces))
+    if len(candidates) > 1:
+        choices = ", ".join(f"{namespace}/{name}" for namespace in candidates)
         raise ConfigError([f"{name}: the name is ambiguous; use one of {choices}"])
-    return found[0] if found else ""
+    return candidates[0] if candidates else ""
 
 
 async def find_namespace(client: ApiClient, kind: str, name: str, *, implied: bool = False) -> str:
@@ -37,8 +37,8 @@ async def find_namespace(client: ApiClient, kind: str, name: str, *, implied: bo
 
     `implied` includes the services that clusters export without a GlobalService.
     """
-    found = await client.get("documents", kind=kind, name=name, implied=str(implied).lower())
-    return unique_namespace(name, (each["metadata"]["namespace"] for each in found))
+    resources = await client.get("documents", kind=kind, name=name, implied=str(implied).lower())
+    return unique_namespace(name, (resource["metadata"]["namespace"] for resource in resources))
 
 
 async def resolve_service(client: ApiClient, text: str, namespace: str = "") -> ServiceKey:

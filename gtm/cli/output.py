@@ -39,7 +39,7 @@ E = TypeVar("E", bound=BaseException)
 _ApiCommand = Callable[Concatenate["ApiAccess", ...], Coroutine[object, object, None]]
 NARROW_COLUMNS = 60
 """Below this width, table cells would wrap in the middle of words."""
-_UNFOLDED = 10_000
+_UNWRAPPED_WIDTH = 10_000
 """The line width for pipes and files, whose readers need whole lines."""
 
 
@@ -111,31 +111,31 @@ def api_client(
     from gtm.api.client import ApiClient  # lazy: offline commands need no HTTP client
 
     if break_glass:
-        return _glass_client(identity)
-    named = [part.strip() for text in api or () for part in text.split(",") if part.strip()]
-    addresses: list[str] = [dial_address("--api", text) for text in named]
+        return _break_glass_client(identity)
+    entries = [entry.strip() for text in api or () for entry in text.split(",") if entry.strip()]
+    addresses: list[str] = [dial_address("--api", text) for text in entries]
     if identity is None and (instance := local_instance(addresses)):
         return ApiClient([instance.api], None, token_file, token=instance.token)
     context = read_context(default_folder())
     if not addresses and context:
         addresses = list(context.managers)
-    folder = identity_folder(identity)
-    faults = []
+    directory = identity_folder(identity)
+    errors = []
     if not addresses:
         state_dir = os.environ.get("GTM_STATE_DIR")
         if orphans := describe_orphans(Path(state_dir).resolve() if state_dir else None):
             raise ConfigError(orphans)
-        faults.append(
+        errors.append(
             "--api: no manager address is set, and no `gtm up` or lab is running as this user; start one, "
             "pass HOST:PORT or set GTM_API"
         )
-    if folder is None:
-        faults.append(
+    if directory is None:
+        errors.append(
             "--identity: no identity is set; pass an operator's identity directory or set GTM_IDENTITY"
         )
-    if faults or folder is None:
-        raise ConfigError(faults)
-    return ApiClient(addresses, folder, token_file)
+    if errors or directory is None:
+        raise ConfigError(errors)
+    return ApiClient(addresses, directory, token_file)
 
 
 def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
@@ -145,11 +145,16 @@ def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
     """
     state_dir = os.environ.get("GTM_STATE_DIR")
     instances = (
-        [each for each in [instance_at(Path(state_dir))] if each] if state_dir else running_instances()
+        [instance for instance in [instance_at(Path(state_dir))] if instance]
+        if state_dir
+        else running_instances()
     )
     if addresses:
-        wanted = [address.replace("localhost:", "127.0.0.1:") for address in addresses]
-        return next((each for each in [*instances, *running_instances()] if [each.api] == wanted), None)
+        normalized = [address.replace("localhost:", "127.0.0.1:") for address in addresses]
+        return next(
+            (instance for instance in [*instances, *running_instances()] if [instance.api] == normalized),
+            None,
+        )
     if state_dir or not read_context(default_folder()):
         return only(nearby(instances) or instances)
     return only(nearby(instances))
@@ -157,15 +162,15 @@ def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
 
 def local_dns_servers() -> tuple[str, ...]:
     """Return the DNS addresses of the running `gtm up` or lab, or nothing."""
-    found = local_instance() or read_context(default_folder())
-    return found.dns if found else ()
+    running = local_instance() or read_context(default_folder())
+    return running.dns if running else ()
 
 
-def _glass_client(identity: Path | None) -> "ApiClient":
+def _break_glass_client(identity: Path | None) -> "ApiClient":
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
-    text, folder = os.environ.get("GTM_ETCD", ""), identity_folder(identity)
-    if not text or folder is None:
+    text, directory = os.environ.get("GTM_ETCD", ""), identity_folder(identity)
+    if not text or directory is None:
         raise ConfigError(
             [
                 (
@@ -174,13 +179,13 @@ def _glass_client(identity: Path | None) -> "ApiClient":
                 )
             ]
         )
-    plain = text.startswith("http://")
-    endpoints = [dial_address("GTM_ETCD", part.strip()) for part in text.removeprefix("http://").split(",")]
-    if plain and not all(endpoint.is_loopback for endpoint in endpoints):
+    is_plaintext = text.startswith("http://")
+    endpoints = [dial_address("GTM_ETCD", entry.strip()) for entry in text.removeprefix("http://").split(",")]
+    if is_plaintext and not all(endpoint.is_loopback for endpoint in endpoints):
         raise ConfigError(
             ["GTM_ETCD: http:// is allowed only for an etcd on this machine; remote members require TLS"]
         )
-    return BreakGlassClient(endpoints, folder, plain=plain)
+    return BreakGlassClient(endpoints, directory, plain=is_plaintext)
 
 
 def identity_folder(identity: Path | None) -> Path | None:
@@ -217,8 +222,8 @@ def make_console() -> Console:
 
     Lines wrap at the terminal's width or at COLUMNS. Output to a pipe or file is not wrapped.
     """
-    folds = sys.stdout.isatty() or os.environ.get("COLUMNS", "").isdecimal()
-    return TextConsole(width=None if folds else _UNFOLDED)
+    should_wrap = sys.stdout.isatty() or os.environ.get("COLUMNS", "").isdecimal()
+    return TextConsole(width=None if should_wrap else _UNWRAPPED_WIDTH)
 
 
 def show(value: Any, output: Output, table: Callable[[Console], None]) -> bool:
@@ -238,7 +243,7 @@ def render(value: Any, output: Output, table: Callable[[Console], None]) -> str:
             import yaml
 
             return yaml.safe_dump(
-                msgspec.to_builtins(value), sort_keys=False, allow_unicode=True, width=_UNFOLDED
+                msgspec.to_builtins(value), sort_keys=False, allow_unicode=True, width=_UNWRAPPED_WIDTH
             )
         case Output.TABLE:
             console = make_console()
@@ -252,7 +257,7 @@ def emit(text: str) -> bool:
     return write_rendered(escape_controls(text))
 
 
-class _Rows(Table):
+class _NarrowableTable(Table):
     """A table that prints each row as a paragraph on a narrow terminal."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -264,19 +269,19 @@ class _Rows(Table):
             return
         if self.title:
             yield Text(str(self.title))
-        _, *heads = (str(column.header) for column in self.columns)
+        _, *headers = (str(column.header) for column in self.columns)
         for name, *cells in zip(*(column.cells for column in self.columns), strict=True):
-            said = [
-                Text.assemble(f"{head} ", cell)
-                for head, cell in zip(heads, cells, strict=True)
+            fields = [
+                Text.assemble(f"{header} ", cell)
+                for header, cell in zip(headers, cells, strict=True)
                 if str(cell) not in ("", "-")
             ]
-            yield Text.assemble(name, ": " if said else "", Text(", ").join(said))
+            yield Text.assemble(name, ": " if fields else "", Text(", ").join(fields))
 
 
 def make_table(*columns: str, title: str | None = None) -> Table:
     """Return a table whose long cells wrap. On a narrow terminal, each row becomes a paragraph."""
-    table = _Rows(title=title, title_justify="left", box=None, pad_edge=False, header_style="bold")
+    table = _NarrowableTable(title=title, title_justify="left", box=None, pad_edge=False, header_style="bold")
     for column in columns:
         table.add_column(column, overflow="fold")
     return table
@@ -345,22 +350,36 @@ class ApiAccess:
 
 def api_command(function: _ApiCommand, *, break_glass: bool = False) -> Callable[..., None]:
     """Like `command`, but the first parameter becomes the options of `ApiAccess`, listed after --output."""
-    shared = [
-        each for each in signature(ApiAccess).parameters.values() if break_glass or each.name != "break_glass"
+    access_parameters = [
+        parameter
+        for parameter in signature(ApiAccess).parameters.values()
+        if break_glass or parameter.name != "break_glass"
     ]
-    _, *own = signature(function).parameters.values()
-    at = next((number for number, each in enumerate(own, 1) if each.name == "output"), len(own))
-    public = signature(function).replace(parameters=[*own[:at], *shared, *own[at:]])
+    _, *command_parameters = signature(function).parameters.values()
+    position = next(
+        (number for number, parameter in enumerate(command_parameters, 1) if parameter.name == "output"),
+        len(command_parameters),
+    )
+    public_signature = signature(function).replace(
+        parameters=[*command_parameters[:position], *access_parameters, *command_parameters[position:]]
+    )
 
     @wraps(function)
     def run(*args: object, **kwargs: object) -> None:
-        given = public.bind(*args, **kwargs).arguments
-        access = ApiAccess(**{each.name: given.pop(each.name, each.default) for each in shared})
-        command(function)(access, **given)
+        arguments = public_signature.bind(*args, **kwargs).arguments
+        access = ApiAccess(
+            **{
+                parameter.name: arguments.pop(parameter.name, parameter.default)
+                for parameter in access_parameters
+            }
+        )
+        command(function)(access, **arguments)
 
     # Typer reads both.
-    vars(run)["__signature__"] = public
-    run.__annotations__ = {name: each.annotation for name, each in public.parameters.items()}
+    vars(run)["__signature__"] = public_signature
+    run.__annotations__ = {
+        name: parameter.annotation for name, parameter in public_signature.parameters.items()
+    }
     return run
 
 
@@ -385,7 +404,7 @@ def exit_on_error(call: Callable[[], R]) -> R:
         fail(EXIT_INTERRUPTED, "interrupted")
     except BaseExceptionGroup as group:
         leaves = list(leaf_errors(group))
-        exit_with_error(next((each for each in leaves if isinstance(each, GtmError | OSError)), leaves[0]))
+        exit_with_error(next((leaf for leaf in leaves if isinstance(leaf, GtmError | OSError)), leaves[0]))
     except (GtmError, OSError) as error:
         exit_with_error(error)
 
@@ -398,8 +417,8 @@ def may_write(path: Path) -> bool:
 def exit_with_error(error: BaseException) -> NoReturn:
     """Print a gtm or OS error and exit. Any other error is raised again."""
     if isinstance(error, OSError) and not isinstance(error, GtmError):
-        where = f"{error.filename}: " if error.filename else ""
-        fail(EXIT_USAGE, f"{where}{error.strerror or error}")
+        prefix = f"{error.filename}: " if error.filename else ""
+        fail(EXIT_USAGE, f"{prefix}{error.strerror or error}")
     code = exit_code(error)
     if code is None:
         raise error

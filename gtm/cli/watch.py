@@ -29,8 +29,8 @@ WatchOption = Annotated[
         "--watch", "-w", help="Update on every change until Ctrl-C. A pipe gets one line per change."
     ),
 ]
-_AT_MOST_EVERY_S = 0.25
-_AGAIN_S = 1.0
+_MIN_INTERVAL_S = 0.25
+_MAX_RETRY_DELAY_S = 1.0
 _CLEAR = "\x1b[H\x1b[2J"
 
 Row = dict[str, Any]
@@ -50,48 +50,52 @@ async def watch(
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
     """
-    news, known, said = asyncio.Event(), dict[str, str](), ""
-    listening = asyncio.create_task(_listen(client, news))
+    changed, previous_lines, last_error = asyncio.Event(), dict[str, str](), ""
+    listener_task = asyncio.create_task(_listen(client, changed))
     try:
         while True:
-            news.clear()
+            changed.clear()
             text = ""
             try:
                 value = select(await client.get(path))
-                text, known, said = _frame(value, table, lines(value), known, output), lines(value), ""
+                text, previous_lines, last_error = (
+                    _frame(value, table, lines(value), previous_lines, output),
+                    lines(value),
+                    "",
+                )
             except ApiUnreachable as error:
-                if str(error) != said:
+                if str(error) != last_error:
                     remark(str(error))
-                said = str(error)
+                last_error = str(error)
             if text and not write_rendered(text):
                 raise typer.Exit
-            await news.wait()
-            await asyncio.sleep(_AT_MOST_EVERY_S)
+            await changed.wait()
+            await asyncio.sleep(_MIN_INTERVAL_S)
     finally:
-        listening.cancel()
+        listener_task.cancel()
 
 
-async def _listen(client: ApiClient, news: asyncio.Event) -> None:
-    """Set `news` at every event, and about once a second while the event stream is down."""
-    backoff = Backoff(_AT_MOST_EVERY_S, _AGAIN_S)
+async def _listen(client: ApiClient, changed: asyncio.Event) -> None:
+    """Set `changed` at every event, and about once a second while the event stream is down."""
+    backoff = Backoff(_MIN_INTERVAL_S, _MAX_RETRY_DELAY_S)
     while True:
         retry_after_s = None
         try:
             async for _state in client.events():
                 backoff.reset()
-                news.set()
+                changed.set()
         except ApiThrottled as error:
             retry_after_s = error.retry_after_s
         except GtmError:
-            news.set()  # the request for the table reports the error
+            changed.set()  # the request for the table reports the error
         await backoff.wait(retry_after_s)
 
 
 def _frame(
     value: Value,
-    table: Callable[[Value, Console], None],
-    now: dict[str, str],
-    known: dict[str, str],
+    print_table: Callable[[Value, Console], None],
+    current_lines: dict[str, str],
+    previous_lines: dict[str, str],
     output: Output,
 ) -> str:
     if output is Output.JSON:
@@ -99,24 +103,26 @@ def _frame(
     if output is Output.YAML:
         return f"---\n{render(value, output, lambda _console: None)}"
     if sys.stdout.isatty():
-        return _CLEAR + render(value, output, lambda console: table(value, console))
-    at = time.strftime("%H:%M:%S")
-    return "".join(f"{at}  {escape_controls(line)}\n" for line in changed_lines(known, now))
+        return _CLEAR + render(value, output, lambda console: print_table(value, console))
+    timestamp = time.strftime("%H:%M:%S")
+    return "".join(
+        f"{timestamp}  {escape_controls(line)}\n" for line in changed_lines(previous_lines, current_lines)
+    )
 
 
 def changed_lines(before: dict[str, str], now: dict[str, str]) -> list[str]:
     """Return one line for each item that was added, changed or removed."""
-    lines = [_line(name, text) for name, text in now.items() if before.get(name) != text]
+    lines = [_format_line(name, text) for name, text in now.items() if before.get(name) != text]
     return lines + [f"gone: {name}" for name in before if name not in now]
 
 
 def print_lines(console: Console, lines: dict[str, str]) -> None:
     """Print items as lines, for terminals that are too narrow for a table."""
     for name, text in lines.items():
-        console.print(_line(name, text))
+        console.print(_format_line(name, text))
 
 
-def _line(name: str, text: str) -> str:
+def _format_line(name: str, text: str) -> str:
     return f"{name}: {text}" if text else name
 
 
@@ -177,10 +183,10 @@ def describe_absences(cluster: Row) -> list[str]:
     if cluster["liveness"] == "LOST":
         return ["all services"]
     services = cluster.get("services_out", [])
-    named = (
+    service_notes = (
         [f"for {services[0]}" if len(services) == 1 else f"for {len(services)} services"] if services else []
     )
-    return [*cluster["sides_out"], *(f"from {link}" for link in cluster["links_down"]), *named]
+    return [*cluster["sides_out"], *(f"from {link}" for link in cluster["links_down"]), *service_notes]
 
 
 def cluster_lines(rows: list[Row]) -> dict[str, str]:
@@ -191,8 +197,12 @@ def cluster_lines(rows: list[Row]) -> dict[str, str]:
                 f"agent {describe_agent(row)}",
                 f"gateways {describe_gateways(row)}",
                 f"endpoints {describe_endpoints(row, with_age=False)}",
-                *(f"{side} out of rotation" for side in row["sides_out"]),
-                *(f"out of rotation {part}" for part in describe_absences(row) if part.startswith("for ")),
+                *(f"{listener} out of rotation" for listener in row["sides_out"]),
+                *(
+                    f"out of rotation {absence}"
+                    for absence in describe_absences(row)
+                    if absence.startswith("for ")
+                ),
                 *(f"unreachable from {link}" for link in row["links_down"]),
             ]
         )
@@ -207,7 +217,7 @@ def witness_lines(rows: list[Row]) -> dict[str, str]:
                 f"at {row['site']}",
                 "silent" if row["silent"] or not row["heartbeat"] else "reporting",
                 "may vote" if row["may_vote"] else "may not vote",
-                *(f"can't reach {place}" for place in row["unreachable"]),
+                *(f"can't reach {target}" for target in row["unreachable"]),
             ]
         )
         for row in rows

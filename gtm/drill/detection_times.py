@@ -24,20 +24,20 @@ class Watch:
         self.decided: float | None = None
         self.gateways: dict[str, float] = {}
         self._control = control
-        self._marked: tuple[float, ManagerStatus] | None = None
+        self._fault_start: tuple[float, ManagerStatus] | None = None
 
     def mark(self) -> float:
         """Record that the fault starts, and return the current time."""
         now = time.monotonic()
         if self.status is not None:
-            self._marked = (now, self.status)
+            self._fault_start = (now, self.status)
             self.detected = self.decided = None
             self.gateways = {}
         return now
 
     def release(self) -> None:
         """Stop attributing changes to the fault."""
-        self._marked = None
+        self._fault_start = None
 
     async def run(self) -> None:
         """Poll until cancelled, ignoring failed requests."""
@@ -45,22 +45,22 @@ class Watch:
             with suppress(GtmError, TimeoutError):
                 async with asyncio.timeout(ANSWER_S):
                     status = await self._control.status()
-                self._take(status)
+                self._record_status(status)
             await asyncio.sleep(LOOK_EVERY_S)
 
-    def _take(self, status: ManagerStatus) -> None:
+    def _record_status(self, status: ManagerStatus) -> None:
         now = time.monotonic()
         self.status, self.seen_at = status, now
-        if self._marked is None:
+        if self._fault_start is None:
             return
-        since, before = self._marked
-        after = round(now - since, 3)
-        planned = status.digests.get("plan") != before.digests.get("plan")
-        if self.detected is None and (planned or status.alarms != before.alarms):
-            self.detected = after
-        if self.decided is None and planned:
-            self.decided = after
-        applied = {each.gateway: each.applied for each in before.gateways}
-        for each in status.gateways:
-            if each.state == "SYNCED" and each.applied != applied.get(each.gateway, each.applied):
-                self.gateways.setdefault(each.gateway, after)
+        fault_at, before = self._fault_start
+        elapsed_s = round(now - fault_at, 3)
+        has_new_plan = status.digests.get("plan") != before.digests.get("plan")
+        if self.detected is None and (has_new_plan or status.alarms != before.alarms):
+            self.detected = elapsed_s
+        if self.decided is None and has_new_plan:
+            self.decided = elapsed_s
+        applied = {gateway.gateway: gateway.applied for gateway in before.gateways}
+        for gateway in status.gateways:
+            if gateway.state == "SYNCED" and gateway.applied != applied.get(gateway.gateway, gateway.applied):
+                self.gateways.setdefault(gateway.gateway, elapsed_s)

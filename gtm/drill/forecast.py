@@ -51,7 +51,7 @@ def overrides_of(
     spec: DrillPlanSpec, share: float, *, owner: str, now: float, lasts_s: float
 ) -> list[Override]:
     """Return the overrides for the scenario's drains and withdrawals, moving `share` of the traffic."""
-    found = []
+    overrides = []
     for action in spec.method:
         fault = action.provider
         if not isinstance(fault, DrainFault | WithdrawFault):
@@ -69,8 +69,8 @@ def overrides_of(
             every_s=1e6,
             side=Side(fault.side) if isinstance(fault, WithdrawFault) and fault.side else msgspec.UNSET,
         )
-        found.append(override)
-    return found
+        overrides.append(override)
+    return overrides
 
 
 def world_during(world: World, spec: DrillPlanSpec, *, lab: bool) -> World:
@@ -78,8 +78,8 @@ def world_during(world: World, spec: DrillPlanSpec, *, lab: bool) -> World:
     for action in spec.method:
         world = _after_fault(world, action.provider, lab=lab)
     overrides = world.overrides
-    wanted = overrides_of(spec, 1.0, owner="forecast", now=world.clock, lasts_s=1e9)
-    for number, override in enumerate([*wanted, *_expected_shifts(world, spec)]):
+    drill_overrides = overrides_of(spec, 1.0, owner="forecast", now=world.clock, lasts_s=1e9)
+    for number, override in enumerate([*drill_overrides, *_expected_shifts(world, spec)]):
         overrides = overrides.set(f"forecast-{number}", override)
     return world.evolve(overrides=overrides)
 
@@ -121,8 +121,8 @@ class DrillBaseline:
 
 def drill_baseline(world: World) -> DrillBaseline:
     planned = replan(None, world)
-    now = forecast_baseline(world, planned.plan)
-    return DrillBaseline(planned, now, _returning(now, planned))
+    baseline = forecast_baseline(world, planned.plan)
+    return DrillBaseline(planned, baseline, _returning_percent(baseline, planned))
 
 
 def forecast(world: World, spec: DrillPlanSpec, *, lab: bool = False) -> Forecast:
@@ -130,32 +130,34 @@ def forecast(world: World, spec: DrillPlanSpec, *, lab: bool = False) -> Forecas
 
 
 def forecast_from(start: DrillBaseline, spec: DrillPlanSpec, *, lab: bool) -> Forecast:
-    after, found = settle_and_plan(start.planned.memory, world_during(start.now.ground.world, spec, lab=lab))
-    plan = found.plan
+    after, replanned = settle_and_plan(
+        start.planned.memory, world_during(start.now.ground.world, spec, lab=lab)
+    )
+    plan = replanned.plan
     changes = compare_with_baseline(start.now.ground, after, plan)
     return Forecast(
         **asdict(compute_impact(start.now, after, plan, changes)),
         changes=changes,
-        shares=_without_callers(shares_of(plan), _ends(spec)),
+        shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
         returning=start.returning,
     )
 
 
 def trim_forecast(found: Forecast) -> Forecast:
     """Trim the forecast to fit in a record: keep cluster totals, and service shares if there are few."""
-    few = len(found.shares) <= MOST_KEPT
+    has_few_shares = len(found.shares) <= MOST_KEPT
     return replace(
         found,
         changes=Comparison(totals=found.changes.totals),
-        shares=found.shares if few else {},
+        shares=found.shares if has_few_shares else {},
         over_limit=found.over_limit[:MOST_KEPT],
     )
 
 
-def _returning(now: ForecastBaseline, planned: Replanned) -> float:
+def _returning_percent(now: ForecastBaseline, planned: Replanned) -> float:
     """Return the percentage of all traffic that will move before every ramp-up ends."""
     world = now.ground.world
-    ramped = {key: _ramped(ledger) for key, ledger in world.service_ledgers.items()}
+    ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
     changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
     if not changed:
         return 0.0
@@ -164,7 +166,7 @@ def _returning(now: ForecastBaseline, planned: Replanned) -> float:
     return compute_impact(now, later, plan, compare_with_baseline(now.ground, later, plan)).moved.percent
 
 
-def _ramped(ledger: ServiceLedger) -> ServiceLedger:
+def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:
     """Return the ledger after all eligible failbacks and cancelled drains have finished ramping."""
     if not ledger.returned and not ledger.drains:
         return ledger
@@ -182,8 +184,8 @@ def _after_fault(world: World, fault: FaultPart, *, lab: bool) -> World:
     if isinstance(fault, CutFault):
         if lab and fault.peer is None:
             return mark_cluster_lost(world, fault.cluster)  # its agent is cut off as well
-        cut = fault.others(fault.cluster, active(world))
-        return mark_links_down(world, [(fault.cluster, other) for other in cut], public=lab)
+        peers = fault.others(fault.cluster, active(world))
+        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], public=lab)
     if (
         not isinstance(fault, ProcessFault)
         or fault.count != "all"
@@ -193,40 +195,42 @@ def _after_fault(world: World, fault: FaultPart, *, lab: bool) -> World:
     clusters = [fault.cluster] if fault.cluster else list(world.clusters())
     for cluster in clusters:
         world = (
-            mark_cluster_lost(world, cluster) if fault.process == "gateway" else _no_backends(world, cluster)
+            mark_cluster_lost(world, cluster)
+            if fault.process == "gateway"
+            else _without_healthy_backends(world, cluster)
         )
     return world
 
 
-def _no_backends(world: World, cluster: str) -> World:
+def _without_healthy_backends(world: World, cluster: str) -> World:
     services = world.services
     for key, reports in services.items():
         report = reports.get(cluster)
         if report is not None:
-            sick = tuple(replace(part, healthy=0, degraded=0) for part in report.localities)
-            services = services.set(key, reports.set(cluster, replace(report, localities=sick)))
+            unhealthy = tuple(replace(locality, healthy=0, degraded=0) for locality in report.localities)
+            services = services.set(key, reports.set(cluster, replace(report, localities=unhealthy)))
     return world.evolve(services=Map(services))
 
 
 def _routes(plan: RoutingPlan) -> Iterator[tuple[str, Route]]:
-    for service, found in sorted(plan.services.items()):
-        for route in found.routes:
+    for service, service_plan in sorted(plan.services.items()):
+        for route in service_plan.routes:
             yield service, route
 
 
-def _ends(spec: DrillPlanSpec) -> frozenset[str]:
+def _cut_link_clusters(spec: DrillPlanSpec) -> frozenset[str]:
     """Return the clusters at either end of a cut link.
 
     Their callers' shares cannot be forecast: gateways retry until the cut is detected, and an isolated
     cluster receives no new plan.
     """
     faults = [action.provider for action in spec.method if isinstance(action.provider, CutFault)]
-    return frozenset(name for each in faults for name in (each.cluster, each.peer) if name)
+    return frozenset(name for fault in faults for name in (fault.cluster, fault.peer) if name)
 
 
-def _without_callers(found: Shares, clusters: frozenset[str]) -> Shares:
-    gone = tuple(f" from {SourceKind.CLUSTER.value}:{name}" for name in clusters)
-    return {label: shares for label, shares in found.items() if not label.endswith(gone)}
+def _without_callers(all_shares: Shares, clusters: frozenset[str]) -> Shares:
+    suffixes = tuple(f" from {SourceKind.CLUSTER.value}:{name}" for name in clusters)
+    return {label: shares for label, shares in all_shares.items() if not label.endswith(suffixes)}
 
 
 def active(world: World) -> list[str]:

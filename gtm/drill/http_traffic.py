@@ -29,16 +29,16 @@ class Visits:
     def of(cls, spec: DrillPlanSpec) -> "Visits | None":
         """Return a generator for the scenario's `http` probes, or None if it has none."""
         probes = spec.steady_state_hypothesis.probes
-        asked = [probe for probe in probes if isinstance(probe.provider, HttpProvider)]
-        return cls(asked) if asked else None
+        http_probes = [probe for probe in probes if isinstance(probe.provider, HttpProvider)]
+        return cls(http_probes) if http_probes else None
 
     async def run(self) -> None:
         connector = aiohttp.TCPConnector(force_close=True, use_dns_cache=False)
         async with aiohttp.ClientSession(connector=connector) as session, asyncio.TaskGroup() as group:
             for probe in self._probes:
-                group.create_task(self._go_on(session, probe))
+                group.create_task(self._repeat_probe(session, probe))
 
-    async def _go_on(self, session: aiohttp.ClientSession, probe: ProbePart) -> None:
+    async def _repeat_probe(self, session: aiohttp.ClientSession, probe: ProbePart) -> None:
         while True:
             sample, _ = await visit(session, probe, "visit")
             self.samples.append(sample)
@@ -49,25 +49,25 @@ async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> 
     """Send one probe request. Return the sample and the failure reason, which is empty on success."""
     provider, started = probe.provider, time.monotonic()
     assert isinstance(provider, HttpProvider)
-    status, why, served = 0, "", ""
+    status, failure, cluster = 0, "", ""
     timeout = aiohttp.ClientTimeout(total=provider.timeout)
     try:
         async with session.get(
             provider.url, headers=provider.headers, timeout=timeout, allow_redirects=False
         ) as response:
             await response.read()
-            status, served = response.status, response.headers.get(CLUSTER_HEADER, "")
+            status, cluster = response.status, response.headers.get(CLUSTER_HEADER, "")
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        why = f"{type(error).__name__}: {error}"[:200]
-    wanted = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
-    holds = status in wanted
+        failure = f"{type(error).__name__}: {error}"[:200]
+    expected_statuses = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
+    is_expected = status in expected_statuses
     sample = Sample(
         at=started,
         kind=kind,
         label=probe.name,
-        ok=holds,
+        ok=is_expected,
         answered=bool(status),
         took_ms=round(1000 * (time.monotonic() - started), 1),
-        clusters=(served,) if served else (),
+        clusters=(cluster,) if cluster else (),
     )
-    return sample, "" if holds else why or f"HTTP {status}"
+    return sample, "" if is_expected else failure or f"HTTP {status}"

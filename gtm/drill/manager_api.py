@@ -24,7 +24,7 @@ Targets = Mapping[str, Mapping[str, int]]
 """Percent by `service from source` and cluster."""
 
 
-_OF_CLUSTERS = {"gateway", "backend", "agent"}
+_CLUSTER_PROCESSES = {"gateway", "backend", "agent"}
 _HARMLESS_KINDS = {"recovering", "rollout-paused", "rollout-rolled-back", "resource-warning", "signal-empty"}
 """Incidents that neither block nor abort a drill. Admission has its own checks for ramps and rollouts."""
 _PROCESS_KINDS = {"etcd-unreachable", "etcd-space", "no-state", "process-down", "agent-unserved"}
@@ -65,11 +65,11 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
         A drill that disrupts gtm's own processes needs all of them to run.
         """
-        needs_all = may_silence(spec, lab=lab) or _stops_dns(spec)
+        needs_all_processes = may_silence(spec, lab=lab) or _stops_dns(spec)
         return [
             incident
             for incident in self.incidents
-            if incident.may_be_intended and not (needs_all and incident.kind == "process-down")
+            if incident.may_be_intended and not (needs_all_processes and incident.kind == "process-down")
         ]
 
 
@@ -122,7 +122,7 @@ class Control(Protocol):
 
 def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
     """Return the sources whose routes have no target, or only last-resort targets."""
-    found = []
+    sources = []
     for route in routes:
         targets, source = route.get("targets", ()), route["source"]
         assert isinstance(targets, Sequence)
@@ -130,8 +130,8 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
         if not targets or all(
             target["because"]["reason"] in NO_HEALTHY_CLUSTER_REASONS for target in targets
         ):
-            found.append(f"{source['kind']}:{source['name']}")
-    return found
+            sources.append(f"{source['kind']}:{source['name']}")
+    return sources
 
 
 def incidents(
@@ -143,10 +143,12 @@ def incidents(
     Slow or failing backends explain an impaired cluster and a service's errors.
     """
     faults = [action.provider for action in spec.method]
-    concerned = {*spec.clusters, *(each.peer for each in faults if isinstance(each, CutFault))}
-    anywhere = any(
-        isinstance(each, ProcessFault | ClockFault) and each.process in _OF_CLUSTERS and not each.cluster
-        for each in faults
+    affected_clusters = {*spec.clusters, *(fault.peer for fault in faults if isinstance(fault, CutFault))}
+    may_hit_any_cluster = any(
+        isinstance(fault, ProcessFault | ClockFault)
+        and fault.process in _CLUSTER_PROCESSES
+        and not fault.cluster
+        for fault in faults
     )
     has_clock_fault = any(isinstance(fault, ClockFault) for fault in faults)
     has_backend_fault = any(isinstance(fault, BackendFault) for fault in faults)
@@ -156,11 +158,11 @@ def incidents(
         kind, subjects = (
             (incident.kind, _subjects(incident, words)) if incident else (_kind_from(words), words)
         )
-        silenced = may_silence(spec, lab=lab) or (_stops_dns(spec) and kind == "process-down")
+        is_silence_expected = may_silence(spec, lab=lab) or (_stops_dns(spec) and kind == "process-down")
         is_explained = (
-            bool(subjects & concerned)
-            or (kind in _PROCESS_KINDS and silenced)
-            or (anywhere and not kind.startswith("etcd-"))
+            bool(subjects & affected_clusters)
+            or (kind in _PROCESS_KINDS and is_silence_expected)
+            or (may_hit_any_cluster and not kind.startswith("etcd-"))
             or (kind == "clock-skew" and has_clock_fault)
             or (kind in ("impaired", "service-errors") and has_backend_fault)
         )
@@ -184,18 +186,18 @@ def may_silence(spec: DrillPlanSpec, *, lab: bool) -> bool:
     """Return whether the drill may make managers unreachable. Outside a lab, cuts affect only gateways."""
     faults = (action.provider for action in spec.method)
     return any(
-        (lab and isinstance(each, CutFault))
-        or (isinstance(each, ProcessFault | ClockFault) and each.process in {"etcd", "manager"})
-        for each in faults
+        (lab and isinstance(fault, CutFault))
+        or (isinstance(fault, ProcessFault | ClockFault) and fault.process in {"etcd", "manager"})
+        for fault in faults
     )
 
 
 def unrestored_shares(before: Targets, now: Targets, clusters: Iterable[str]) -> list[str]:
     """Describe each share of `clusters` that has not returned to its value in `before`."""
-    found = []
+    descriptions = []
     for label, shares in before.items():
         for name in clusters:
-            had, has = shares.get(name, 0), now.get(label, {}).get(name, 0)
-            if abs(had - has) > MOVED_POINTS:
-                found.append(f"{label} sends {has} % to {name}, was {had} %")
-    return found
+            percent_before, percent_now = shares.get(name, 0), now.get(label, {}).get(name, 0)
+            if abs(percent_before - percent_now) > MOVED_POINTS:
+                descriptions.append(f"{label} sends {percent_now} % to {name}, was {percent_before} %")
+    return descriptions

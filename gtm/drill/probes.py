@@ -61,14 +61,14 @@ class NoLab:
     lab = False
 
     async def check(self, faults: Sequence[FaultPart]) -> None:
-        needing = [
-            each.fault
-            for each in faults
-            if not isinstance(each, DrainFault | WithdrawFault) and agent_fault_name(each) is None
+        unsupported = [
+            fault.fault
+            for fault in faults
+            if not isinstance(fault, DrainFault | WithdrawFault) and agent_fault_name(fault) is None
         ]
-        if needing:
+        if unsupported:
             raise GuardRefused(
-                f"{', '.join(needing)}: needs a lab on this machine, and this fleet is not a lab; "
+                f"{', '.join(unsupported)}: needs a lab on this machine, and this fleet is not a lab; "
                 "start one with `gtm lab up`"
             )
 
@@ -93,26 +93,30 @@ class Probes:
         self.samples: list[Sample] = []
         self._probes = tuple(probes)
         self._session = session
-        self._unserved = unserved
-        self._missed: Counter[str] = Counter()
+        self._get_unserved_sources = unserved
+        self._consecutive_failures: Counter[str] = Counter()
 
     async def broken(self) -> list[str]:
         """Run all probes concurrently. Describe those that reached their limit of consecutive failures."""
-        found = await asyncio.gather(*(self._ask(probe) for probe in self._probes))
+        failures = await asyncio.gather(*(self._run_probe(probe) for probe in self._probes))
         broken = []
-        for probe, why in zip(self._probes, found, strict=True):
-            self._missed[probe.name] = self._missed[probe.name] + 1 if why else 0
-            if why and self._missed[probe.name] >= probe.misses:
-                broken.append(f"{probe.name}: {why}")
+        for probe, failure in zip(self._probes, failures, strict=True):
+            self._consecutive_failures[probe.name] = (
+                self._consecutive_failures[probe.name] + 1 if failure else 0
+            )
+            if failure and self._consecutive_failures[probe.name] >= probe.misses:
+                broken.append(f"{probe.name}: {failure}")
         return broken
 
-    async def _ask(self, probe: ProbePart) -> str:
+    async def _run_probe(self, probe: ProbePart) -> str:
         """Return the reason why the probe failed, or an empty string."""
         if isinstance(probe.provider, HttpProvider):
-            sample, why = await visit(self._session, probe, "probe")
+            sample, failure = await visit(self._session, probe, "probe")
             self.samples.append(sample)
-            return why
-        bad = await self._unserved(probe.provider.service)
-        if bool(probe.tolerance) is not bool(bad):
+            return failure
+        unserved_sources = await self._get_unserved_sources(probe.provider.service)
+        if bool(probe.tolerance) is not bool(unserved_sources):
             return ""
-        return f"{probe.provider.service} has no healthy cluster for {', '.join(bad) or 'anybody'}"
+        return (
+            f"{probe.provider.service} has no healthy cluster for {', '.join(unserved_sources) or 'anybody'}"
+        )

@@ -103,8 +103,8 @@ def report_key(drill: str) -> str:
 
 def chain(head: ReportChainHead, drill: str, report: Mapping[str, object]) -> tuple[bytes, ReportChainHead]:
     """Return the encoded report, linked to `head`, and the new head."""
-    value = msgspec.json.encode({**report, "sequence": head.count + 1, "previous": head.digest})
-    return value, ReportChainHead(head.count + 1, drill, _digest(value))
+    encoded = msgspec.json.encode({**report, "sequence": head.count + 1, "previous": head.digest})
+    return encoded, ReportChainHead(head.count + 1, drill, _digest(encoded))
 
 
 class ReportChainLink(msgspec.Struct, frozen=True):
@@ -135,41 +135,41 @@ def check_links(
 ) -> list[str]:
     """Like `check_history`. The checkpoint is the head as it was after the last pruned report."""
     reports: dict[int, tuple[str, ReportChainLink]] = {}
-    faults = []
+    errors = []
     for key, link in sorted(links.items()):
         if isinstance(link, str):
-            faults.append(f"{key}: cannot be decoded: {link}")
+            errors.append(f"{key}: cannot be decoded: {link}")
             continue
         if link.sequence in reports:
-            faults.append(f"{key}: has the same sequence number as {reports[link.sequence][0]}")
+            errors.append(f"{key}: has the same sequence number as {reports[link.sequence][0]}")
         reports[link.sequence] = (key, link)
-    ends = []
+    heads = []
     for key, value in ((keys.DRILLS_CHECKPOINT, stored_checkpoint), (HEAD, stored_head)):
         try:
-            ends.append(
+            heads.append(
                 ReportChainHead() if value is None else msgspec.json.decode(value, type=ReportChainHead)
             )
         except msgspec.DecodeError as error:
-            return [*faults, f"{key}: cannot be decoded: {error}"]
-    checkpoint, head = ends
+            return [*errors, f"{key}: cannot be decoded: {error}"]
+    checkpoint, head = heads
     if stored_head is None and (reports or checkpoint.count):
         last = reports[max(reports)][0] if reports else report_key(checkpoint.drill)
-        faults.append(f"{HEAD}: is missing, so that reports may be missing after {last}")
-    number, digest = checkpoint.count, checkpoint.digest
+        errors.append(f"{HEAD}: is missing, so that reports may be missing after {last}")
+    last_sequence, digest = checkpoint.count, checkpoint.digest
     for sequence, (key, link) in sorted(reports.items()):
-        if sequence > number + 1:
-            faults.append(_missing(number + 1, sequence - 1))
-        elif sequence <= number or (digest and link.previous != digest):
-            faults.append(f"{key}: doesn't follow the report before it; one of them was altered")
-        number, digest = sequence, link.digest
-    if head.count > number:
-        faults.append(_missing(number + 1, head.count))
+        if sequence > last_sequence + 1:
+            errors.append(_describe_missing(last_sequence + 1, sequence - 1))
+        elif sequence <= last_sequence or (digest and link.previous != digest):
+            errors.append(f"{key}: doesn't follow the report before it; one of them was altered")
+        last_sequence, digest = sequence, link.digest
+    if head.count > last_sequence:
+        errors.append(_describe_missing(last_sequence + 1, head.count))
     elif head.count in reports and digest != head.digest:
-        faults.append(f"{reports[head.count][0]}: does not match {HEAD}; it was altered")
-    return faults
+        errors.append(f"{reports[head.count][0]}: does not match {HEAD}; it was altered")
+    return errors
 
 
-def _missing(first: int, last: int) -> str:
+def _describe_missing(first: int, last: int) -> str:
     return f"report {first} is missing" if first == last else f"reports {first} to {last} are missing"
 
 

@@ -41,7 +41,7 @@ SHOWN = 5
 APPROVED_WITHIN_S = 1800.0
 SILENT_S = 8.0
 """The drill aborts if no manager responds for this long."""
-_UNDO_S = 60.0
+_UNDO_TIMEOUT_S = 60.0
 
 
 class Ended(Exception):
@@ -68,14 +68,14 @@ class Runner:
         *,
         approval: bool = False,
     ) -> None:
-        self._control, self._faults, self._traffic, self._tell = control, faults, traffic, tell
-        self._approval, self._stand = approval, stand
+        self._control, self._faults, self._traffic, self._on_event = control, faults, traffic, tell
+        self._needs_approval, self._on_progress = approval, stand
         self._watch = Watch(control)
-        self._sending: asyncio.Task[None] | None = None
+        self._traffic_task: asyncio.Task[None] | None = None
         self._events: list[Event] = []
-        self._accepted: list[Incident] = []
-        self._began = time.monotonic()
-        self._fault_at = self._held_until = self._heard_at = 0.0
+        self._accepted_incidents: list[Incident] = []
+        self._started_at = time.monotonic()
+        self._fault_at = self._fault_ended_at = self._last_response_at = 0.0
         self._restore_error = "no manager confirmed that the original state was restored"
         self.phase = "steady"
 
@@ -87,130 +87,135 @@ class Runner:
         """
         await self._faults.check([action.provider for action in spec.method])
         state = await self._control.begin()
-        self._began = self._heard_at = time.monotonic()
-        self._say(f"{state.id} started: {state.title}")
+        self._started_at = self._last_response_at = time.monotonic()
+        self._record_event(f"{state.id} started: {state.title}")
         spec = DrillPlanSpec.model_validate(state.scenario)
         if self._traffic is None:
             self._traffic = Visits.of(spec)
         async with aiohttp.ClientSession() as session:
-            probes = Probes(spec.steady_state_hypothesis.probes, session, self._unserved(spec))
+            probes = Probes(spec.steady_state_hypothesis.probes, session, self._service_probe(spec))
             tasks = [asyncio.create_task(self._watch.run())]
-            self._sending = asyncio.create_task(self._traffic.run()) if self._traffic else None
-            tasks += [self._sending] if self._sending else []
+            self._traffic_task = asyncio.create_task(self._traffic.run()) if self._traffic else None
+            tasks += [self._traffic_task] if self._traffic_task else []
             try:
-                return await self._through(_Drill(state, spec, probes, session))
+                return await self._run_to_report(_Drill(state, spec, probes, session))
             finally:
                 await cancel_and_wait(*tasks)
 
-    async def _through(self, drill: "_Drill") -> Report:
-        outcome, why = Outcome.PASSED, ""
-        before: Targets = {}
-        envoy: dict[str, measurements.GatewayCounts] = {}
+    async def _run_to_report(self, drill: "_Drill") -> Report:
+        outcome, reason = Outcome.PASSED, ""
+        shares_before: Targets = {}
+        counts_before: dict[str, measurements.GatewayCounts] = {}
         try:
-            before = await self._steady(drill)
-            envoy = await self._gateway_counts()
-            await self._phases(drill)
+            shares_before = await self._wait_for_steady_state(drill)
+            counts_before = await self._gateway_counts()
+            await self._run_phases(drill)
         except Ended as ended:
-            outcome, why = ended.outcome, str(ended)
-        except GuardRefused as refused:
-            outcome, why = Outcome.ABORTED, str(refused)
+            outcome, reason = ended.outcome, str(ended)
+        except GuardRefused as rejection:
+            outcome, reason = Outcome.ABORTED, str(rejection)
         except asyncio.CancelledError:
             # Ctrl-C: roll back before exiting.
-            outcome, why = Outcome.INTERRUPTED, "interrupted"
+            outcome, reason = Outcome.INTERRUPTED, "interrupted"
             _clear_cancellation()
         except (GtmError, aiohttp.ClientError, OSError) as error:
-            outcome, why = Outcome.ABORTED, str(error)
+            outcome, reason = Outcome.ABORTED, str(error)
         except Exception:
-            await self._undo(drill, envoy)  # a bug: still roll back immediately
+            await self._undo(drill, counts_before)  # a bug: still roll back immediately
             raise
-        self._held_until = time.monotonic()
+        self._fault_ended_at = time.monotonic()
         self._watch.release()
-        if why:
-            self._say(f"{outcome}: {why}")
-        fault, left = await _run_uncancellable(self._undo(drill, envoy))
-        restored = None
-        if fault:
-            outcome, why = Outcome.ROLLBACK_FAILED, "; ".join(part for part in (why, fault) if part)
-        elif outcome is Outcome.PASSED:
-            restored, left = (
-                (None, left) if left else await _run_until_cancelled(self._restored(drill, before))
+        if reason:
+            self._record_event(f"{outcome}: {reason}")
+        undo_error, was_cancelled = await _run_uncancellable(self._undo(drill, counts_before))
+        restored_s = None
+        if undo_error:
+            outcome, reason = (
+                Outcome.ROLLBACK_FAILED,
+                "; ".join(message for message in (reason, undo_error) if message),
             )
-            if left:
-                outcome, why = Outcome.INTERRUPTED, "interrupted before the restore was confirmed"
-        if outcome is Outcome.PASSED and self._sending is not None:
+        elif outcome is Outcome.PASSED:
+            restored_s, was_cancelled = (
+                (None, was_cancelled)
+                if was_cancelled
+                else await _run_until_cancelled(self._wait_until_restored(drill, shares_before))
+            )
+            if was_cancelled:
+                outcome, reason = Outcome.INTERRUPTED, "interrupted before the restore was confirmed"
+        if outcome is Outcome.PASSED and self._traffic_task is not None:
             # Wait for requests in flight: under overload, they are the ones most likely to fail.
-            self._sending.cancel()
-            await _run_until_cancelled(asyncio.wait({self._sending}))
-        await _run_until_cancelled(self._call_back(drill))
-        report = self._report(drill, outcome, why, before, restored)
-        await _run_uncancellable(self._keep(drill, report))
+            self._traffic_task.cancel()
+            await _run_until_cancelled(asyncio.wait({self._traffic_task}))
+        await _run_until_cancelled(self._call_rollback_urls(drill))
+        report = self._report(drill, outcome, reason, shares_before, restored_s)
+        await _run_uncancellable(self._store_report(drill, report))
         return report
 
     # Before.
 
-    async def _steady(self, drill: "_Drill") -> Targets:
+    async def _wait_for_steady_state(self, drill: "_Drill") -> Targets:
         """Wait up to 15 s for the steady state and return the shares. Raise Ended on timeout."""
-        if self._approval:
-            await self._approved(drill)
+        if self._needs_approval:
+            await self._wait_for_approval(drill)
         reasons: list[str] = []
-        until = time.monotonic() + STEADY_WITHIN_S
-        while time.monotonic() < until:
-            reasons = await self._unsteady(drill)
+        deadline = time.monotonic() + STEADY_WITHIN_S
+        while time.monotonic() < deadline:
+            reasons = await self._steady_state_violations(drill)
             if not reasons:
-                self._say("the steady state holds")
+                self._record_event("the steady state holds")
                 await self._hold(drill, 0 if self._traffic is None else 3)
                 return await self._control.targets()
-            await self._beat(drill)
+            await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S)
         raise Ended(Outcome.REFUSED, f"no steady state to begin with: {'; '.join(reasons)}")
 
-    async def _approved(self, drill: "_Drill") -> None:
+    async def _wait_for_approval(self, drill: "_Drill") -> None:
         self.phase = "approval"
-        self._say(f"waiting for approval by another user: gtm drill approve {drill.state.id}")
-        until = time.monotonic() + APPROVED_WITHIN_S
-        while not (name := await self._control.approved(drill.state.id)):
-            if time.monotonic() > until:
+        self._record_event(f"waiting for approval by another user: gtm drill approve {drill.state.id}")
+        deadline = time.monotonic() + APPROVED_WITHIN_S
+        while not (approver := await self._control.approved(drill.state.id)):
+            if time.monotonic() > deadline:
                 raise Ended(Outcome.REFUSED, "nobody approved it")
-            await self._beat(drill)
+            await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S)
-        drill.state = replace(drill.state, approved_by=name)
-        self._say(f"approved by {name}")
+        drill.state = replace(drill.state, approved_by=approver)
+        self._record_event(f"approved by {approver}")
         self.phase = "steady"
 
-    async def _unsteady(self, drill: "_Drill") -> list[str]:
+    async def _steady_state_violations(self, drill: "_Drill") -> list[str]:
         status = self._watch.status
         if status is None:
             return ["no manager has answered yet"]
-        self._accepted = status.accepted_incidents(drill.spec, lab=self._faults.lab)
-        found = [
-            *(alert for alert, _ in status.blocking_alerts(self._accepted)),
+        self._accepted_incidents = status.accepted_incidents(drill.spec, lab=self._faults.lab)
+        violations = [
+            *(alert for alert, _ in status.blocking_alerts(self._accepted_incidents)),
             *await drill.probes.broken(),
         ]
-        return found if status.settled or found else ["the managers have not converged"]
+        return violations if status.settled or violations else ["the managers have not converged"]
 
     # During.
 
-    async def _phases(self, drill: "_Drill") -> None:
+    async def _run_phases(self, drill: "_Drill") -> None:
         spec = drill.spec
         await self._hold(drill, sum(action.pauses.before for action in spec.method))
         for number, phase in enumerate(spec.phases, start=1):
             self.phase = str(number)
-            at = self._watch.mark()
+            entered_at = self._watch.mark()
             if number == 1 or _has_overrides(spec):
-                self._fault_at = at
-            done = await self._enter(drill, number)
+                self._fault_at = entered_at
+            descriptions = await self._enter_phase(drill, number)
             share = f"{phase.share:.0%} of " if _has_overrides(spec) and phase.share < 1 else ""
-            self._say(
-                f"phase {number} of {len(spec.phases)}: {share}{', '.join(a.name for a in spec.method)}",
-                at=at,  # Traffic can move before the managers have confirmed the phase.
+            self._record_event(
+                f"phase {number} of {len(spec.phases)}: {share}{', '.join(action.name for action in spec.method)}",
+                at=entered_at,  # Traffic can move before the managers have confirmed the phase.
             )
-            for each in done:
-                self._say(each)
+            for description in descriptions:
+                self._record_event(description)
             if number == 1:
                 await self._inject(drill)
             await self._hold(drill, phase.hold)
 
-    async def _enter(self, drill: "_Drill", number: int) -> Sequence[str]:
+    async def _enter_phase(self, drill: "_Drill", number: int) -> Sequence[str]:
         """Enter a phase. If another override is written at the same moment, run the safety checks again."""
         return await Backoff(0.1, 0.2).call(
             lambda: self._control.enter(drill.state.id, number), retry_on=StaleWrite, attempts=10
@@ -219,48 +224,50 @@ class Runner:
     async def _inject(self, drill: "_Drill") -> None:
         for action in drill.spec.method:
             fault = action.provider
-            ordered = agent_fault_name(fault, lab=self._faults.lab) is not None
-            if not ordered and not isinstance(fault, DrainFault | WithdrawFault):
-                self._say(await self._faults.inject(fault))
-                await self._beat(drill)  # it may have taken a while
+            is_agent_fault = agent_fault_name(fault, lab=self._faults.lab) is not None
+            if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
+                self._record_event(await self._faults.inject(fault))
+                await self._send_heartbeat(drill)  # it may have taken a while
             await self._hold(drill, action.pauses.after)
 
     async def _hold(self, drill: "_Drill", seconds: float) -> None:
         """Wait for `seconds`, checking probes and alerts every second. Raise Ended to abort."""
-        until = time.monotonic() + seconds
-        while (left := until - time.monotonic()) > 0:
+        deadline = time.monotonic() + seconds
+        while (remaining_s := deadline - time.monotonic()) > 0:
             started = time.monotonic()
-            broken, _ = await asyncio.gather(drill.probes.broken(), self._beat(drill))
+            broken, _ = await asyncio.gather(drill.probes.broken(), self._send_heartbeat(drill))
             if broken:
                 raise Ended(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
-            status, lab = self._watch.status, self._faults.lab
-            found = incidents(status, drill.spec, lab=lab, accepted=self._accepted) if status else []
-            if found:
-                raise Ended(Outcome.ABORTED, f"an incident: {found[0]}")
-            took = time.monotonic() - started
-            await asyncio.sleep(max(0.0, min(left, TICK_S) - took))
+            status, is_lab = self._watch.status, self._faults.lab
+            alerts = (
+                incidents(status, drill.spec, lab=is_lab, accepted=self._accepted_incidents) if status else []
+            )
+            if alerts:
+                raise Ended(Outcome.ABORTED, f"an incident: {alerts[0]}")
+            elapsed_s = time.monotonic() - started
+            await asyncio.sleep(max(0.0, min(remaining_s, TICK_S) - elapsed_s))
 
-    async def _beat(self, drill: "_Drill") -> None:
+    async def _send_heartbeat(self, drill: "_Drill") -> None:
         progress = self._progress(drill)
-        self._stand(self.phase, progress)
+        self._on_progress(self.phase, progress)
         try:
             async with asyncio.timeout(ANSWER_S):
-                why = await self._control.beat(drill.state.id, self.phase, self._events, progress)
+                abort_reason = await self._control.beat(drill.state.id, self.phase, self._events, progress)
         except (GtmError, TimeoutError) as error:
-            silent_s = time.monotonic() - self._heard_at
+            silent_s = time.monotonic() - self._last_response_at
             if silent_s > SILENT_S and not may_silence(drill.spec, lab=self._faults.lab):
                 raise Ended(
                     Outcome.ABORTED, f"no manager has responded for {silent_s:.0f} s: {error}"
                 ) from error
             return
-        self._heard_at = time.monotonic()
-        if why:
-            raise Ended(Outcome.ABORTED, why)
+        self._last_response_at = time.monotonic()
+        if abort_reason:
+            raise Ended(Outcome.ABORTED, abort_reason)
 
-    def _unserved(self, spec: DrillPlanSpec) -> Unserved:
+    def _service_probe(self, spec: DrillPlanSpec) -> Unserved:
         """Return a service probe that tolerates manager outages caused by the drill."""
 
-        async def ask(service: str) -> Sequence[str]:
+        async def get_unserved_sources(service: str) -> Sequence[str]:
             try:
                 async with asyncio.timeout(ANSWER_S):
                     return await self._control.unserved(service)
@@ -269,12 +276,12 @@ class Runner:
                     return ()
                 raise
 
-        return ask
+        return get_unserved_sources
 
     def _progress(self, drill: "_Drill") -> dict[str, object]:
         """Return the total request counts and the shares of the last five seconds."""
         samples = self._samples(drill)
-        recent = [each for each in samples if each.at > time.monotonic() - 5]
+        recent = [sample for sample in samples if sample.at > time.monotonic() - 5]
         counts = measurements.count(samples)
         return {
             "requests": counts.total,
@@ -284,54 +291,57 @@ class Runner:
 
     # After.
 
-    async def _undo(self, drill: "_Drill", counted: dict[str, measurements.GatewayCounts]) -> str:
+    async def _undo(self, drill: "_Drill", counts_before: dict[str, measurements.GatewayCounts]) -> str:
         """Remove faults, then retry removing overrides for up to a minute. Return the errors, if any.
 
-        `counted` holds the gateways' counts from before the first phase.
+        `counts_before` holds the gateways' counts from before the first phase.
         """
-        drill.envoy = _difference(counted, await self._gateway_counts())
+        drill.envoy = _difference(counts_before, await self._gateway_counts())
         self.phase = "restoring"
-        self._say("restoring")
-        left = []
+        self._record_event("restoring")
+        errors = []
         try:
             await self._faults.lift()
         except (GtmError, OSError) as error:
-            left.append(f"a fault could not be removed: {error}")
-        until, fault = time.monotonic() + _UNDO_S, ""
-        while time.monotonic() < until:
+            errors.append(f"a fault could not be removed: {error}")
+        deadline, last_error = time.monotonic() + _UNDO_TIMEOUT_S, ""
+        while time.monotonic() < deadline:
             try:
                 await self._control.restore(drill.state.id)
-                return "; ".join(left)
+                return "; ".join(errors)
             except GtmError as error:
-                fault = str(error)
+                last_error = str(error)
             await asyncio.sleep(TICK_S)
-        left.append(f"overrides could not be removed ({fault}); they expire within 30 s")
-        return "; ".join(left)
+        errors.append(f"overrides could not be removed ({last_error}); they expire within 30 s")
+        return "; ".join(errors)
 
-    async def _restored(self, drill: "_Drill", before: Targets) -> float | None:
+    async def _wait_until_restored(self, drill: "_Drill", before: Targets) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
         A drill that ends early skips this wait.
         """
-        limit = max(RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
-        since = None
-        while (took := time.monotonic() - self._held_until) < limit + STAYS_S:
+        limit_s = max(RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
+        stable_since_s = None
+        while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STAYS_S:
             with suppress(GtmError, Ended):
-                reasons = await self._unsteady(drill)
+                reasons = await self._steady_state_violations(drill)
                 reasons += unrestored_shares(before, await self._control.targets(), drill.spec.clusters)
                 if reasons:
-                    since, self._restore_error = None, f"not fully restored: {'; '.join(reasons[:SHOWN])}"
-                elif since is None:
-                    since = took
-                elif took - since >= STAYS_S:
-                    self._say(f"fully restored after {since:.1f} s")
-                    return round(since, 3)
-                await self._beat(drill)
+                    stable_since_s, self._restore_error = (
+                        None,
+                        f"not fully restored: {'; '.join(reasons[:SHOWN])}",
+                    )
+                elif stable_since_s is None:
+                    stable_since_s = elapsed_s
+                elif elapsed_s - stable_since_s >= STAYS_S:
+                    self._record_event(f"fully restored after {stable_since_s:.1f} s")
+                    return round(stable_since_s, 3)
+                await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S / 2)
-        self._say(f"after {limit:.0f} s {self._restore_error}")
+        self._record_event(f"after {limit_s:.0f} s {self._restore_error}")
         return None
 
-    async def _call_back(self, drill: "_Drill") -> None:
+    async def _call_rollback_urls(self, drill: "_Drill") -> None:
         """Call the scenario's rollback URLs."""
         for call in drill.spec.rollbacks:
             provider = call.provider
@@ -340,46 +350,46 @@ class Runner:
                 async with drill.session.get(
                     provider.url, headers=provider.headers, timeout=timeout
                 ) as response:
-                    self._say(f"{call.name}: HTTP {response.status}")
+                    self._record_event(f"{call.name}: HTTP {response.status}")
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                self._say(f"{call.name}: {error}")
+                self._record_event(f"{call.name}: {error}")
 
-    async def _keep(self, drill: "_Drill", report: Report) -> None:
-        value = msgspec.to_builtins(report)
+    async def _store_report(self, drill: "_Drill", report: Report) -> None:
+        report_json = msgspec.to_builtins(report)
         for _ in range(5):
             try:
-                await self._control.finish(drill.state.id, report.outcome, value)
+                await self._control.finish(drill.state.id, report.outcome, report_json)
                 return
             except GtmError as error:
-                fault = str(error)
+                last_error = str(error)
             await asyncio.sleep(TICK_S)
-        self._say(f"the report could not be stored: {fault}")
+        self._record_event(f"the report could not be stored: {last_error}")
 
     def _report(
-        self, drill: "_Drill", outcome: Outcome, why: str, before: Targets, restored: float | None
+        self, drill: "_Drill", outcome: Outcome, reason: str, before: Targets, restored: float | None
     ) -> Report:
         watch = self._watch
-        noticed = Times(
+        times = Times(
             detected=watch.detected,
             decided=watch.decided,
             gateways=dict(sorted(watch.gateways.items())),
             restored=restored,
         )
-        course = DrillObservations(
+        observations = DrillObservations(
             state=drill.state,
             spec=drill.spec,
-            began=self._began,
+            began=self._started_at,
             fault_at=self._fault_at,
-            held_until=self._held_until,
+            held_until=self._fault_ended_at,
             ended=time.monotonic(),
             before=before,
-            noticed=noticed,
+            noticed=times,
             amiss=self._restore_error,
             samples=self._samples(drill),
             events=self._events,
             envoy=drill.envoy,
         )
-        return build_drill_report(course, outcome, why)
+        return build_drill_report(observations, outcome, reason)
 
     async def _gateway_counts(self) -> dict[str, measurements.GatewayCounts]:
         with suppress(GtmError, OSError):
@@ -389,10 +399,10 @@ class Runner:
     def _samples(self, drill: "_Drill") -> list[measurements.Sample]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
-    def _say(self, what: str, at: float | None = None) -> None:
-        self._events.append(Event(round((at or time.monotonic()) - self._began, 3), what))
+    def _record_event(self, description: str, at: float | None = None) -> None:
+        self._events.append(Event(round((at or time.monotonic()) - self._started_at, 3), description))
         with suppress(OSError):  # a closed terminal must not prevent the rollback
-            self._tell(what)
+            self._on_event(description)
 
 
 class _Drill:
@@ -414,14 +424,14 @@ def _clear_cancellation() -> None:
 
 async def _run_uncancellable(work: Coroutine[object, object, T]) -> tuple[T, bool]:
     """Finish `work` despite cancellation. Return its result and whether cancellation was requested."""
-    task, asked = asyncio.ensure_future(work), False
+    task, was_cancelled = asyncio.ensure_future(work), False
     while not task.done():
         try:
             await asyncio.wait({task})
         except asyncio.CancelledError:
-            asked = True
+            was_cancelled = True
             _clear_cancellation()
-    return task.result(), asked
+    return task.result(), was_cancelled
 
 
 async def _run_until_cancelled(work: Coroutine[object, object, T]) -> tuple[T | None, bool]:
@@ -441,12 +451,12 @@ def _difference(
     before: dict[str, measurements.GatewayCounts], after: dict[str, measurements.GatewayCounts]
 ) -> dict[str, measurements.GatewayCounts]:
     """Return each gateway's counter increase. A restarted gateway counts from zero."""
-    found = {}
-    for name, was in before.items():
-        now = after.get(name)
-        if now is not None:
-            was = was if was.total <= now.total else measurements.GatewayCounts()
-            found[name] = measurements.GatewayCounts(
-                total=now.total - was.total, failed=now.failed - was.failed
+    increases = {}
+    for name, old in before.items():
+        new = after.get(name)
+        if new is not None:
+            old = old if old.total <= new.total else measurements.GatewayCounts()
+            increases[name] = measurements.GatewayCounts(
+                total=new.total - old.total, failed=new.failed - old.failed
             )
-    return found
+    return increases

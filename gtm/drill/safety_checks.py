@@ -25,66 +25,72 @@ def unknown_names(world: World, spec: DrillPlanSpec) -> list[str]:
     """Return an error for each unknown cluster or service in the scenario."""
     clusters = world.cluster_names()
     services = [str(key) for key in world.global_services()]
-    others = [getattr(action.provider, key, None) for action in spec.method for key in ("peer", "source")]
-    faults = [
+    other_clusters = [
+        getattr(action.provider, key, None) for action in spec.method for key in ("peer", "source")
+    ]
+    errors = [
         f"method: {name}: there is no such cluster ({suggest_name(name, list(clusters))})"
-        for name in (*spec.clusters, *others)
+        for name in (*spec.clusters, *other_clusters)
         if name and name not in clusters and name != RANDOM
     ]
-    named = [getattr(action.provider, "service", "") for action in spec.method]
-    named += [getattr(probe.provider, "service", "") for probe in spec.steady_state_hypothesis.probes]
-    return faults + [
+    named_services = [getattr(action.provider, "service", "") for action in spec.method]
+    named_services += [
+        getattr(probe.provider, "service", "") for probe in spec.steady_state_hypothesis.probes
+    ]
+    return errors + [
         f"{name}: there is no such service ({suggest_name(name, services)})"
-        for name in dict.fromkeys(named)
+        for name in dict.fromkeys(named_services)
         if name and name not in services
     ]
 
 
 def check_fresh(world: World, plan: RoutingPlan, clusters: Collection[str] | None = None) -> list[str]:
     """Reject a change if data is stale or incomplete, or during an incident in `clusters` (default: any)."""
-    verdicts = {name: each for name, each in plan.clusters.items() if clusters is None or name in clusters}
-    refusals = [
+    verdicts = {
+        name: verdict for name, verdict in plan.clusters.items() if clusters is None or name in clusters
+    }
+    rejections = [
         f"{name} is {verdict.liveness.value}: its data is stale; wait until its agent reconnects"
         for name, verdict in verdicts.items()
         if verdict.active and verdict.liveness is not Liveness.FRESH
     ]
-    refusals += [
+    rejections += [
         f"{name}: its {' and '.join(verdict.sides_out)} listener is out of rotation; fix that first"
         for name, verdict in verdicts.items()
         if verdict.active and verdict.sides_out
     ]
     if world.held:
-        refusals.append("a bulk deletion is pending; accept or undo it first (`gtm status`)")
+        rejections.append("a bulk deletion is pending; accept or undo it first (`gtm status`)")
     if world.rejected:
-        refusals.append("some records cannot be decoded; write them again first (`gtm status`)")
-    return refusals
+        rejections.append("some records cannot be decoded; write them again first (`gtm status`)")
+    return rejections
 
 
 def check_returned(forecast: Forecast) -> list[str]:
     """Reject a drill during failback, which would distort its measurements."""
     if forecast.returning <= MOVING_PERCENT:
         return []
-    what = f"{forecast.returning:g} % of all traffic is still failing back to recovered clusters"
-    return [f"{what}; wait until the ramp-up ends (`gtm status`)"]
+    problem = f"{forecast.returning:g} % of all traffic is still failing back to recovered clusters"
+    return [f"{problem}; wait until the ramp-up ends (`gtm status`)"]
 
 
 def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[str]:
     """Check the forecast against the scenario's limits, and check for active overrides."""
-    refusals = [
+    rejections = [
         f"{override_id} by {override.owner} is active on {override.cluster}; end it first"
         for override_id, override in operator_overrides(world)
     ]
-    refusals += check_drill_wait(world)
-    refusals += _overrides(world, spec) + _without_agent(world, spec)
-    left = [name for name in serving(world) if name not in touched(spec)]
+    rejections += check_drill_wait(world)
+    rejections += _check_overrides(world, spec) + _check_agentless_clusters(world, spec)
+    untouched = [name for name in serving(world) if name not in touched(spec)]
     guards = spec.guards
-    if len(left) < guards.minimum_clusters:
-        names = f" ({', '.join(left)})" if left else ""
-        refusals.append(
-            f"{len(left)} clusters stay untouched{names}, fewer than the minimumClusters of "
+    if len(untouched) < guards.minimum_clusters:
+        names = f" ({', '.join(untouched)})" if untouched else ""
+        rejections.append(
+            f"{len(untouched)} clusters stay untouched{names}, fewer than the minimumClusters of "
             f"{guards.minimum_clusters}"
         )
-    refusals += [
+    rejections += [
         f"{total.cluster} would carry {total.after:.0f}/s of {total.limit:.0f}/s, more than maxUtilisation "
         f"{guards.max_utilisation:.0%}"
         for total in forecast.changes.totals
@@ -92,28 +98,30 @@ def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[s
         and total.after > total.before
         and total.after > total.limit * guards.max_utilisation
     ]
-    refusals += [
+    rejections += [
         f"{service}: {ceil(rate)}/s would exceed the remaining capacity"
         for service, rate in forecast.changes.unserved.items()
     ]
     if forecast.moved.percent > 100 * guards.max_moved:
-        refusals.append(
+        rejections.append(
             f"{forecast.moved.percent:g} % of all traffic would move, more than the maxMoved of "
             f"{guards.max_moved:.0%}"
         )
-    return refusals
+    return rejections
 
 
-def _without_agent(world: World, spec: DrillPlanSpec) -> list[str]:
+def _check_agentless_clusters(world: World, spec: DrillPlanSpec) -> list[str]:
     """Reject the faults that need an agent or its gateways in a cluster that has only targets."""
     faults = [
-        each.provider for each in spec.method if not isinstance(each.provider, DrainFault | WithdrawFault)
+        action.provider
+        for action in spec.method
+        if not isinstance(action.provider, DrainFault | WithdrawFault)
     ]
-    named = {getattr(fault, end, None) for fault in faults for end in ("cluster", "peer")}
+    named_clusters = {getattr(fault, field, None) for fault in faults for field in ("cluster", "peer")}
     return [
         f"{name} has no agent, so only the faults drain and withdraw apply to it"
         for name in sorted(world.agentless_clusters())
-        if name in named
+        if name in named_clusters
     ]
 
 
@@ -127,15 +135,17 @@ def operator_overrides(world: World) -> Sequence[tuple[str, Override]]:
     ]
 
 
-def _overrides(world: World, spec: DrillPlanSpec) -> list[str]:
+def _check_overrides(world: World, spec: DrillPlanSpec) -> list[str]:
     """Check each override on top of the previous ones, ignoring overrides from earlier phases."""
-    kept = {key: each for key, each in world.overrides.items() if not key.startswith(DRILL_PREFIX)}
+    unrelated = {
+        key: override for key, override in world.overrides.items() if not key.startswith(DRILL_PREFIX)
+    }
     overrides = world.overrides
     for key in world.overrides:
-        overrides = overrides if key in kept else overrides.delete(key)
-    world, refusals = world.evolve(overrides=overrides), []
-    wanted = overrides_of(spec, 1.0, owner="drill", now=world.clock, lasts_s=1e9)
-    for number, override in enumerate(wanted):
-        refusals += check_override(world, override)
+        overrides = overrides if key in unrelated else overrides.delete(key)
+    world, rejections = world.evolve(overrides=overrides), []
+    drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, lasts_s=1e9)
+    for number, override in enumerate(drill_overrides):
+        rejections += check_override(world, override)
         world = world.evolve(overrides=world.overrides.set(f"{DRILL_PREFIX}{number}", override))
-    return refusals
+    return rejections

@@ -89,9 +89,9 @@ class WorkQueue:
             return now + self.behavior.service_time_s
         if len(self._busy_until) == self.behavior.concurrency:
             now = max(now, heapq.heappop(self._busy_until))
-        done = now + self.behavior.service_time_s
-        heapq.heappush(self._busy_until, done)
-        return done
+        done_at = now + self.behavior.service_time_s
+        heapq.heappush(self._busy_until, done_at)
+        return done_at
 
 
 class Backend:
@@ -110,8 +110,10 @@ class Backend:
 
         An unchanged behavior keeps its queue. Requests that are already queued complete as booked.
         """
-        kept = {queue.behavior: queue for queue in self._queues}
-        queues = {each.selector: kept.get(each) or WorkQueue(each) for each in behaviors}
+        existing_queues = {queue.behavior: queue for queue in self._queues}
+        queues = {
+            behavior.selector: existing_queues.get(behavior) or WorkQueue(behavior) for behavior in behaviors
+        }
         self._queues = [queues[selector] for selector in sorted(queues, reverse=True)]
 
     def application(self) -> web.Application:
@@ -170,7 +172,8 @@ class Backend:
             counters.by_path[path] += 1
         status = 200
         if queue := next(
-            (each for each in self._queues if each.behavior.matches(endpoint, host, path)), None
+            (candidate for candidate in self._queues if candidate.behavior.matches(endpoint, host, path)),
+            None,
         ):
             now = time.monotonic()
             await asyncio.sleep(queue.book(now) - now)

@@ -17,25 +17,25 @@ async def keep(folder: Path, progress_fd: int, *, sidecars: bool = False) -> int
     Return the exit code, which is 2 for a configuration error.
     """
     stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    with os.fdopen(progress_fd, "w", buffering=1) as lines:
-        starting = asyncio.current_task()
-        assert starting is not None
-        early = asyncio.create_task(_cancel_on(stop, starting))
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signal_number, stop.set)
+    with os.fdopen(progress_fd, "w", buffering=1) as pipe:
+        main_task = asyncio.current_task()
+        assert main_task is not None
+        cancel_during_start = asyncio.create_task(_cancel_on(stop, main_task))
 
         def report(text: str) -> None:
-            if not lines.closed:  # Afterwards, `gtm lab status` reports unexpected exits.
-                print(text, file=lines)
+            if not pipe.closed:  # Afterwards, `gtm lab status` reports unexpected exits.
+                print(text, file=pipe)
 
         try:
             async with Lab(folder, report, capacity=True, sidecars=sidecars):
-                early.cancel()
-                lines.write("ready\n")
-                lines.close()
+                cancel_during_start.cancel()
+                pipe.write("ready\n")
+                pipe.close()
                 await stop.wait()
         except (GtmError, OSError) as error:
-            lines.write(f"! {error}\n")
+            pipe.write(f"! {error}\n")
             return 2 if isinstance(error, ConfigError) else 1
     return 0
 

@@ -50,7 +50,7 @@ from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 Progress = Callable[[str], None]
 READY_S = 120.0
 _RETRY_S = 0.25
-_EXPLAIN_S = 5.0
+_EXPLAIN_TIMEOUT_S = 5.0
 
 
 class LabStartError(LabError):
@@ -72,7 +72,7 @@ class Lab:
         self, folder: Path, progress: Progress, *, capacity: bool = False, sidecars: bool = False
     ) -> None:
         folder = folder.absolute()  # The processes run in other directories.
-        self._capacity = capacity
+        self._with_capacity = capacity
         self._token = secrets.token_hex(8)
         self.folder = LabFolder(root=folder, data=data_folder(self._token))
         ports = FreePorts()
@@ -83,13 +83,13 @@ class Lab:
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
         self.links = Links(self.topology, self._token)
-        self._progress = progress
+        self._on_progress = progress
         self._reaper: Reaper | None = None
         self._faults = FaultServer(self)
 
     async def __aenter__(self) -> Self:
         check_binaries()
-        _take(self.folder.root)
+        _create_lab_dir(self.folder.root)
         self._reaper = start_reaper(self._token, self.folder.root)
         try:
             self.folder.data.mkdir(mode=0o700)
@@ -99,10 +99,10 @@ class Lab:
                 await self.explain()
                 logs = await self.keep_logs()
             finally:
-                await self._end()
+                await self._shut_down()
             raise LabStartError(f"{error}\nThe lab's logs are kept in {logs}") from error
         except BaseException:
-            await self._end()
+            await self._shut_down()
             raise
         return self
 
@@ -110,9 +110,9 @@ class Lab:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is not None:
-            for ended in self.processes.unexpected_exits:
-                error.add_note(str(ended))
-        await self._end()
+            for process_exit in self.processes.unexpected_exits:
+                error.add_note(str(process_exit))
+        await self._shut_down()
 
     def client(self) -> ApiClient:
         """Return an API client with the operator's identity."""
@@ -125,7 +125,7 @@ class Lab:
     async def explain(self) -> None:
         """Update `explanation`. It keeps its last value if no manager responds."""
         with suppress(GtmError, OSError):
-            async with asyncio.timeout(_EXPLAIN_S), self.client() as api:
+            async with asyncio.timeout(_EXPLAIN_TIMEOUT_S), self.client() as api:
                 self.explanation = await api.get(f"services/{WEB}/explain")
 
     async def keep_logs(self) -> Path:
@@ -136,28 +136,31 @@ class Lab:
             (directory / "explain.json").write_bytes(msgspec.json.encode(self.explanation))
         return directory
 
-    def _report_exit(self, ended: ProcessExit) -> None:
-        self._progress(ended.summary)
+    def _report_exit(self, process_exit: ProcessExit) -> None:
+        self._on_progress(process_exit.summary)
         record = ExitRecord(
-            name=ended.name, returncode=ended.returncode, summary=ended.summary, log=str(ended.log)
+            name=process_exit.name,
+            returncode=process_exit.returncode,
+            summary=process_exit.summary,
+            log=str(process_exit.log),
         )
         with suppress(FileNotFoundError):  # `gtm lab down` removes a starting lab from outside.
             record_exit(self.folder.root, record)
 
     def write_files(self) -> None:
         """Write the identities, settings and manifests, before any process starts."""
-        write_lab(self.folder, self.topology, capacity=self._capacity)
+        write_lab(self.folder, self.topology, capacity=self._with_capacity)
 
     async def _start(self) -> None:
-        self._progress("writing identities, settings and manifests")
+        self._on_progress("writing identities, settings and manifests")
         await asyncio.to_thread(self.write_files)
-        self._progress("starting etcd (3 members, mutual TLS, one role per agent)")
+        self._on_progress("starting etcd (3 members, mutual TLS, one role per agent)")
         await asyncio.gather(*(self.start_etcd(member.name) for member in self.topology.etcd))
         for cluster in self.topology.clusters:  # Backends load while etcd elects a leader.
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
-        await self._wait("etcd", lambda: restrict_etcd(self.folder, self.topology))
-        self._progress("starting 2 managers, 2 DNS nodes, 3 agents, 4 Envoys, 6 backends")
+        await self._wait_until_ready("etcd", lambda: restrict_etcd(self.folder, self.topology))
+        self._on_progress("starting 2 managers, 2 DNS nodes, 3 agents, 4 Envoys, 6 backends")
         for node in (*self.topology.managers, *self.topology.dns_nodes):
             await self.start_manager(node.name)
         await self._apply_documents()
@@ -166,17 +169,19 @@ class Lab:
             for gateway in cluster.gateways:
                 await self.start_gateway(cluster, gateway)
             await self._start_sidecars(cluster)
-        self._progress("waiting until every cluster serves every service")
-        await self._wait("the plan", self._all_served)
+        self._on_progress("waiting until every cluster serves every service")
+        await self._wait_until_ready("the plan", self._all_served)
         if self.topology.clusters[0].sidecars:
-            await self._wait("the sidecars", self._sidecars_serve)
+            await self._wait_until_ready("the sidecars", self._sidecars_serve)
             for caller in self.topology.clusters[0].sidecars:
-                self._progress(f"call as {caller.workload}: curl -x {caller.proxy} http://{PAYMENTS_HOST}/")
+                self._on_progress(
+                    f"call as {caller.workload}: curl -x {caller.proxy} http://{PAYMENTS_HOST}/"
+                )
         await self.start_load()
         await self._faults.start(self.folder.faults)
         self._write_context()
 
-    async def _end(self) -> None:
+    async def _shut_down(self) -> None:
         """Kill what is left and remove the folders; the reaper does the same if this process dies first."""
         await self._faults.close()
         members = self.names(role="etcd")
@@ -185,22 +190,31 @@ class Lab:
         if self._reaper is not None:
             await asyncio.to_thread(self._reaper.end)
             self._reaper = None
-        for folder in (self.folder.root, self.folder.data):
-            await asyncio.to_thread(shutil.rmtree, folder, True)
+        for directory in (self.folder.root, self.folder.data):
+            await asyncio.to_thread(shutil.rmtree, directory, True)
 
     # One process each.
 
     async def start_etcd(self, name: str) -> None:
         """Start a member (again, on the data it has)."""
-        member = {m.name: m for m in self.topology.etcd}[name]
+        member = {candidate.name: candidate for candidate in self.topology.etcd}[name]
         command = etcd_command(self.folder, self.topology, member)
         await self._launch(name, member.site, "etcd", command)
 
     async def start_manager(self, name: str) -> None:
         """Start a manager or DNS node."""
-        node = {n.name: n for n in (*self.topology.managers, *self.topology.dns_nodes)}[name]
-        verb = ["serve"] if node.xds else ["dns", "node"]
-        command = [sys.executable, "-m", "gtm.cli.app", *verb, "--config", str(self.folder.config(name))]
+        node = {
+            candidate.name: candidate for candidate in (*self.topology.managers, *self.topology.dns_nodes)
+        }[name]
+        subcommand = ["serve"] if node.xds else ["dns", "node"]
+        command = [
+            sys.executable,
+            "-m",
+            "gtm.cli.app",
+            *subcommand,
+            "--config",
+            str(self.folder.config(name)),
+        ]
         await self._launch(name, node.site, "manager" if node.xds else "dns", command)
 
     async def start_agent(self, cluster: ClusterSite) -> None:
@@ -212,13 +226,13 @@ class Lab:
         """Start an Envoy; its configuration comes from the cluster's agent."""
         identity = self.folder.identity(f"agent-{cluster.name}") / "gateway"
         bootstrap = self.folder.config(gateway.name).with_suffix(".json")
-        secrets_folder = bootstrap.with_suffix(".secrets")
-        secrets_folder.mkdir(exist_ok=True)
+        secrets_dir = bootstrap.with_suffix(".secrets")
+        secrets_dir.mkdir(exist_ok=True)
         files = render_file_secrets(
             cluster=cluster.name, trust_domain=cluster.trust_domain, identity=identity
         )
         for name, text in files.items():
-            (secrets_folder / name).write_text(text)
+            (secrets_dir / name).write_text(text)
         bootstrap.write_text(
             render_bootstrap(
                 node_id=gateway.name,
@@ -228,7 +242,7 @@ class Lab:
                 agent_address=cluster.agent_xds,
                 identity=identity,
                 admin=f"{gateway.address}:{gateway.admin}",
-                secrets=secrets_folder,
+                secrets=secrets_dir,
                 memory_limit_bytes=self.gateway_memory_bytes,
             )
         )
@@ -314,11 +328,11 @@ class Lab:
 
     def pause_callers(self, site: str, *, paused: bool) -> None:
         """Pause or resume a cluster's callers, to simulate that they fail with the cluster."""
-        mark = self.folder.paused(site)
+        marker_file = self.folder.paused(site)
         if paused:
-            mark.touch()
+            marker_file.touch()
         else:
-            mark.unlink(missing_ok=True)
+            marker_file.unlink(missing_ok=True)
 
     async def gateway_serves(self, gateway: GatewaySite) -> bool:
         """Return whether the gateway's egress listener is ready."""
@@ -364,39 +378,39 @@ class Lab:
                 await api.post("documents", body)
                 return True
 
-        await self._wait("a manager", apply)
+        await self._wait_until_ready("a manager", apply)
 
     async def _all_served(self) -> bool:
         async with self.client() as api:
-            answer, plan = await api.get("status"), await api.get("plan")
-        status = msgspec.convert(answer, type=Status)
-        lacking = [
+            status_json, plan = await api.get("status"), await api.get("plan")
+        status = msgspec.convert(status_json, type=Status)
+        problems = [
             f"{name} has no gateway for {service}"
-            for service, planned in plan["services"].items()
+            for service, service_plan in plan["services"].items()
             for name in (cluster.name for cluster in self.topology.clusters)
-            if service in {WEB, CHECKOUT} and not _serves(planned["clusters"].get(name))
+            if service in {WEB, CHECKOUT} and not _serves(service_plan["clusters"].get(name))
         ]
-        lacking += unsteady(status)
-        if lacking:
-            raise LabError("; ".join(lacking[:3]))
+        problems += unsteady(status)
+        if problems:
+            raise LabError("; ".join(problems[:3]))
         return bool(plan["services"]) and status.settled
 
     async def _sidecars_serve(self) -> bool:
         proxy = f"http://{self.topology.clusters[0].sidecars[0].proxy}"
         async with (
-            aiohttp.ClientSession() as http,
-            http.get(f"http://{PAYMENTS_HOST}/", proxy=proxy) as response,
+            aiohttp.ClientSession() as session,
+            session.get(f"http://{PAYMENTS_HOST}/", proxy=proxy) as response,
         ):
             return response.status == 200
 
-    async def _wait(self, what: str, done: Callable[[], Awaitable[bool]]) -> None:
-        """Poll until `done` is true. Raise LabError if a process exits or `ready_s` passes."""
+    async def _wait_until_ready(self, component: str, is_ready: Callable[[], Awaitable[bool]]) -> None:
+        """Poll until `is_ready` is true. Raise LabError if a process exits or `ready_s` passes."""
         reason = ""
         try:
             async with asyncio.timeout(self.ready_s):
                 while True:
                     try:
-                        if await done():
+                        if await is_ready():
                             return
                     except (ApiUnreachable, GtmError, OSError) as error:
                         reason = str(error)
@@ -404,7 +418,7 @@ class Lab:
                         raise LabError("\n".join(map(str, self.processes.unexpected_exits)))
                     await asyncio.sleep(_RETRY_S)
         except TimeoutError as error:
-            raise LabError(f"{what} didn't become ready in {self.ready_s:.0f} s: {reason}") from error
+            raise LabError(f"{component} didn't become ready in {self.ready_s:.0f} s: {reason}") from error
 
     def _write_context(self) -> None:
         context = Context(
@@ -425,15 +439,15 @@ async def restrict_etcd(folder: LabFolder, topology: Topology) -> bool:
     Returns True when done, and is safe to repeat. Raises StoreUnavailable while etcd doesn't answer.
     """
     credentials = grpc_channel_credentials(IdentityFiles(folder.identity("root")))
-    link = EtcdChannel(topology.etcd_endpoints[0], credentials)
+    connection = EtcdChannel(topology.etcd_endpoints[0], credentials)
     try:
         await bootstrap_etcd(
-            link.channel,
+            connection.channel,
             clusters=[cluster.name for cluster in topology.clusters],
             dns_nodes=[node.name for node in topology.dns_nodes],
         )
     finally:
-        await link.channel.close()
+        await connection.channel.close()
     return True
 
 
@@ -443,33 +457,38 @@ def unsteady(status: Status) -> list[str]:
     If witnesses probe a gateway before it listens, its cluster briefly leaves rotation. No drill can start
     until it has ramped up again.
     """
-    lacking = [f"{each.name} can't vote" for each in status.witnesses if not each.may_vote]
-    lacking += [f"{each.gateway} isn't ready" for each in status.gateways if each.state != "SYNCED"]
-    lacking += [
-        f"{each.name} is not yet reachable by all witnesses"
-        for each in status.clusters
-        if each.sides_out or each.links_down or each.gateways_in != each.gateways
+    reasons = [f"{witness.name} can't vote" for witness in status.witnesses if not witness.may_vote]
+    reasons += [f"{gateway.gateway} isn't ready" for gateway in status.gateways if gateway.state != "SYNCED"]
+    reasons += [
+        f"{cluster.name} is not yet reachable by all witnesses"
+        for cluster in status.clusters
+        if cluster.sides_out or cluster.links_down or cluster.gateways_in != cluster.gateways
     ]
-    if not lacking and status.next_change_at is not None:
-        lacking = ["traffic is still ramping up"]
-    return lacking
+    if not reasons and status.next_change_at is not None:
+        reasons = ["traffic is still ramping up"]
+    return reasons
 
 
-def _serves(part: Mapping[str, object] | None) -> bool:
+def _serves(cluster_plan: Mapping[str, object] | None) -> bool:
     """Return whether the cluster has healthy endpoints and both ingress and public gateways."""
-    return bool(part and part.get("ingress_gateways") and part.get("public_gateways") and part["healthy"])
+    return bool(
+        cluster_plan
+        and cluster_plan.get("ingress_gateways")
+        and cluster_plan.get("public_gateways")
+        and cluster_plan["healthy"]
+    )
 
 
-def _take(folder: Path) -> None:
+def _create_lab_dir(directory: Path) -> None:
     """Create the lab's directory. Raise ConfigError if that fails or it is not empty."""
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        taken = any(folder.iterdir())
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        is_in_use = any(directory.iterdir())
     except OSError as error:
-        raise ConfigError([f"{folder}: {error.strerror}; choose another directory with --dir"]) from error
-    if taken:
-        remedy = "stop the lab in it with `gtm lab down`, or choose another directory with --dir"
-        raise ConfigError([f"{folder}: isn't empty; {remedy}"])
+        raise ConfigError([f"{directory}: {error.strerror}; choose another directory with --dir"]) from error
+    if is_in_use:
+        fix = "stop the lab in it with `gtm lab down`, or choose another directory with --dir"
+        raise ConfigError([f"{directory}: isn't empty; {fix}"])
 
 
 def _agent_environment() -> dict[str, str]:

@@ -95,7 +95,7 @@ class Load:
         self._config = config
         self._records = records
         self._tls = ssl.create_default_context(cafile=config.ca_file)
-        self._avoid: dict[str, float] = {}
+        self._avoid_until: dict[str, float] = {}
         self._pending: set[asyncio.Task[None]] = set()
         self._resolvers: dict[str, StubResolver] = {}
 
@@ -112,27 +112,27 @@ class Load:
         for caller in self._config.callers:
             connector = aiohttp.TCPConnector(limit=0)
             session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
-            group.create_task(self._pace(caller.per_second, self._calls(caller, session)))
+            group.create_task(self._pace(caller.per_second, self._make_caller(caller, session)))
         for client in self._config.clients:
             # Gateways count clients by where they come from.
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls, local_addr=(client.address, 0))
             session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
-            group.create_task(self._pace(client.per_second, self._visits(client, session)))
+            group.create_task(self._pace(client.per_second, self._make_client(client, session)))
         if self._config.dns_per_second:
-            group.create_task(self._pace(self._config.dns_per_second, self._lookups()))
+            group.create_task(self._pace(self._config.dns_per_second, self._make_dns_client()))
 
-    async def _pace(self, per_second: float, make: Callable[[int], Coroutine[Any, Any, None]]) -> None:
+    async def _pace(self, per_second: float, send: Callable[[int], Coroutine[Any, Any, None]]) -> None:
         """Open loop: the next request starts on time whether or not the last one is answered."""
-        begin, number = time.monotonic(), 0
+        started_at, number = time.monotonic(), 0
         while True:
             number += 1
-            await asyncio.sleep(max(0.0, begin + number / per_second - time.monotonic()))
+            await asyncio.sleep(max(0.0, started_at + number / per_second - time.monotonic()))
             if len(self._pending) >= self._config.max_pending:
                 dropped = Request(at=time.monotonic(), kind="dropped", source="", target="")
                 dropped.error = f"{self._config.max_pending} requests were in flight"
                 self._write(dropped)
                 continue
-            task = asyncio.create_task(make(number))
+            task = asyncio.create_task(send(number))
             self._pending.add(task)
             task.add_done_callback(self._pending.discard)
 
@@ -141,7 +141,7 @@ class Load:
         self._records.write(msgspec.json.encode(request).decode() + "\n")
         self._records.flush()
 
-    def _calls(
+    def _make_caller(
         self, caller: EgressCaller, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
         async def call(number: int) -> None:
@@ -153,14 +153,14 @@ class Load:
             gateways = (*caller.gateways[turn:], *caller.gateways[:turn])
             hops = [f"http://{gateway}{caller.path}" for gateway in gateways]
             hops = hops[:1] if caller.timeout_s else self._preferred(hops)
-            await self._try(
+            await self._attempt_hops(
                 request, session, hops, authority, caller.timeout_s or LAST_TRY_S, caller.expected_status
             )
             self._write(request)
 
         return call
 
-    def _visits(
+    def _make_client(
         self, client: Client, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
         resolver = self._resolver(client.address)
@@ -170,8 +170,12 @@ class Load:
             request = Request(at=time.monotonic(), kind=kind, source=client.source, target=client.host)
             for attempt in range(2):  # a second look at DNS, as a browser's reload would
                 addresses = [client.pinned] if client.pinned else await resolver.addresses(client.host)
-                hops = [f"https://{a}:{client.ports[a]}/" for a in addresses if a in client.ports]
-                await self._try(request, session, self._preferred(hops), client.host)
+                hops = [
+                    f"https://{address}:{client.ports[address]}/"
+                    for address in addresses
+                    if address in client.ports
+                ]
+                await self._attempt_hops(request, session, self._preferred(hops), client.host)
                 if request.ok or client.pinned or attempt:
                     break
                 resolver.forget(client.host)
@@ -179,7 +183,7 @@ class Load:
 
         return visit
 
-    def _lookups(self) -> Callable[[int], Coroutine[Any, Any, None]]:
+    def _make_dns_client(self) -> Callable[[int], Coroutine[Any, Any, None]]:
         sources = [(client.source, client.address) for client in self._config.clients if not client.pinned]
 
         async def look_up(number: int) -> None:
@@ -200,15 +204,15 @@ class Load:
     def _preferred(self, hops: list[str]) -> list[str]:
         """Hops that failed within the last second go to the end."""
         now = time.monotonic()
-        return sorted(hops, key=lambda hop: self._avoid.get(hop, 0.0) > now)
+        return sorted(hops, key=lambda hop: self._avoid_until.get(hop, 0.0) > now)
 
-    async def _try(
+    async def _attempt_hops(
         self,
         request: Request,
         session: aiohttp.ClientSession,
         hops: list[str],
         host: str,
-        last_try_s: float = LAST_TRY_S,
+        last_timeout_s: float = LAST_TRY_S,
         expected_status: int = HTTPStatus.OK,
     ) -> None:
         """Try the hops in order until a backend responds with the expected status.
@@ -216,17 +220,17 @@ class Load:
         Only the last hop gets the long timeout. If it is down, a hop that was merely slow gets that timeout.
         """
         attempts = deque((hop, FIRST_TRY_S) for hop in hops[:-1])
-        attempts.extend((hop, last_try_s) for hop in hops[-1:])
+        attempts.extend((hop, last_timeout_s) for hop in hops[-1:])
         slow_hops: list[str] = []
         while attempts:
-            hop, limit = attempts.popleft()
+            hop, timeout_s = attempts.popleft()
             request.hops = [*request.hops, hop]
             try:
                 async with session.get(
                     hop,
                     headers={"Host": host},
                     server_hostname=host if hop.startswith("https") else None,
-                    timeout=aiohttp.ClientTimeout(total=limit),
+                    timeout=aiohttp.ClientTimeout(total=timeout_s),
                 ) as response:
                     body = await response.read()
                     request.status = response.status
@@ -236,22 +240,22 @@ class Load:
                         return
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 request.error = f"{type(error).__name__}: {error}"[:120]
-                self._avoid[hop] = time.monotonic() + AVOID_S
+                self._avoid_until[hop] = time.monotonic() + AVOID_S
                 if isinstance(error, TimeoutError):
                     slow_hops.append(hop)
                 elif slow_hops and not attempts:
-                    attempts.append((slow_hops.pop(), last_try_s))
+                    attempts.append((slow_hops.pop(), last_timeout_s))
         request.error = request.error or "no address"
 
     @staticmethod
     def note_backend(request: Request, body: bytes) -> bool:
         """Record who responded, and return whether it was a backend."""
         try:
-            answer = msgspec.json.decode(body, type=dict[str, str])
+            backend = msgspec.json.decode(body, type=dict[str, str])
         except msgspec.DecodeError:
             return False
-        request.cluster, request.zone = answer.get("cluster", ""), answer.get("zone", "")
-        request.endpoint = answer.get("endpoint", "")
+        request.cluster, request.zone = backend.get("cluster", ""), backend.get("zone", "")
+        request.endpoint = backend.get("endpoint", "")
         return bool(request.cluster)
 
 

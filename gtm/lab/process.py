@@ -133,15 +133,15 @@ class ProcessTable:
         if process in self._expected_exits:
             self._expected_exits.remove(process)
             return
-        ended = ProcessExit(
+        process_exit = ProcessExit(
             name=spec.name,
             returncode=returncode,
             log=spec.log,
             last_lines=log_tail(spec.log),
             core=keep_core(returncode, _working_directory(spec)),
         )
-        self.unexpected_exits.append(ended)
-        self._on_exit(ended)
+        self.unexpected_exits.append(process_exit)
+        self._on_exit(process_exit)
 
     async def restart(self, name: str) -> None:
         """Restart a process with its previous spec."""
@@ -155,17 +155,17 @@ class ProcessTable:
         pid = self.pid(name)
         if pid is not None and number in {signal.SIGKILL, signal.SIGTERM}:
             self._expected_exits.add(self._running[name])
-        found = [pid] if pid is not None else []
-        for each in marked_pids(self._token, name) if whole else found:
+        main_pids = [pid] if pid is not None else []
+        for target_pid in marked_pids(self._token, name) if whole else main_pids:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(each, number)
+                os.kill(target_pid, number)
 
     async def kill(self, *names: str, whole: bool = False) -> None:
         """SIGKILL them all at once, then wait for each; `whole` as for `signal`."""
         for name in names:
             self.signal(name, signal.SIGKILL, whole=whole)
         for name in names:
-            await self._gone(name)
+            await self._wait_for_exit(name)
 
     async def stop(self, *names: str) -> None:
         """Send SIGTERM, then SIGKILL after the grace period."""
@@ -175,11 +175,11 @@ class ProcessTable:
         for name in names:
             try:
                 async with asyncio.timeout(STOP_GRACE_S):
-                    await self._gone(name)
+                    await self._wait_for_exit(name)
             except TimeoutError:
                 await self.kill(name)
 
-    async def _gone(self, name: str) -> None:
+    async def _wait_for_exit(self, name: str) -> None:
         process = self._running.get(name)
         if process is not None:
             await process.wait()
@@ -212,17 +212,17 @@ def marked_pids(token: str, name: str = "") -> list[int]:
 
     With `name` only of what was started under this name, children of children included.
     """
-    wanted = {f"{MARK}={token}".encode(), *([f"{NAME_MARK}={name}".encode()] if name else [])}
-    found = []
+    required_variables = {f"{MARK}={token}".encode(), *([f"{NAME_MARK}={name}".encode()] if name else [])}
+    pids = []
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit() or int(entry.name) == os.getpid():
             continue
         try:
-            if wanted <= set((entry / "environ").read_bytes().split(b"\0")):
-                found.append(int(entry.name))
+            if required_variables <= set((entry / "environ").read_bytes().split(b"\0")):
+                pids.append(int(entry.name))
         except OSError:
             continue  # gone meanwhile, or another user's
-    return found
+    return pids
 
 
 def kill_marked(token: str) -> None:

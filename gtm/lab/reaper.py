@@ -18,8 +18,8 @@ from pathlib import Path
 
 from gtm.lab.process import kill_marked
 
-_MARK_FILE = "mark"
-_LOOKS, _PAUSE_S = 5, 0.25
+_TOKEN_FILE = "mark"
+_CLEANUP_ATTEMPTS, _PAUSE_S = 5, 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,14 +37,14 @@ class Reaper:
 
 def data_folder(token: str) -> Path:
     """Return the directory for the lab's frequently written data, on tmpfs if available."""
-    shared = Path("/dev/shm")  # noqa: S108  # etcd on tmpfs where there is one
-    base = shared if os.access(shared, os.W_OK) else Path(tempfile.gettempdir())
+    shared_memory = Path("/dev/shm")  # noqa: S108  # etcd on tmpfs where there is one
+    base = shared_memory if os.access(shared_memory, os.W_OK) else Path(tempfile.gettempdir())
     return base / f"gtm-lab-{token}"
 
 
 def start_reaper(token: str, folder: Path) -> Reaper:
     """Start the reaper and write the lab's token to its directory."""
-    (folder / _MARK_FILE).write_text(token)
+    (folder / _TOKEN_FILE).write_text(token)
     read_end, write_end = os.pipe()
     os.set_inheritable(write_end, False)
     process = subprocess.Popen(
@@ -61,31 +61,31 @@ def start_reaper(token: str, folder: Path) -> Reaper:
 def end_remains(folder: Path) -> bool:
     """Clean up a lab that is still starting or has lost its owner and reaper. Return False if none exists."""
     try:
-        token = (folder / _MARK_FILE).read_text()
+        token = (folder / _TOKEN_FILE).read_text()
     except (OSError, UnicodeDecodeError):
         return False
     if not re.fullmatch("[0-9a-f]{16}", token):
         return False
-    _end(token, folder)
+    _clean_up(token, folder)
     return True
 
 
-def _end(token: str, folder: Path) -> None:
+def _clean_up(token: str, lab_dir: Path) -> None:
     """Retry for a second: a forking process gets its token late, and a dying one may still write."""
-    for _ in range(_LOOKS):
+    for _ in range(_CLEANUP_ATTEMPTS):
         kill_marked(token)
-        for each in (folder, data_folder(token)):
-            shutil.rmtree(each, ignore_errors=True)
+        for directory in (lab_dir, data_folder(token)):
+            shutil.rmtree(directory, ignore_errors=True)
         time.sleep(_PAUSE_S)
 
 
 def main() -> None:
     """Run the reaper. The arguments are TOKEN FOLDER, and standard input is the owner's pipe."""
-    token, folder = sys.argv[1:]
+    token, lab_dir = sys.argv[1:]
     os.chdir("/")
     while os.read(0, 4096):
         pass  # only the end of the pipe matters
-    _end(token, Path(folder))
+    _clean_up(token, Path(lab_dir))
 
 
 if __name__ == "__main__":

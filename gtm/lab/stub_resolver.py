@@ -34,7 +34,9 @@ class StubResolver:
 
     def __init__(self, source: str, nameservers: Sequence[str]) -> None:
         self._source = source
-        self._nameservers = [(host, int(port)) for host, port in (n.rsplit(":", 1) for n in nameservers)]
+        self._nameservers = [
+            (host, int(port)) for host, port in (server.rsplit(":", 1) for server in nameservers)
+        ]
         self._cache: dict[str, tuple[float, list[str]]] = {}
         self._random = random.Random(source)  # noqa: S311  # spreads load, decides nothing secret
 
@@ -63,18 +65,18 @@ class StubResolver:
             reply.asked.append(f"{server[0]}:{server[1]}")
             started = time.monotonic()
             try:
-                found = await query(server, host, timeout_s=timeout_s, recursion=True, source=self._source)
+                response = await query(server, host, timeout_s=timeout_s, recursion=True, source=self._source)
             except QueryFailed as error:
                 reply.error = str(error)
                 if timeout_s == QUERY_S and time.monotonic() - started >= QUERY_S:
                     attempts.append((server, RETRY_S))
                 continue
-            reply.rcode = int(Rcode.__members__.get(found.rcode, found.rcode.removeprefix("RCODE")))
+            reply.rcode = int(Rcode.__members__.get(response.rcode, response.rcode.removeprefix("RCODE")))
             if reply.rcode not in (0, 3):
                 reply.error = f"rcode {reply.rcode}"
                 continue
             reply.ok, reply.error = True, ""
-            reply.addresses = [record.data for record in found.answer if record.type == "A"]
-            reply.ttl_s = min((record.ttl_s for record in found.answer), default=0)
+            reply.addresses = [record.data for record in response.answer if record.type == "A"]
+            reply.ttl_s = min((record.ttl_s for record in response.answer), default=0)
             break
         return reply

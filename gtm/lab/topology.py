@@ -125,8 +125,8 @@ class Topology:
 
     def backend(self, name: str) -> BackendSite:
         """By name; raises KeyError."""
-        backends = (each for site in self.clusters for each in (*site.backends, *site.replacements))
-        return {each.name: each for each in backends}[name]
+        backends = (backend for site in self.clusters for backend in (*site.backends, *site.replacements))
+        return {backend.name: backend for backend in backends}[name]
 
     @property
     def etcd_endpoints(self) -> list[str]:
@@ -134,7 +134,7 @@ class Topology:
         return [f"{member.address}:{member.client}" for member in self.etcd]
 
 
-_PLACES = (
+_SITES = (
     ("eu", 10, Coordinates(50.1, 8.7), 2),
     ("us", 11, Coordinates(39.0, -77.5), 1),
     ("ap", 12, Coordinates(1.35, 103.8), 1),
@@ -144,24 +144,27 @@ _PLACES = (
 def make_topology(pick: PickPort) -> Topology:
     """The lab's layout with ports that `pick(address)` says are free."""
 
-    def at(net: int, host: int) -> str:
+    def listen_address(net: int, host: int) -> str:
         address = f"127.0.{net}.{host}"
         return f"{address}:{pick(address)}"
 
     def node(name: str, site: str, host: int, *, xds: bool = False, dns: bool = False) -> ManagerSite:
-        net = {place[0]: place[1] for place in _PLACES}[site]
+        net = {row[0]: row[1] for row in _SITES}[site]
         return ManagerSite(
             name=name,
             site=site,
-            api=at(net, host),
-            health=at(net, host),
-            browser=at(net, host),
-            xds=at(net, host) if xds else "",
-            dns=at(net, host) if dns else "",
+            api=listen_address(net, host),
+            health=listen_address(net, host),
+            browser=listen_address(net, host),
+            xds=listen_address(net, host) if xds else "",
+            dns=listen_address(net, host) if dns else "",
         )
 
     return Topology(
-        clusters=tuple(_cluster(name, net, where, count, pick) for name, net, where, count in _PLACES),
+        clusters=tuple(
+            _cluster(name, net, coordinates, gateway_count, pick)
+            for name, net, coordinates, gateway_count in _SITES
+        ),
         etcd=tuple(
             EtcdSite(
                 name=f"etcd-{number}",
@@ -170,7 +173,7 @@ def make_topology(pick: PickPort) -> Topology:
                 client=pick(f"127.0.{net}.7"),
                 peer=pick(f"127.0.{net}.7"),
             )
-            for number, (name, net, _, _) in enumerate(_PLACES, start=1)
+            for number, (name, net, _, _) in enumerate(_SITES, start=1)
         ),
         managers=(node("manager-1", "eu", 5, xds=True), node("manager-2", "us", 5, xds=True)),
         dns_nodes=(node("dns-1", "eu", 6, dns=True), node("dns-2", "ap", 6, dns=True)),
@@ -194,7 +197,9 @@ def with_sidecars(topology: Topology, pick: PickPort) -> Topology:
     return replace(topology, clusters=(eu, extend(us, payments), *others))
 
 
-def _cluster(name: str, net: int, where: Coordinates, gateways: int, pick: PickPort) -> ClusterSite:
+def _cluster(
+    name: str, net: int, coordinates: Coordinates, gateways: int, pick_port: PickPort
+) -> ClusterSite:
     base = f"127.0.{net}"
 
     def gateway(number: int) -> GatewaySite:
@@ -203,26 +208,26 @@ def _cluster(name: str, net: int, where: Coordinates, gateways: int, pick: PickP
             name=f"{name}-gw-{number}",
             address=address,
             zone="ab"[number - 1],
-            egress=pick(address),
-            ingress=pick(address),
-            public=pick(address),
-            admin=pick(address),
+            egress=pick_port(address),
+            ingress=pick_port(address),
+            public=pick_port(address),
+            admin=pick_port(address),
         )
 
-    def backend(zone: str, first: int, suffix: str = "") -> BackendSite:
-        addresses = (f"{base}.{first}", f"{base}.{first + 1}")
+    def backend(zone: str, first_host: int, suffix: str = "") -> BackendSite:
+        addresses = (f"{base}.{first_host}", f"{base}.{first_host + 1}")
         return BackendSite(
-            name=f"{name}-{zone}{suffix}", zone=zone, addresses=addresses, port=pick(addresses[0])
+            name=f"{name}-{zone}{suffix}", zone=zone, addresses=addresses, port=pick_port(addresses[0])
         )
 
     return ClusterSite(
         name=name,
         net=net,
-        coordinates=where,
+        coordinates=coordinates,
         gateways=tuple(gateway(number) for number in range(1, gateways + 1)),
         backends=(backend("a", 11), backend("b", 21)),
         replacements=(backend("a", 31, "-next"), backend("b", 41, "-next")),
-        agent_xds=f"{base}.8:{pick(f'{base}.8')}",
-        agent_api=f"{base}.8:{pick(f'{base}.8')}",
+        agent_xds=f"{base}.8:{pick_port(f'{base}.8')}",
+        agent_api=f"{base}.8:{pick_port(f'{base}.8')}",
         client_address=f"{base}.100",
     )

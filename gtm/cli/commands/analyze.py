@@ -78,17 +78,17 @@ async def analyze(
     """
     if namespace and not file:
         raise ConfigError(["--namespace: applies to manifests and requires -f"])
-    files, parts = read_manifests(file or [], namespace)
-    text = SEPARATOR.join(parts)
+    files, texts = read_manifests(file or [], namespace)
+    text = SEPARATOR.join(texts)
     if files and not live:
-        judged = _analyze_offline(text)
+        analysis = _analyze_offline(text)
     else:
         async with access.connect() as client:
-            value = await client.post("analyze", {"text": text if files else None}, within_s=LONGEST_S)
-        judged = msgspec.convert(value, _Analysis)
-    _report(judged, files, parts, output)
+            response = await client.post("analyze", {"text": text if files else None}, within_s=LONGEST_S)
+        analysis = msgspec.convert(response, _Analysis)
+    _report(analysis, files, texts, output)
     rank = list(Severity).index
-    if any(rank(finding.severity) <= rank(fail_on) for finding in judged.findings):
+    if any(rank(finding.severity) <= rank(fail_on) for finding in analysis.findings):
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -103,50 +103,56 @@ def _analyze_offline(text: str) -> _Analysis:
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.
     if any(isinstance(document, GlobalService) for document in loaded.documents):
         findings = with_dead_ends_as_errors(findings)
-    return _Analysis(len(loaded.documents), describe_rules(RULES), [loaded.locate(each) for each in findings])
+    return _Analysis(
+        len(loaded.documents), describe_rules(RULES), [loaded.locate(finding) for finding in findings]
+    )
 
 
-def _report(judged: _Analysis, files: list[Path], parts: list[str], output: FindingsFormat) -> None:
-    findings = judged.findings
-    placed = [
-        (name, replace(f, line=line)) for f in findings for name, line in [_place(files, parts, f.line)]
+def _report(analysis: _Analysis, files: list[Path], texts: list[str], output: FindingsFormat) -> None:
+    findings = analysis.findings
+    located = [
+        (name, replace(f, line=line)) for f in findings for name, line in [_locate_line(files, texts, f.line)]
     ]
-    value = [
+    rows = [
         {
-            "file": name,
-            "line": f.line,
-            "rule": rule_of(f),
-            "severity": f.severity.value,
-            "document": f.document,
-            "path": f.path,
-            "message": f.message,
-            "hint": f.hint,
+            "file": filename,
+            "line": finding.line,
+            "rule": rule_of(finding),
+            "severity": finding.severity.value,
+            "document": finding.document,
+            "path": finding.path,
+            "message": finding.message,
+            "hint": finding.hint,
         }
-        for name, f in placed
+        for filename, finding in located
     ]
 
-    def table(console: Console) -> None:
-        console.print(make_grid(*((f"{name}: {f}" if name else str(f),) for name, f in placed)))
-        counts = {"resource": judged.documents, "finding": len(findings)}
+    def print_table(console: Console) -> None:
+        console.print(
+            make_grid(
+                *((f"{filename}: {finding}" if filename else str(finding),) for filename, finding in located)
+            )
+        )
+        counts = {"resource": analysis.documents, "finding": len(findings)}
         console.print(", ".join(f"{count} {noun}{'s' * (count != 1)}" for noun, count in counts.items()))
 
     if output is FindingsFormat.SARIF:
         show(
-            render_sarif([LocatedFinding(*each) for each in placed], judged.rules, __version__),
+            render_sarif([LocatedFinding(*entry) for entry in located], analysis.rules, __version__),
             Output.JSON,
-            table,
+            print_table,
         )
     else:
-        show(value, Output(output.value), table)
+        show(rows, Output(output.value), print_table)
 
 
-def _place(files: list[Path], parts: list[str], line: int | None) -> tuple[str, int | None]:
+def _locate_line(files: list[Path], texts: list[str], line: int | None) -> tuple[str, int | None]:
     """Map a line of the joined text to its file and line number. Return ("", None) if there is no line."""
     if line is None:
         return "", None
-    for path, part in zip(files, parts, strict=True):
-        length = f"{part}{SEPARATOR}".count("\n")
-        if line <= length:
+    for path, text in zip(files, texts, strict=True):
+        line_count = f"{text}{SEPARATOR}".count("\n")
+        if line <= line_count:
             return str(path), line
-        line -= length
+        line -= line_count
     return str(files[-1]), line

@@ -38,8 +38,8 @@ from gtm.cli.watch import Row
 from gtm.federation.key_files import replace_file
 from gtm.model.errors import ConfigError
 
-_SHOWN = 20
-_SEARCHED = 1000
+_DEFAULT_LIMIT = 20
+_MAX_SEARCHED_RECORDS = 1000
 LONGEST_RESTORE_S = 300.0
 
 
@@ -48,7 +48,7 @@ async def audit(
     access: ApiAccess,
     limit: Annotated[
         int, typer.Option("--limit", min=1, max=1000, help="How many records to show.")
-    ] = _SHOWN,
+    ] = _DEFAULT_LIMIT,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Show the audit log of resource changes, overrides, drills and other actions, newest first.
@@ -56,8 +56,8 @@ async def audit(
     Example: gtm audit --limit 100 --output json
     """
     async with access.connect() as client:
-        value = await client.get("audit", limit=str(limit))
-    show(value, output, lambda console: _list(value, console))
+        records = await client.get("audit", limit=str(limit))
+    show(records, output, lambda console: _print_records(records, console))
 
 
 @break_glass_command
@@ -88,55 +88,59 @@ async def rollback(
     async with access.connect() as client:
         if not record:
             rows = await _latest_undoable(client)
-            show(rows, output, lambda console: _list(rows, console))
+            show(rows, output, lambda console: _print_records(rows, console))
             return
         body = {"record": record, "dry_run": dry_run, "reason": reason, "force": force}
         existing = await existing_findings(client, output, LONGEST_APPLY_S)
         with explain_lost_response("`gtm audit`", dry_run=dry_run):
-            value = await client.post("rollback", body, within_s=LONGEST_APPLY_S)
-    show(value, output, lambda console: _changes(value, existing, console, dry_run=dry_run))
-    if dry_run and value["refused"]:
+            response = await client.post("rollback", body, within_s=LONGEST_APPLY_S)
+    show(response, output, lambda console: _print_changes(response, existing, console, dry_run=dry_run))
+    if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
 async def _latest_undoable(client: ApiClient) -> list[Row]:
     """Search the newest audit records, in pages that double in size, until enough can be rolled back."""
-    rows: list[Row] = await client.get("audit", limit=str(_SHOWN))
-    asked = _SHOWN
-    while len(rows) == asked < _SEARCHED and sum(row["undoable"] for row in rows) < _SHOWN:
-        asked = min(2 * asked, _SEARCHED)
-        rows = await client.get("audit", limit=str(asked))
-    return [row for row in rows if row["undoable"]][:_SHOWN]
+    rows: list[Row] = await client.get("audit", limit=str(_DEFAULT_LIMIT))
+    limit = _DEFAULT_LIMIT
+    while (
+        len(rows) == limit < _MAX_SEARCHED_RECORDS and sum(row["undoable"] for row in rows) < _DEFAULT_LIMIT
+    ):
+        limit = min(2 * limit, _MAX_SEARCHED_RECORDS)
+        rows = await client.get("audit", limit=str(limit))
+    return [row for row in rows if row["undoable"]][:_DEFAULT_LIMIT]
 
 
-def _list(rows: list[Row], console: Console) -> None:
+def _print_records(rows: list[Row], console: Console) -> None:
     table = make_table("record", "time (UTC)", "user", "action", "reason")
     for row in rows:
-        at = datetime.fromtimestamp(row["at"], UTC).strftime("%Y-%m-%d %H:%M:%S")
+        timestamp = datetime.fromtimestamp(row["at"], UTC).strftime("%Y-%m-%d %H:%M:%S")
         forced = ", forced" if row["forced"] else ""
-        table.add_row(str(row["record"]), at, row["who"], _what(row) + forced, row["why"] or "-")
+        table.add_row(
+            str(row["record"]), timestamp, row["who"], _describe_action(row) + forced, row["why"] or "-"
+        )
     console.print(table if rows else "no changes are recorded")
 
 
-def _what(row: Row) -> str:
+def _describe_action(row: Row) -> str:
     """Describe a record's action and its first target."""
-    if named := row["documents"]:
-        return f"{row['action']} {_first(named)}"
+    if resources := row["documents"]:
+        return f"{row['action']} {_summarize_names(resources)}"
     details = (
-        f"{name} {_first(value) if isinstance(value, list) else value}"
+        f"{name} {_summarize_names(value) if isinstance(value, list) else value}"
         for name, value in row["details"].items()
         if value
     )
     return ", ".join([row["action"], *details])
 
 
-def _first(named: list[str]) -> str:
-    return f"{named[0]} and {len(named) - 1} more" if len(named) > 1 else str(named[0])
+def _summarize_names(names: list[str]) -> str:
+    return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else str(names[0])
 
 
-def _changes(value: Row, existing: set[str], console: Console, *, dry_run: bool) -> None:
-    changed = {word.rstrip(":") for change in value["changes"] for word in change.split()}
-    show_changes(value, existing, changed, "restored", console, dry_run=dry_run)
+def _print_changes(response: Row, known_findings: set[str], console: Console, *, dry_run: bool) -> None:
+    changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
+    show_changes(response, known_findings, changed, "restored", console, dry_run=dry_run)
 
 
 @break_glass_command
@@ -158,13 +162,13 @@ async def backup(
     if str(file) != "-" and not may_write(file):
         raise ConfigError([f"{file}: is not writable"])
     async with access.connect() as client:
-        value = await client.get("backup")
-    text = msgspec.json.format(msgspec.json.encode(value), indent=1).decode() + "\n"
+        snapshot = await client.get("backup")
+    text = msgspec.json.format(msgspec.json.encode(snapshot), indent=1).decode() + "\n"
     if str(file) == "-":
         sys.stdout.write(text)
         return
     replace_file(file, text.encode(), 0o600)
-    sys.stderr.write(f"saved {len(value['records'])} records at {value['position']} to {file}\n")
+    sys.stderr.write(f"saved {len(snapshot['records'])} records at {snapshot['position']} to {file}\n")
 
 
 @break_glass_command
@@ -198,7 +202,7 @@ async def restore(
     async with access.connect() as client:
         existing = await existing_findings(client, output, LONGEST_RESTORE_S)
         with explain_lost_response("`gtm audit`", dry_run=not yes):
-            value = await client.post("restore", body, within_s=LONGEST_RESTORE_S)
-    show(value, output, lambda console: _changes(value, existing, console, dry_run=not yes))
-    if not yes and value["changes"]:
+            response = await client.post("restore", body, within_s=LONGEST_RESTORE_S)
+    show(response, output, lambda console: _print_changes(response, existing, console, dry_run=not yes))
+    if not yes and response["changes"]:
         raise typer.Exit(EXIT_FAILED)

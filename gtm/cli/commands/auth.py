@@ -30,15 +30,15 @@ async def whoami(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     Example: gtm whoami --token-file ~/.gtm/token
     """
     async with access.connect() as client:
-        found = await client.get("session")
-    value = {part: found[part] for part in ("name", "role", "proof")}
+        session = await client.get("session")
+    caller = {field: session[field] for field in ("name", "role", "proof")}
 
-    def table(console: Console) -> None:
-        rows = make_table(*value)
-        rows.add_row(*value.values())
-        console.print(rows)
+    def print_table(console: Console) -> None:
+        table = make_table(*caller)
+        table.add_row(*caller.values())
+        console.print(table)
 
-    show(value, output, table)
+    show(caller, output, print_table)
 
 
 @app.command("new")

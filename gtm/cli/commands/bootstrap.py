@@ -30,13 +30,13 @@ async def remove(
 
     Example: gtm bootstrap remove-agent eu --endpoint etcd-1:2379 --identity root/
     """
-    link = EtcdChannel(
+    connection = EtcdChannel(
         dial_address("--endpoint", endpoint), grpc_channel_credentials(IdentityFiles(identity))
     )
     try:
-        result = await remove_agent(link.channel, cluster)
+        result = await remove_agent(connection.channel, cluster)
     finally:
-        await link.channel.close()
+        await connection.channel.close()
     emit("".join(f"{change}\n" for change in result.changes or ("nothing to change",)))
 
 
@@ -63,15 +63,15 @@ async def etcd(
 
     Example: gtm bootstrap etcd --endpoint etcd-1:2379 --identity root/ --cluster eu --dns-node dns-1
     """
-    patience_s = duration_s("--wait", wait)
+    timeout_s = duration_s("--wait", wait)
     configure_logging("warning")  # each change is also logged, at level info
-    link = EtcdChannel(
+    connection = EtcdChannel(
         dial_address("--endpoint", endpoint), grpc_channel_credentials(IdentityFiles(identity))
     )
     try:
         result = await bootstrap_etcd(
-            link.channel, prefix, cluster or (), dns_nodes=dns_node or (), patience_s=patience_s
+            connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), patience_s=timeout_s
         )
     finally:
-        await link.channel.close()
+        await connection.channel.close()
     emit("".join(f"{change}\n" for change in result.changes or ("nothing to change",)))

@@ -106,15 +106,15 @@ def show_identity(
     Example: gtm ca show ~/.gtm
     """
     identity = IdentityFiles(folder).load()
-    value = {"spiffe_id": str(identity.spiffe_id), "not_after": identity.not_after.isoformat()}
+    fields = {"spiffe_id": str(identity.spiffe_id), "not_after": identity.not_after.isoformat()}
 
-    def table(console: Console) -> None:
-        rows = make_table("field", "value")
-        for name, entry in value.items():
-            rows.add_row(name, entry)
-        console.print(rows)
+    def print_table(console: Console) -> None:
+        table = make_table("field", "value")
+        for name, value in fields.items():
+            table.add_row(name, value)
+        console.print(table)
 
-    show(value, output, table)
+    show(fields, output, print_table)
 
 
 @app.command()
@@ -148,11 +148,11 @@ def rotate(
     """
     if wait is not None and not root:
         raise ConfigError(["--wait: requires --root"])
-    authority = Authority.open(folder)
+    ca = Authority.open(folder)
     if not root:
-        authority.renew_intermediate()
+        ca.renew_intermediate()
         emit(f"{folder}: replaced the intermediate CA\n")
         return
     with invalid_value("--wait"):
-        signs_at = authority.change_root(None if wait is None else parse_duration(wait))
+        signs_at = ca.change_root(None if wait is None else parse_duration(wait))
     emit(f"{folder}: a new root is published; it signs from {signs_at:%Y-%m-%d %H:%M} UTC\n")

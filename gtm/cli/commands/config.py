@@ -34,30 +34,30 @@ def check(file: FileArgument) -> None:
     Example: gtm config check /etc/gtm/manager.yaml
     """
     settings = _load(file).settings
-    faults = list(check_files(settings, str(file)))
-    looks: list[Callable[[], object]] = []
+    errors = list(check_files(settings, str(file)))
+    loaders: list[Callable[[], object]] = []
     if settings.identity.spire is None:  # with SPIRE, the process fills the directory at startup
-        looks.append(IdentityFiles(settings.identity.dir).load)
+        loaders.append(IdentityFiles(settings.identity.dir).load)
     if settings.api.access_file and settings.api.access_file.exists():
-        looks.append(partial(AccessFileWatcher, settings.api.access_file))
-    looks += [
-        IdentityFiles(each.identity.dir).load
-        for each in settings.bundle_endpoints
-        if each.identity and each.identity.spire is None
+        loaders.append(partial(AccessFileWatcher, settings.api.access_file))
+    loaders += [
+        IdentityFiles(endpoint.identity.dir).load
+        for endpoint in settings.bundle_endpoints
+        if endpoint.identity and endpoint.identity.spire is None
     ]
     if settings.dns:
-        looks.append(partial(load_keys, settings.dns.tsig_key_files))
+        loaders.append(partial(load_keys, settings.dns.tsig_key_files))
         if settings.dns.cookies.enabled:
-            looks.append(partial(load_cookie_secrets, settings.dns.cookies.secret_files))
-        if (tls := settings.dns.tls) and not faults and (tls.listen or tls.quic or tls.https):
-            faults += filter(None, [Certificate(str(tls.certificate), str(tls.key)).fault])
-    for look in looks:
+            loaders.append(partial(load_cookie_secrets, settings.dns.cookies.secret_files))
+        if (tls := settings.dns.tls) and not errors and (tls.listen or tls.quic or tls.https):
+            errors += filter(None, [Certificate(str(tls.certificate), str(tls.key)).fault])
+    for load in loaders:
         try:
-            look()
+            load()
         except ConfigError as error:
-            faults += error.faults
-    if faults:
-        raise ConfigError(faults)
+            errors += error.faults
+    if errors:
+        raise ConfigError(errors)
     emit(f"{file}: valid\n")
 
 
@@ -69,7 +69,7 @@ def show_settings(file: FileArgument, output: OutputOption = Output.TABLE) -> No
     Example: gtm config show /etc/gtm/manager.yaml
     """
     rows = _load(file).show()
-    value = [
+    entries = [
         {
             "path": row.path,
             "value": yaml.safe_load(row.value),
@@ -79,30 +79,30 @@ def show_settings(file: FileArgument, output: OutputOption = Output.TABLE) -> No
         for row in rows
     ]
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         width = max(len(row.path) for row in rows)
         for row in rows:
             # Keep paths whole so that they can be copied. The terminal wraps long lines.
             console.print(f"{row.path:<{width}}  {row.origin.value:<11}  {row.value}", soft_wrap=True)
 
-    show(value, output, table)
+    show(entries, output, print_table)
 
 
 def _load(file: Path) -> LoadedSettings[ManagerSettings]:
     try:
         return load_with_origins(ManagerSettings, file, os.environ)
     except ConfigError as error:
-        hint = _other_tree(file)
+        hint = _wrong_file_hint(file)
         raise ConfigError([hint] if hint else error.faults) from error
 
 
-def _other_tree(file: Path) -> str:
+def _wrong_file_hint(file: Path) -> str:
     """Return a hint if the file has resources or belongs to an agent, or '' if it could be a manager's."""
     try:
-        found = next(yaml.safe_load_all(file.read_text(encoding="utf-8")), None)
+        first_document = next(yaml.safe_load_all(file.read_text(encoding="utf-8")), None)
     except (OSError, ValueError, yaml.YAMLError):
         return ""
-    keys = set(found) if isinstance(found, dict) else set()
+    keys = set(first_document) if isinstance(first_document, dict) else set()
     if {"apiVersion", "kind"} <= keys:
         return f"{file}: this file has resources, not settings; check it with `gtm analyze -f {file}`"
     if keys and keys <= {"services"}:

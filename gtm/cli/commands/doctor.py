@@ -27,17 +27,17 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     gtm doctor -o json | jq -r '.risks[].what'
     """
     async with access.connect() as client:
-        value = await client.get("doctor", LONGEST_S)
+        diagnosis = await client.get("doctor", LONGEST_S)
 
-    def table(console: Console) -> None:
-        for risk in value["risks"]:
+    def print_table(console: Console) -> None:
+        for risk in diagnosis["risks"]:
             console.print(
                 make_grid((Text("!", style="red"), risk["what"]), ("", Text(risk["remedy"], "dim")))
             )
-        if not value["risks"]:
-            console.print(f"nothing found ({', '.join(value['checked'])})")
-        print_database(value, console)
+        if not diagnosis["risks"]:
+            console.print(f"nothing found ({', '.join(diagnosis['checked'])})")
+        print_database(diagnosis, console)
 
-    show(value, output, table)
-    if value["risks"]:
+    show(diagnosis, output, print_table)
+    if diagnosis["risks"]:
         raise typer.Exit(EXIT_FAILED)

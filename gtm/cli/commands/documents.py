@@ -61,21 +61,21 @@ ForceOption = Annotated[
 ]
 
 
-def _validate(files: list[Path], parts: list[str]) -> set[str]:
+def _validate(files: list[Path], texts: list[str]) -> set[str]:
     """Return the resources' keys. Raises ConfigError with every error, prefixed by its file."""
     from gtm.policy.load import load_documents
 
-    keys, faults = [], []
-    for path, text in zip(files, parts, strict=True):
+    keys, errors = [], []
+    for path, text in zip(files, texts, strict=True):
         documents, findings = load_documents(text)
         keys += [document.key for document in documents]
-        faults += [f"{path}: {finding}" for finding in findings if finding.severity is Severity.ERROR]
-    if faults:
-        raise ConfigError(faults)
+        errors += [f"{path}: {finding}" for finding in findings if finding.severity is Severity.ERROR]
+    if errors:
+        raise ConfigError(errors)
     if len(set(keys)) < len(keys) or len(keys) > MAX_DOCUMENTS:
-        findings = load_documents(SEPARATOR.join(parts))[1]  # errors that only show in all files together
-        if faults := [str(finding) for finding in findings if finding.severity is Severity.ERROR]:
-            raise ConfigError(faults)
+        findings = load_documents(SEPARATOR.join(texts))[1]  # errors that only show in all files together
+        if errors := [str(finding) for finding in findings if finding.severity is Severity.ERROR]:
+            raise ConfigError(errors)
     return {str(key) for key in keys}
 
 
@@ -104,8 +104,8 @@ async def apply(
 
     gtm apply -f - < all.yaml
     """
-    value = await _send(access, file, namespace, output, dry_run=dry_run, reason=reason, force=force)
-    if dry_run and value["refused"]:
+    response = await _send(access, file, namespace, output, dry_run=dry_run, reason=reason, force=force)
+    if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
@@ -122,8 +122,8 @@ async def diff(
 
     Example: gtm diff -f web.yaml
     """
-    value = await _send(access, file, namespace, output, dry_run=True)
-    if value["changes"]:
+    response = await _send(access, file, namespace, output, dry_run=True)
+    if response["changes"]:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -137,31 +137,31 @@ async def _send(
     reason: str = "",
     force: bool = False,
 ) -> Row:
-    files, parts = read_manifests(paths, namespace)
-    text = SEPARATOR.join(parts)
+    files, texts = read_manifests(paths, namespace)
+    text = SEPARATOR.join(texts)
     if len(text.encode(errors="replace")) > MAX_BYTES:
         raise ConfigError([f"the files together are larger than {MAX_BYTES} bytes; apply them separately"])
     if len(text) > _LARGE_CHARACTERS:
         Console(stderr=True).print(f"reading {len(text) / 1e6:.1f} MB", highlight=False)
-    keys = _validate(files, parts)
+    keys = _validate(files, texts)
     body = {"text": text, "dry_run": dry_run, "reason": reason, "force": force}
     async with access.connect() as client:
         is_large = len(text) > _LARGE_CHARACTERS or len(keys) > _LARGE_RESOURCES
         # A short zone file can still generate many records.
-        within_s = LONGEST_APPLY_S if is_large or "$GENERATE" in text.upper() else TOTAL_S
-        existing = await existing_findings(client, output, within_s)
+        timeout_s = LONGEST_APPLY_S if is_large or "$GENERATE" in text.upper() else TOTAL_S
+        existing = await existing_findings(client, output, timeout_s)
         with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run):
             if is_large:
-                value = await _post_large(client, body, len(keys))
+                response = await _post_large(client, body, len(keys))
             else:
-                value = await client.post("documents", body, within_s=within_s)
+                response = await client.post("documents", body, within_s=timeout_s)
 
     show(
-        value,
+        response,
         output,
-        lambda console: show_changes(value, existing, keys, "written", console, dry_run=dry_run),
+        lambda console: show_changes(response, existing, keys, "written", console, dry_run=dry_run),
     )
-    return value
+    return response
 
 
 def show_changes(
@@ -195,38 +195,38 @@ def explain_lost_response(check: str, *, dry_run: bool) -> Iterator[None]:
         ) from error
 
 
-async def _post_large(client: ApiClient, body: dict[str, object], count: int) -> Row:
-    with _progress(count) as advance:
+async def _post_large(client: ApiClient, body: dict[str, object], resource_count: int) -> Row:
+    with _progress(resource_count) as advance:
         try:
-            value: Row = await client.post(
+            response: Row = await client.post(
                 "documents", {**body, "progress": True}, within_s=LONGEST_APPLY_S, heard=advance
             )
         except ConfigError as error:
             if "unknown field `progress`" not in str(error):
                 raise
-            value = await client.post("documents", body, within_s=LONGEST_APPLY_S)  # a 0.1.0 manager
-    raise_late_error(value)
-    return value
+            response = await client.post("documents", body, within_s=LONGEST_APPLY_S)  # a 0.1.0 manager
+    raise_late_error(response)
+    return response
 
 
 @contextmanager
-def _progress(count: int) -> Iterator[Callable[[int], None]]:
+def _progress(resource_count: int) -> Iterator[Callable[[int], None]]:
     """Show progress on standard error: a bar on a terminal, or else a line for each quarter."""
-    console, done = Console(stderr=True, highlight=False), 0
+    console, percent_done = Console(stderr=True, highlight=False), 0
     columns = (TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), TimeElapsedColumn())
-    title = f"validating {count} resource{'s' * (count != 1)}"
+    title = f"validating {resource_count} resource{'s' * (resource_count != 1)}"
     if not console.is_terminal:
         console.print(title)
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
         task = bar.add_task(title, total=None)
 
-        def advance(more: int) -> None:
-            nonlocal done
-            before, done = done, done + more
-            if more:
-                bar.update(task, description="writing", total=PERCENT, completed=done)
-            if not console.is_terminal and 4 * done // PERCENT > 4 * before // PERCENT:
-                console.print(f"writing: {done} %")
+        def advance(added_percent: int) -> None:
+            nonlocal percent_done
+            percent_before, percent_done = percent_done, percent_done + added_percent
+            if added_percent:
+                bar.update(task, description="writing", total=PERCENT, completed=percent_done)
+            if not console.is_terminal and 4 * percent_done // PERCENT > 4 * percent_before // PERCENT:
+                console.print(f"writing: {percent_done} %")
 
         yield advance
 
@@ -236,12 +236,12 @@ async def existing_findings(client: ApiClient, output: Output, within_s: float) 
     if output is not Output.TABLE:
         return set()
     try:
-        value = await client.post("documents", {"text": _NO_CHANGE, "dry_run": True}, within_s=within_s)
+        response = await client.post("documents", {"text": _NO_CHANGE, "dry_run": True}, within_s=within_s)
     except ApiUnreachable:
         raise
     except GtmError:
         return set()  # the change itself decides the exit code; all of its findings are shown
-    return set(value["findings"])
+    return set(response["findings"])
 
 
 def show_related_findings(
@@ -304,29 +304,29 @@ async def get(
     """
     if not name:
         kind, _, name = kind.partition("/")
-    canonical = _kind(kind) if kind else ""
-    namespace, last = split_name(name, namespace if not kind or is_namespaced(canonical) else "")
-    query = {"kind": canonical, "namespace": namespace, "name": last}
+    canonical_kind = _canonical_kind(kind) if kind else ""
+    namespace, short_name = split_name(name, namespace if not kind or is_namespaced(canonical_kind) else "")
+    query = {"kind": canonical_kind, "namespace": namespace, "name": short_name}
     async with access.connect() as client:
-        value = await client.get("documents", **query)
+        resources = await client.get("documents", **query)
         gateways = await client.get("gateways") if query["kind"] == "EnvoyFilter" else []
-    if name and not value:
+    if name and not resources:
         raise ConfigError([f"{kind} {name}: there is no such resource; see `gtm get`"])
 
-    def table(console: Console) -> None:
-        rows = make_table("kind", "namespace", "name", *(["rejected by"] if gateways else []))
-        for document in value:
+    def print_table(console: Console) -> None:
+        table = make_table("kind", "namespace", "name", *(["rejected by"] if gateways else []))
+        for document in resources:
             metadata = document["metadata"]
             cells = [document["kind"], metadata.get("namespace") or "-", metadata["name"]]
             if gateways:
                 cells.append("; ".join(refusals_of("/".join(cells), gateways)) or "-")
-            rows.add_row(*cells)
-        console.print(rows)
+            table.add_row(*cells)
+        console.print(table)
 
     from gtm.model.document_base import API_VERSION
 
-    whole = {"apiVersion": API_VERSION, "kind": "List", "items": value}
-    show(value[0] if name and len(value) == 1 else whole, output, table)
+    resource_list = {"apiVersion": API_VERSION, "kind": "List", "items": resources}
+    show(resources[0] if name and len(resources) == 1 else resource_list, output, print_table)
 
 
 def refusals_of(document: str, gateways: list[Row]) -> list[str]:
@@ -339,35 +339,41 @@ def refusals_of(document: str, gateways: list[Row]) -> list[str]:
     ]
 
 
-def _kind(text: str) -> str:
+def _canonical_kind(text: str) -> str:
     from gtm.model.document import KINDS
 
-    known = {kind.lower(): kind for kind in KINDS}
-    found = known.get(text.lower()) or known.get(text.lower().removesuffix("s"))
-    if found is None:
+    kinds_by_lower_name = {kind.lower(): kind for kind in KINDS}
+    canonical = kinds_by_lower_name.get(text.lower()) or kinds_by_lower_name.get(
+        text.lower().removesuffix("s")
+    )
+    if canonical is None:
         raise ConfigError([f"{text}: there is no such kind (known: {', '.join(KINDS)})"])
-    return found
+    return canonical
 
 
-def _targets(first: str, rest: list[str]) -> list[tuple[str, str, str]]:
+def _parse_targets(first_argument: str, more_arguments: list[str]) -> list[tuple[str, str, str]]:
     """Parse `KIND NAME...` or `KIND/NAME...`, as kubectl does, into (kind, namespace, name)."""
-    references = [first, *rest] if "/" in first or not rest else [f"{first}/{name}" for name in rest]
+    references = (
+        [first_argument, *more_arguments]
+        if "/" in first_argument or not more_arguments
+        else [f"{first_argument}/{name}" for name in more_arguments]
+    )
     targets = []
     for reference in references:
         kind, _, path = reference.partition("/")
         namespace, _, name = path.rpartition("/")
         if not name:
             raise ConfigError([f"{reference}: expected KIND/NAME or KIND NAME, such as Cluster/eu"])
-        targets.append((_kind(kind), namespace, name))
+        targets.append((_canonical_kind(kind), namespace, name))
     return targets
 
 
 async def _qualify(client: ApiClient, target: tuple[str, str, str], namespace: str) -> tuple[str, str, str]:
     """Fill in a missing namespace from `--namespace`, or from the only resource with that name."""
-    kind, own, name = target
+    kind, target_namespace, name = target
     if not is_namespaced(kind):
         return target
-    namespace, _ = split_name(f"{own}/{name}", namespace)
+    namespace, _ = split_name(f"{target_namespace}/{name}", namespace)
     return kind, namespace or await find_namespace(client, kind, name), name
 
 
@@ -399,24 +405,24 @@ async def delete(
 
     gtm delete Witness site-1 site-2 site-3 site-4 --force --reason "moved to other sites"
     """
-    targets = _targets(kind, names or [])
+    targets = _parse_targets(kind, names or [])
     async with access.connect() as client:
         targets = [await _qualify(client, target, namespace) for target in targets]
         body = {"documents": targets, "dry_run": dry_run, "reason": reason, "force": force}
         with explain_lost_response("`gtm get`", dry_run=dry_run):
-            value = await client.delete("documents", body)
+            response = await client.delete("documents", body)
 
-    def table(console: Console) -> None:
-        for change in value["changes"] if dry_run else ():
+    def print_table(console: Console) -> None:
+        for change in response["changes"] if dry_run else ():
             console.print(change)
-        show_findings(value.get("findings", ()), console)
-        show_refusals(value["refused"] if dry_run else (), console)
+        show_findings(response.get("findings", ()), console)
+        show_refusals(response["refused"] if dry_run else (), console)
         console.print(
-            describe_dry_run(value, "deleted") if dry_run else f"deleted: {', '.join(value['deleted'])}"
+            describe_dry_run(response, "deleted") if dry_run else f"deleted: {', '.join(response['deleted'])}"
         )
 
-    show(value, output, table)
-    if dry_run and value["refused"]:
+    show(response, output, print_table)
+    if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
@@ -431,5 +437,5 @@ async def confirm(
     Example: gtm confirm --reason "cluster ap was retired"
     """
     async with access.connect() as client:
-        value = await client.post("confirm", {"reason": reason})
-    show_line(value, output, f"{value['confirmed']} deletions accepted")
+        response = await client.post("confirm", {"reason": reason})
+    show_line(response, output, f"{response['confirmed']} deletions accepted")

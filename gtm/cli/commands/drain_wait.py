@@ -26,13 +26,13 @@ _PROVIDER_POLL_S = 2.0
 """Each poll reads the whole zone."""
 _SETTLE_S = 5.0
 """How long a gateway may be PENDING. Weights apply at once, but other changes can wait for a minute."""
-_TOLD_S = 15.0
+_REPORT_TIMEOUT_S = 15.0
 """How long to wait for gateways to report their remaining traffic. Those that can do so every 5 s."""
-_QUIET_S = 6.0
+_IDLE_S = 6.0
 """How long the gateways must be idle. This is longer than their reporting interval."""
-_WITH_SHARES = ("ClusterLoadAssignment", "Assignment")
-_CLIENTS = "clients:"
-_SIDES = {"public": "clients", "ingress": "other clusters"}
+_WEIGHT_RESOURCE_TYPES = ("ClusterLoadAssignment", "Assignment")
+_CLIENT_SOURCE_PREFIX = "clients:"
+_CALLERS_BY_LISTENER = {"public": "clients", "ingress": "other clusters"}
 
 
 def remaining(gateways: list[_Row]) -> str:
@@ -40,26 +40,28 @@ def remaining(gateways: list[_Row]) -> str:
 
     Idle connections alone do not count, because witnesses keep some open.
     """
-    parts = []
-    for side, whose in _SIDES.items():
-        found = [row["remaining"].get(side, {}) for row in gateways]
+    descriptions = []
+    for listener, callers in _CALLERS_BY_LISTENER.items():
+        reports = [row["remaining"].get(listener, {}) for row in gateways]
         streams, rate, connections = (
-            sum(each.get(name, 0) for each in found)
+            sum(report.get(name, 0) for report in reports)
             for name in ("streams", "requests_per_second", "connections")
         )
         if streams or rate:
-            under_way = f", {streams} in flight" if streams else ""
-            parts.append(
-                f"{whose} ({side}): {rate:.1f} requests/s{under_way}, {connections} open connection"
+            in_flight = f", {streams} in flight" if streams else ""
+            descriptions.append(
+                f"{callers} ({listener}): {rate:.1f} requests/s{in_flight}, {connections} open connection"
                 f"{'' if connections == 1 else 's'}"
             )
-    return "; ".join(parts)
+    return "; ".join(descriptions)
 
 
 def behind(gateways: list[_Row], *, refusing_only: bool) -> list[str]:
     """Return the connected gateways that are not synced, or only those that NACKed the weights."""
     if refusing_only:
-        gateways = [row for row in gateways if any(nack["type"] in _WITH_SHARES for nack in row["nacks"])]
+        gateways = [
+            row for row in gateways if any(nack["type"] in _WEIGHT_RESOURCE_TYPES for nack in row["nacks"])
+        ]
     return [f"{row['gateway']} ({row['state']})" for row in gateways if row["state"] in ("NACK", "PENDING")]
 
 
@@ -71,90 +73,92 @@ class DrainProgress:
         self._cluster = cluster
         self._service = service
         self._quiet = quiet
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         self._cached_until = self._longest_ttl_s = 0.0
-        self._told = ""
+        self._last_message = ""
 
     async def look(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
-        asked_at = time.monotonic()
+        polled_at = time.monotonic()
         rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
-        named = [row for row in rows if row["targets"].get(self._cluster)]
-        ttls = [row["ttl_s"] for row in named if row["source"].startswith(_CLIENTS)]
-        self._note_answers(asked_at, max(ttls, default=0.0))
-        return max((row["targets"][self._cluster] for row in named), default=0)
+        rows_with_share = [row for row in rows if row["targets"].get(self._cluster)]
+        ttls = [row["ttl_s"] for row in rows_with_share if row["source"].startswith(_CLIENT_SOURCE_PREFIX)]
+        self._note_answers(polled_at, max(ttls, default=0.0))
+        return max((row["targets"][self._cluster] for row in rows_with_share), default=0)
 
     async def gone(self) -> None:
         """Wait until the cluster has no share, DNS answers have expired, and the gateways are synced."""
         while share := await self.look():
-            self._say(f"{self._cluster} still gets up to {share} % of a source's traffic")
+            self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
             await asyncio.sleep(_POLL_S)
-        await self._answers_expired()
+        await self._wait_until_answers_expire()
         settle_until = time.monotonic() + _SETTLE_S
-        while late := behind(
+        while unsynced := behind(
             await self._client.get("gateways"), refusing_only=time.monotonic() > settle_until
         ):
-            self._say(f"waiting for gateways: {', '.join(late)}")
+            self._print_progress(f"waiting for gateways: {', '.join(unsynced)}")
             await asyncio.sleep(_POLL_S)
         if not self._service:
-            await self._quiet_gateways()
-        self._say("gone")
+            await self._wait_until_gateways_idle()
+        self._print_progress("gone")
 
     def _note_answers(self, answered_at: float, ttl_s: float) -> None:
         self._longest_ttl_s = max(self._longest_ttl_s, ttl_s)
         self._cached_until = max(self._cached_until, answered_at + ttl_s)
 
-    async def _published(self) -> None:
+    async def _wait_until_published(self) -> None:
         """Wait until each publication's server has the plan. It can be down, or another node can write it."""
         for publication in await self._client.get("publications"):
             if publication["state"] == "refused":
                 continue
-            while reason := await self._unpublished(publication["name"]):
-                self._say(f"waiting for DnsPublication {publication['name']}: {reason}")
+            while reason := await self._unpublished_reason(publication["name"]):
+                self._print_progress(f"waiting for DnsPublication {publication['name']}: {reason}")
                 await asyncio.sleep(_PROVIDER_POLL_S)
             self._note_answers(time.monotonic(), max(self._longest_ttl_s, publication.get("min_ttl_s", 0)))
 
-    async def _unpublished(self, name: str) -> str:
+    async def _unpublished_reason(self, name: str) -> str:
         """Return why a publication's server may not have the plan, or an empty string."""
         try:
             proposal = await self._client.post(f"publications/{name}", {"dry_run": True})
         except GtmError as error:
             return str(error)
-        names = [line["name"] for line in (*proposal["changes"], *proposal["held"]) if line["before"]]
+        names = [change["name"] for change in (*proposal["changes"], *proposal["held"]) if change["before"]]
         names += proposal.get("stale", ())
         return f"{names[0]} still has its old records" if names else ""
 
-    async def _answers_expired(self) -> None:
-        await self._published()
+    async def _wait_until_answers_expire(self) -> None:
+        await self._wait_until_published()
         while (left_s := self._cached_until - time.monotonic()) > 0:
-            self._say(f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s")
+            self._print_progress(
+                f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s"
+            )
             await asyncio.sleep(min(1.0, left_s))
 
-    async def _quiet_gateways(self) -> None:
+    async def _wait_until_gateways_idle(self) -> None:
         """Wait until the cluster's gateways are idle, or give up if they report nothing."""
-        told_until, quiet_since = time.monotonic() + _TOLD_S, time.monotonic()
-        while time.monotonic() - quiet_since < _QUIET_S:
+        report_deadline, idle_since = time.monotonic() + _REPORT_TIMEOUT_S, time.monotonic()
+        while time.monotonic() - idle_since < _IDLE_S:
             gateways: list[_Row] = await self._client.get("gateways")
-            own = [
+            cluster_gateways = [
                 row for row in gateways if row["cluster"] == self._cluster and row["state"] != "DISCONNECTED"
             ]
-            silent = [row["gateway"] for row in own if not row["remaining"]]
+            silent = [row["gateway"] for row in cluster_gateways if not row["remaining"]]
             if silent:
-                quiet_since = time.monotonic()
-                if time.monotonic() > told_until:
-                    self._say(
+                idle_since = time.monotonic()
+                if time.monotonic() > report_deadline:
+                    self._print_progress(
                         f"{', '.join(silent)}: remaining traffic is not reported; see `gtm xds bootstrap`"
                     )
                     return
-            elif left := remaining(own):
-                quiet_since = time.monotonic()
-                self._say(f"{self._cluster} still serves {left}")
+            elif traffic := remaining(cluster_gateways):
+                idle_since = time.monotonic()
+                self._print_progress(f"{self._cluster} still serves {traffic}")
             await asyncio.sleep(_POLL_S)
 
-    def _say(self, text: str) -> None:
-        if text != self._told and not self._quiet:
-            emit(f"{time.monotonic() - self._began:5.1f} s  {text}\n")
-        self._told = text
+    def _print_progress(self, text: str) -> None:
+        if text != self._last_message and not self._quiet:
+            emit(f"{time.monotonic() - self._started_at:5.1f} s  {text}\n")
+        self._last_message = text
 
 
 class AddressDrainProgress(DrainProgress):
@@ -164,7 +168,7 @@ class AddressDrainProgress(DrainProgress):
         """Return the number of services that still answer with the address, and note when answers expire."""
         with invalid_value("ADDRESS"):
             address = canonical_address(self._cluster)
-        asked_at, addresses = time.monotonic(), dict[str, set[str]]()
+        polled_at, addresses = time.monotonic(), dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):
             if row["service"] and address in (row["address"], target_name(row["target"])):
                 addresses.setdefault(row["service"], set()).add(row["address"])
@@ -172,14 +176,14 @@ class AddressDrainProgress(DrainProgress):
         for service, drained in addresses.items():
             plan = msgspec.convert((await self._client.get(f"services/{service}"))["plan"], ServicePlan)
             if drained & answered_targets(plan):
-                self._note_answers(asked_at, plan.ttl_s)
+                self._note_answers(polled_at, plan.ttl_s)
                 count += 1
         return count
 
     async def gone(self) -> None:
         """Wait until no service answers with the address, and the cached answers have expired."""
         while await self.look():
-            self._say(f"DNS still returns {self._cluster}")
+            self._print_progress(f"DNS still returns {self._cluster}")
             await asyncio.sleep(_POLL_S)
-        await self._answers_expired()
-        self._say("gone")
+        await self._wait_until_answers_expire()
+        self._print_progress("gone")

@@ -39,17 +39,17 @@ async def events(
         if service:
             query["service"] = str(await resolve_service(client, service, namespace))
         try:
-            value = await client.get("timeline", **query)
+            timeline = await client.get("timeline", **query)
         except ConfigError as error:
-            if not any("there is no such route" in fault for fault in error.faults):
+            if not any("there is no such route" in message for message in error.faults):
                 raise
             raise GtmError(
                 "this manager is too old to have a timeline. Upgrade it, or use `gtm audit`"
             ) from None
-    show(value, output, lambda console: _print(value["events"], since, console))
+    show(timeline, output, lambda console: _print_timeline(timeline["events"], since, console))
 
 
-def _print(timeline: list[Row], since: str, console: Console) -> None:
+def _print_timeline(timeline: list[Row], since: str, console: Console) -> None:
     if not timeline:
         console.print(f"No events in the last {since}.")
         return
@@ -58,9 +58,9 @@ def _print(timeline: list[Row], since: str, console: Console) -> None:
         started = _format_time(event["started_s"])
         rows.append((started, event["kind"], event["summary"]))
         for step in event["steps"]:
-            at = _format_time(step["at_s"])
+            step_time = _format_time(step["at_s"])
             if step["text"] != event["summary"]:
-                rows.append(("", "", f"  {at.removeprefix(started[:11])}  {step['text']}"))
+                rows.append(("", "", f"  {step_time.removeprefix(started[:11])}  {step['text']}"))
     console.print(make_grid(*rows))
 
 

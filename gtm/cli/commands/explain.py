@@ -13,7 +13,7 @@ from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_grid, show
 from gtm.model.errors import ConfigError
 
-_TIMING = {"ttl", "next"}
+_TIMING_STEPS = {"ttl", "next"}
 Row = dict[str, Any]
 
 
@@ -64,12 +64,12 @@ async def explain(
         if client_ip:
             source = await _source_of(client, client_ip)
         query = {"from": source} if source else {}
-        value = await client.get(f"services/{key.namespace}/{key.name}/explain", **query)
-        if source and not any(line.get("source") for line in value):
+        lines = await client.get(f"services/{key.namespace}/{key.name}/explain", **query)
+        if source and not any(line.get("source") for line in lines):
             rows = await client.get("services")
             known = ", ".join(row["source"] for row in rows if row["service"] == str(key))
             raise ConfigError([f"--from {source}: there is no such source (known: {known})"])
-    show(value, output, lambda console: print_explanation(value, console))
+    show(lines, output, lambda console: print_explanation(lines, console))
 
 
 async def _source_of(client: ApiClient, text: str) -> str:
@@ -79,12 +79,12 @@ async def _source_of(client: ApiClient, text: str) -> str:
 
     with invalid_value("--client"):
         address = ip_address(text)
-    maps = [ClientMap.model_validate(one) for one in await client.get("documents", kind="ClientMap")]
-    if not maps:
+    client_maps = [ClientMap.model_validate(body) for body in await client.get("documents", kind="ClientMap")]
+    if not client_maps:
         raise ConfigError(
             [("--client: there is no ClientMap, so all clients are one source; omit the option")]
         )
-    localities = compile_client_map(maps[0].spec)
+    localities = compile_client_map(client_maps[0].spec)
     return f"clients:{localities.names[localities.locate(address)]}"
 
 
@@ -93,14 +93,14 @@ def print_explanation(lines: list[Row], console: Console) -> None:
     sections: dict[str, list[Row]] = {}
     for line in lines:
         sections.setdefault(line.get("source", ""), []).append(line)
-    timing = [line for line in sections.get("", []) if line["step"] in _TIMING]
-    evidence = [line for line in sections.pop("", []) if line["step"] not in _TIMING]
-    console.print(_lines(evidence))
-    for source, told in sections.items():
+    timing = [line for line in sections.get("", []) if line["step"] in _TIMING_STEPS]
+    evidence = [line for line in sections.pop("", []) if line["step"] not in _TIMING_STEPS]
+    console.print(_make_line_grid(evidence))
+    for source, source_lines in sections.items():
         console.print(Text(f"from {source}", style="bold"))
-        console.print(_lines(told))
-    console.print(_lines(timing))
+        console.print(_make_line_grid(source_lines))
+    console.print(_make_line_grid(timing))
 
 
-def _lines(lines: list[Row]) -> Any:
+def _make_line_grid(lines: list[Row]) -> Any:
     return make_grid(*((f"{line['step']:<11}", line["subject"], line["text"]) for line in lines))

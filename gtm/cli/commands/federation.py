@@ -71,11 +71,11 @@ async def refresh(
             raise ConfigError(
                 [f"{name}: there is no such Federation; see `gtm federation show`" for name in unknown]
             )
-        rows = [await _refreshed(client, name) for name in names or known]
+        rows = [await _refresh_federation(client, name) for name in names or known]
     _report(rows, output)
 
 
-async def _refreshed(client: ApiClient, name: str) -> Row:
+async def _refresh_federation(client: ApiClient, name: str) -> Row:
     """Refresh one Federation and return its row. A failed fetch does not stop the others."""
     try:
         row: Row = await client.post(f"federations/{name}/refresh", {})
@@ -83,8 +83,10 @@ async def _refreshed(client: ApiClient, name: str) -> Row:
         raise
     except GtmError as error:
         rows = await client.get("federations")
-        kept = next((row for row in rows if row["federation"] == name), {"trust_domain": "", "source": ""})
-        return {**kept, "federation": name, "state": "failed", "alarm": f"Federation {name}: {error}"}
+        previous_row = next(
+            (row for row in rows if row["federation"] == name), {"trust_domain": "", "source": ""}
+        )
+        return {**previous_row, "federation": name, "state": "failed", "alarm": f"Federation {name}: {error}"}
     return row
 
 
@@ -129,64 +131,80 @@ async def check(
     from gtm.policy.load import load_documents
 
     files, texts = read_manifests(file)
-    found, faults = list[Federation](), list[str]()
+    federations, errors = list[Federation](), list[str]()
     for path, text in zip(files, texts, strict=True):
         documents, findings = load_documents(text)
-        faults += [f"{path}: {finding}" for finding in findings if finding.severity == "error"]
-        found += [document for document in documents if isinstance(document, Federation)]
-    if faults or not found:
-        raise ConfigError(faults or [f"{', '.join(map(str, files))}: no Federation resource found"])
-    handed = proof.read_text(encoding="utf-8") if proof else None
-    rows = await asyncio.gather(*(_try(document, handed) for document in found))
+        errors += [f"{path}: {finding}" for finding in findings if finding.severity == "error"]
+        federations += [document for document in documents if isinstance(document, Federation)]
+    if errors or not federations:
+        raise ConfigError(errors or [f"{', '.join(map(str, files))}: no Federation resource found"])
+    endpoint_bundle_text = proof.read_text(encoding="utf-8") if proof else None
+    rows = await asyncio.gather(
+        *(_check_federation(document, endpoint_bundle_text) for document in federations)
+    )
     _report(rows, output)
 
 
-async def _try(document: "Federation", handed: str | None) -> Row:
+async def _check_federation(document: "Federation", endpoint_bundle_text: str | None) -> Row:
     from gtm.federation.bundles.status import trust_bundle_status
 
     spec, name = document.spec, document.metadata.name
-    part, domain = spec.bundle_endpoint, spec.trust_domain
-    row: Row = {"trust_domain": domain, "federation": name, "source": part.url if part else "document"}
+    endpoint_spec, domain = spec.bundle_endpoint, spec.trust_domain
+    row: Row = {
+        "trust_domain": domain,
+        "federation": name,
+        "source": endpoint_spec.url if endpoint_spec else "document",
+    }
     try:
-        own = parse_bundle(spec.bundle, domain) if spec.bundle is not None else None
-        if part is None:
-            fetched = own
+        inline_bundle = parse_bundle(spec.bundle, domain) if spec.bundle is not None else None
+        if endpoint_spec is None:
+            fetched = inline_bundle
         else:
-            endpoint_id = SpiffeId.parse(part.spiffe_id) if part.spiffe_id else None
+            endpoint_id = SpiffeId.parse(endpoint_spec.spiffe_id) if endpoint_spec.spiffe_id else None
             endpoint = BundleEndpointConfig(
                 trust_domain=domain,
-                url=part.url,
+                url=endpoint_spec.url,
                 spiffe_id=endpoint_id,
-                follow_redirects=part.follow_redirects,
+                follow_redirects=endpoint_spec.follow_redirects,
             )
-            fetched = await fetch_bundle(endpoint, _proof(endpoint_id, own, handed))
+            fetched = await fetch_bundle(
+                endpoint, _endpoint_trust_bundle(endpoint_id, inline_bundle, endpoint_bundle_text)
+            )
     except (FetchFailed, WireError) as error:
         return {**row, "state": "failed", "alarm": str(error)}
-    standing = trust_bundle_status(domain, fetched, datetime.now(UTC), name) if fetched else None
-    return {**row, **(standing.row() if standing else {}), "source": row["source"]}
+    status = trust_bundle_status(domain, fetched, datetime.now(UTC), name) if fetched else None
+    return {**row, **(status.row() if status else {}), "source": row["source"]}
 
 
-def _proof(endpoint: SpiffeId | None, own: Bundle | None, handed: str | None) -> Bundle | None:
-    if endpoint is None or (own is not None and own.trust_domain == endpoint.trust_domain):
-        return own
-    return parse_bundle(handed, endpoint.trust_domain) if handed is not None else None
+def _endpoint_trust_bundle(
+    endpoint_id: SpiffeId | None, inline_bundle: Bundle | None, endpoint_bundle_text: str | None
+) -> Bundle | None:
+    if endpoint_id is None or (
+        inline_bundle is not None and inline_bundle.trust_domain == endpoint_id.trust_domain
+    ):
+        return inline_bundle
+    return (
+        parse_bundle(endpoint_bundle_text, endpoint_id.trust_domain)
+        if endpoint_bundle_text is not None
+        else None
+    )
 
 
 def _report(rows: list[Row], output: Output) -> None:
-    show(rows, output, lambda console: _table(rows, console))
+    show(rows, output, lambda console: _print_bundles(rows, console))
     if any(row["alarm"] for row in rows):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _table(rows: list[Row], console: Console) -> None:
+def _print_bundles(rows: list[Row], console: Console) -> None:
     table = make_table("trust domain", "federation", "state", "age", "CAs", "expires", "source")
     for row in rows:
-        age = row.get("age_s")
+        age_s = row.get("age_s")
         table.add_row(
             str(row["trust_domain"]),
             str(row["federation"] or "(local)"),
             str(row["state"]),
-            "-" if age is None else f"{age:.0f} s",
+            "-" if age_s is None else f"{age_s:.0f} s",
             str(row.get("authorities", "-")),
             str(row.get("last_end") or "-")[:16].replace("T", " "),
             str(row["source"] or "-"),

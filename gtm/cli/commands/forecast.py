@@ -14,7 +14,7 @@ from gtm.forecast.steps import DAY, HOUR, STEP_S, utc
 from gtm.model.syntax.quantity import parse_duration
 
 ServiceArgument = Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The service.")]
-_SHOWN = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *range(DAY, 7 * DAY, DAY))
+_SHOWN_STEPS = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *range(DAY, 7 * DAY, DAY))
 
 
 @api_command
@@ -41,52 +41,73 @@ async def forecast(
         for_s = parse_duration(lasting)
     async with access.connect() as client:
         key = await resolve_service(client, service, namespace)
-        value = await client.get(f"services/{key}/forecast", for_s=str(for_s))
-    show(value, output, lambda console: _show(msgspec.convert(value, DemandForecast), lasting, console))
-
-
-def _show(found: DemandForecast, lasting: str, console: Console) -> None:
-    points, now_s = found.points, found.points[0].at
-    length = _span(found.history_until + STEP_S - found.history_from)
-    console.print(f"{found.service}: {length} of history, until {utc(found.history_until)}")
-    peak = max(range(len(points)), key=lambda number: points[number].expected)
-    table = make_table(
-        "ahead", "time (UTC)", "expected", f"{found.interval_percent} % interval", "main model"
+        response = await client.get(f"services/{key}/forecast", for_s=str(for_s))
+    show(
+        response,
+        output,
+        lambda console: _print_forecast(msgspec.convert(response, DemandForecast), lasting, console),
     )
-    for number in sorted({peak, len(points) - 1, *(each for each in _SHOWN if each < len(points))}):
-        point = points[number]
-        ahead = (_span(point.at - now_s) if number else "now") + (" (peak)" if number == peak else "")
-        table.add_row(ahead, utc(point.at)[5:-4], f"{_rate(point.expected)}/s", _interval(point), point.model)
+
+
+def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> None:
+    points, now_s = demand.points, demand.points[0].at
+    history_length = _format_duration(demand.history_until + STEP_S - demand.history_from)
+    console.print(f"{demand.service}: {history_length} of history, until {utc(demand.history_until)}")
+    peak = max(range(len(points)), key=lambda index: points[index].expected)
+    table = make_table(
+        "ahead", "time (UTC)", "expected", f"{demand.interval_percent} % interval", "main model"
+    )
+    for index in sorted({peak, len(points) - 1, *(step for step in _SHOWN_STEPS if step < len(points))}):
+        point = points[index]
+        ahead = (_format_duration(point.at - now_s) if index else "now") + (
+            " (peak)" if index == peak else ""
+        )
+        table.add_row(
+            ahead,
+            utc(point.at)[5:-4],
+            f"{_format_rate(point.expected)}/s",
+            _format_interval(point),
+            point.model,
+        )
     console.print(table)
-    if not found.overloads:
+    if not demand.overloads:
         console.print("No limit is known. That needs spec.capacity, and endpoints in rotation.")
         return
 
-    def when(at: float | None) -> str:
-        if at is None:
-            return f"not within {lasting}"
-        return "now" if at < now_s + STEP_S else f"in {_span(at - now_s)}"
+    def describe_time(unix_s: float | None) -> str:
+        if unix_s is None:
+            return f"not within {horizon}"
+        return "now" if unix_s < now_s + STEP_S else f"in {_format_duration(unix_s - now_s)}"
 
     table = make_table("clusters", "limit", "overloaded", "at the earliest")
-    for each in found.overloads:
-        name = {"fleet": "all", "without-largest": f"all but {each.cluster}"}.get(each.scope, each.cluster)
-        table.add_row(name, f"{_rate(each.limit)}/s", when(each.expected_at), when(each.earliest_at))
+    for overload in demand.overloads:
+        name = {"fleet": "all", "without-largest": f"all but {overload.cluster}"}.get(
+            overload.scope, overload.cluster
+        )
+        table.add_row(
+            name,
+            f"{_format_rate(overload.limit)}/s",
+            describe_time(overload.expected_at),
+            describe_time(overload.earliest_at),
+        )
     console.print()
     console.print(table)
 
 
-def _rate(rate: float) -> str:
+def _format_rate(rate: float) -> str:
     return f"{rate:.0f}" if rate >= 10 else f"{rate:.2g}"
 
 
-def _interval(point: ForecastPoint) -> str:
+def _format_interval(point: ForecastPoint) -> str:
     return (
-        "unknown" if point.low is None or point.high is None else f"{_rate(point.low)} to {_rate(point.high)}"
+        "unknown"
+        if point.low is None or point.high is None
+        else f"{_format_rate(point.low)} to {_format_rate(point.high)}"
     )
 
 
-def _span(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     """Format a duration with its two largest units."""
     hours, minutes = divmod(round(seconds / 60), 60)
-    parts = zip(divmod(hours, 24), "dh", strict=True) if hours >= 24 else ((hours, "h"), (minutes, "m"))
-    return "".join(f"{count}{unit}" for count, unit in parts if count)
+    amounts = zip(divmod(hours, 24), "dh", strict=True) if hours >= 24 else ((hours, "h"), (minutes, "m"))
+    return "".join(f"{count}{unit}" for count, unit in amounts if count)

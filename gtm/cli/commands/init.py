@@ -46,8 +46,8 @@ def init(
         return
     path = file / DEFAULT_FILE if file.is_dir() else file
     try:
-        with path.open("x", encoding="utf-8") as out:
-            out.write(text)
+        with path.open("x", encoding="utf-8") as stream:
+            stream.write(text)
     except FileExistsError as error:
         raise ConfigError([f"{path}: already exists, so nothing was written; name another file"]) from error
     emit(f"Wrote {path}. Run it with: gtm up -f {shlex.quote(str(path))}\n")

@@ -31,7 +31,7 @@ app = typer.Typer(no_args_is_help=True)
 FolderOption = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="The lab's directory. The default is per user.")
 ]
-_READY_S = 120.0
+_STOP_TIMEOUT_S = 120.0
 
 
 @app.command()
@@ -73,9 +73,9 @@ def up(
 
     Example: gtm lab up && gtm status
     """
-    where = folder or default_folder()
-    if read_context(where):
-        fail(2, f"{where}: a lab is already running; see `gtm lab status`, or stop it with `gtm lab down`")
+    lab_dir = folder or default_folder()
+    if read_context(lab_dir):
+        fail(2, f"{lab_dir}: a lab is already running; see `gtm lab status`, or stop it with `gtm lab down`")
     check_binaries()
     read_end, write_end = os.pipe()
     process = subprocess.Popen(
@@ -83,7 +83,7 @@ def up(
             sys.executable,
             "-m",
             "gtm.lab.keeper",
-            str(where),
+            str(lab_dir),
             str(write_end),
             *(["--sidecars"] if sidecars else []),
         ],
@@ -96,20 +96,20 @@ def up(
     os.close(write_end)
     try:
         with os.fdopen(read_end) as lines:
-            last = ""
+            last_line = ""
             for line in lines:
-                last = line.rstrip("\n")
-                typer.echo(f"  {last.removeprefix('! ')}")
-                if last == "ready":
+                last_line = line.rstrip("\n")
+                typer.echo(f"  {last_line.removeprefix('! ')}")
+                if last_line == "ready":
                     break
     except KeyboardInterrupt:
         process.send_signal(signal.SIGTERM)
         process.wait()
         raise
-    if last != "ready":
-        refused = process.wait() == EXIT_USAGE
-        fail(EXIT_USAGE if refused else EXIT_FAILED, "the lab didn't start (see above)")
-    context = read_context(where)
+    if last_line != "ready":
+        is_usage_error = process.wait() == EXIT_USAGE
+        fail(EXIT_USAGE if is_usage_error else EXIT_FAILED, "the lab didn't start (see above)")
+    context = read_context(lab_dir)
     assert context is not None
     if folder:
         typer.echo(f"export GTM_API={','.join(context.managers)} GTM_IDENTITY={context.identity}")
@@ -125,23 +125,23 @@ def status(output: OutputOption = Output.TABLE, folder: FolderOption = None) -> 
 
     Example: gtm lab status
     """
-    where = folder or default_folder()
-    context = read_context(where)
+    lab_dir = folder or default_folder()
+    context = read_context(lab_dir)
     if context is None:
-        fail(EXIT_FAILED, f"{where}: no lab is running; start one with `gtm lab up`")
-    value = {"dir": str(where), "pid": context.owner_pid, "managers": context.managers, "dns": context.dns}
-    value["dashboard"] = context.dashboard
-    exits = read_exits(where)
+        fail(EXIT_FAILED, f"{lab_dir}: no lab is running; start one with `gtm lab up`")
+    fields = {"dir": str(lab_dir), "pid": context.owner_pid, "managers": context.managers, "dns": context.dns}
+    fields["dashboard"] = context.dashboard
+    exits = read_exits(lab_dir)
 
-    def table(console: Console) -> None:
-        rows = make_table("field", "value")
-        for name, entry in value.items():
-            rows.add_row(name, ", ".join(entry) if isinstance(entry, tuple) else str(entry))
-        console.print(rows)
+    def print_table(console: Console) -> None:
+        table = make_table("field", "value")
+        for name, value in fields.items():
+            table.add_row(name, ", ".join(value) if isinstance(value, tuple) else str(value))
+        console.print(table)
         for record in exits:
             console.print(f"warning: {record.summary}; see {record.log}", soft_wrap=True)
 
-    show({**value, "unexpected_exits": exits}, output, table)
+    show({**fields, "unexpected_exits": exits}, output, print_table)
 
 
 @app.command()
@@ -151,19 +151,21 @@ def down(folder: FolderOption = None) -> None:
 
     Example: gtm lab down
     """
-    where = folder or default_folder()
-    context = read_context(where)
+    lab_dir = folder or default_folder()
+    context = read_context(lab_dir)
     if context is None:
-        left = end_remains(where)
-        typer.echo("stopped and removed the lab" if left else f"{where}: no lab is running; nothing to do")
+        had_leftovers = end_remains(lab_dir)
+        typer.echo(
+            "stopped and removed the lab" if had_leftovers else f"{lab_dir}: no lab is running; nothing to do"
+        )
         return
     os.kill(context.owner_pid, signal.SIGTERM)
-    deadline = time.monotonic() + _READY_S
-    while where.exists() and time.monotonic() < deadline:
+    deadline = time.monotonic() + _STOP_TIMEOUT_S
+    while lab_dir.exists() and time.monotonic() < deadline:
         time.sleep(0.1)
-    if where.exists():
+    if lab_dir.exists():
         fail(
             EXIT_FAILED,
-            f"{where}: the lab (process {context.owner_pid}) did not stop within {_READY_S:.0f} s",
+            f"{lab_dir}: the lab (process {context.owner_pid}) did not stop within {_STOP_TIMEOUT_S:.0f} s",
         )
     typer.echo("stopped and removed the lab")

@@ -38,20 +38,20 @@ async def run_demo(
     json_file: Path | None, only: list[str] | None, *, tour: bool = False, html_file: Path | None = None
 ) -> None:
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
-    chapters = _chosen(TOUR if tour else CHAPTERS, only)
+    chapters = _select_chapters(TOUR if tour else CHAPTERS, only)
     for flag, path in (("--json", json_file), ("--html", html_file)):
         if path and not may_write(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
     configure_logging("error")
-    _print(_introduce)
-    say = partial(_say, time.monotonic())
-    lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", say)
+    _print(_print_introduction)
+    on_progress = partial(_print_progress, time.monotonic())
+    lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", on_progress)
     try:
         async with lab:
-            steps, timeline = await _play_all(lab, chapters, say, TOUR_SLACK if tour else 1.0)
+            steps, timeline = await _play_all(lab, chapters, on_progress, TOUR_SLACK if tour else 1.0)
             passed = all(step.ok for step in steps)
             logs = None if passed else await lab.keep_logs()
-            say("stopping the lab")
+            on_progress("stopping the lab")
     except LabStartError:
         if lab.explanation:
             _print(partial(_print_last_explanation, lab))
@@ -59,9 +59,9 @@ async def run_demo(
     result = DemoResult(ok=passed, steps=steps, versions=await _versions())
     print_summary(result, timeline)
     if json_file:
-        _write("Results", json_file, msgspec.json.format(msgspec.json.encode(result), indent=2) + b"\n")
+        _write_file("Results", json_file, msgspec.json.format(msgspec.json.encode(result), indent=2) + b"\n")
     if html_file:
-        _write("Report", html_file, report.html_report(result, timeline).encode())
+        _write_file("Report", html_file, report.html_report(result, timeline).encode())
     if not passed:
         failed = ", ".join(step.name for step in steps if not step.ok)
         fail(EXIT_FAILED, f"the demo failed at {failed}; the lab's logs are kept in {logs}")
@@ -72,25 +72,25 @@ def _print(draw: Callable[[Console], None]) -> None:
     show(None, Output.TABLE, draw)
 
 
-def _say(began: float, text: str) -> None:
-    clock = f"{time.monotonic() - began:6.1f} s  "
+def _print_progress(started_at: float, text: str) -> None:
+    clock = f"{time.monotonic() - started_at:6.1f} s  "
     _print(lambda console: console.print(Text.assemble((clock, "dim"), text)))
 
 
-def _write(label: str, path: Path, content: bytes) -> None:
+def _write_file(label: str, path: Path, content: bytes) -> None:
     path.write_bytes(content)
     _print(lambda console: console.print(f"{label}: {path.absolute()}", soft_wrap=True))
 
 
-def _chosen(chapters: tuple[DemoStep, ...], only: list[str] | None) -> tuple[DemoStep, ...]:
+def _select_chapters(chapters: tuple[DemoStep, ...], chapter_names: list[str] | None) -> tuple[DemoStep, ...]:
     known = [chapter.name for chapter in chapters]
-    unknown = [name for name in only or () if name not in known]
+    unknown = [name for name in chapter_names or () if name not in known]
     if unknown:
         fail(EXIT_USAGE, f"--only: there is no chapter {', '.join(unknown)} (known: {', '.join(known)})")
-    return tuple(chapter for chapter in chapters if not only or chapter.name in only)
+    return tuple(chapter for chapter in chapters if not chapter_names or chapter.name in chapter_names)
 
 
-def _introduce(console: Console) -> None:
+def _print_introduction(console: Console) -> None:
     console.print(
         Text.assemble(
             ("gtm lab demo", "bold"), ": failover between the clusters eu, us and ap, with real processes."
@@ -104,20 +104,20 @@ def _introduce(console: Console) -> None:
 
 
 async def _play_all(
-    lab: Lab, chapters: tuple[DemoStep, ...], say: Callable[[str], None], slack: float
+    lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], slack: float
 ) -> tuple[list[StepResult], report.Timeline]:
     # The first manager dies with eu.
-    link = lab.dashboard(lab.topology.managers[-1])
-    _print(lambda console: console.print(f"\nDashboard: {link}", soft_wrap=True))
+    dashboard_url = lab.dashboard(lab.topology.managers[-1])
+    _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
     observer = Observer(lab.folder, lab.topology)
-    observing = asyncio.create_task(observer.run())
-    stage = Stage(lab, observer.seen, say, slack=slack)
+    observer_task = asyncio.create_task(observer.run())
+    stage = Stage(lab, observer.seen, on_progress, slack=slack)
     steps, starts = [], []
     try:
         for number, chapter in enumerate(chapters, start=1):
             _print(partial(_print_heading, f"Step {number} of {len(chapters)}: {chapter.name}"))
             starts.append(time.monotonic())
-            step = await play_to_result(stage, chapter, observing)
+            step = await play_to_result(stage, chapter, observer_task)
             steps.append(step)
             print_step(step)
             if not step.ok:
@@ -125,7 +125,7 @@ async def _play_all(
             if step.stuck:
                 break  # the lab is not in the state that the next chapter needs
     finally:
-        await cancel_and_wait(observing)
+        await cancel_and_wait(observer_task)
     clusters = [cluster.name for cluster in lab.topology.clusters]
     return steps, report.Timeline(
         clusters=clusters, requests=observer.seen.requests, step_starts=starts, end=time.monotonic()
@@ -150,28 +150,28 @@ def print_step(step: StepResult) -> None:
 
 
 def _draw_step(step: StepResult, console: Console) -> None:
-    def line(text: str, style: str = "") -> None:
+    def print_line(text: str, style: str = "") -> None:
         console.print(Padding(Text.assemble((text, style)), (0, 0, 0, _INDENT), expand=False))
 
-    line("ok" if step.ok else "FAILED", "green" if step.ok else "bold red")
+    print_line("ok" if step.ok else "FAILED", "green" if step.ok else "bold red")
     queries = f"{step.dns_queries} DNS queries, {step.dns_failed} failed"
-    line(f"{step.requests} requests, {step.failed} failed; {queries}")
+    print_line(f"{step.requests} requests, {step.failed} failed; {queries}")
     times = [
-        f"{name} {value:.0f} ms"
-        for name, value in (
+        f"{name} {elapsed_ms:.0f} ms"
+        for name, elapsed_ms in (
             ("detected", step.detect_ms),
             ("decided", step.decide_ms),
             ("DNS changed", step.dns_ms),
             ("first request elsewhere", step.xds_ms),
         )
-        if value is not None
+        if elapsed_ms is not None
     ]
     if times:
-        line("after the fault: " + ", ".join(times))
+        print_line("after the fault: " + ", ".join(times))
     for note in step.notes:
-        line(note, "dim")
-    for fault in step.faults:
-        line(fault, "red")
+        print_line(note, "dim")
+    for failure in step.faults:
+        print_line(failure, "red")
 
 
 def print_summary(result: DemoResult, timeline: report.Timeline) -> None:
@@ -196,10 +196,10 @@ def print_summary(result: DemoResult, timeline: report.Timeline) -> None:
 async def _versions() -> dict[str, str]:
     packages = ("gtm-manager", "grpcio", "xds-protos", "cslab-etcd3", "dnslib")
     versions = {name: importlib.metadata.version(name) for name in packages}
-    for name, line in (("etcd", ["etcd", "--version"]), ("envoy", [envoy_path(), "--version"])):
-        process = await asyncio.create_subprocess_exec(*line, stdout=asyncio.subprocess.PIPE)
-        out, _ = await process.communicate()
-        said = next((text for text in out.decode().splitlines() if text.strip()), "").strip()
+    for name, argv in (("etcd", ["etcd", "--version"]), ("envoy", [envoy_path(), "--version"])):
+        process = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE)
+        stdout, _ = await process.communicate()
+        first_line = next((text for text in stdout.decode().splitlines() if text.strip()), "").strip()
         # Envoy's output starts with its own path, which the results should not reveal.
-        versions[name] = said.partition("version:")[2].strip() or said
+        versions[name] = first_line.partition("version:")[2].strip() or first_line
     return versions

@@ -58,16 +58,16 @@ DrainedArgument = Annotated[
 ]
 
 
-def _seconds(flag: str, text: str | None) -> float | None:
+def _optional_duration_s(flag: str, text: str | None) -> float | None:
     return None if text is None else duration_s(flag, text)
 
 
-def _ramp(step: str, every: str) -> dict[str, float | None]:
+def _ramp_fields(step: str, every: str) -> dict[str, float | None]:
     with invalid_value("--step"):
         return {"step": float(parse_fraction(step)), "every_s": duration_s("--every", every)}
 
 
-async def _scope(client: ApiClient, service: str, namespace: str) -> str:
+async def _service_scope(client: ApiClient, service: str, namespace: str) -> str:
     """Return the full name of the service that an override is limited to, or '' for all services."""
     if namespace and not service:
         raise ConfigError(["--namespace: requires --service; an override cannot be limited to a namespace"])
@@ -123,30 +123,32 @@ async def drain(
 
     gtm drain 192.0.2.1 --reason "disk swap" --for 1h
     """
-    shape = _ramp(step, every)
-    limit_s = _seconds("--timeout", timeout)
+    options = _ramp_fields(step, every)
+    timeout_s = _optional_duration_s("--timeout", timeout)
     body = {"cluster": cluster, "action": Action.DRAIN, "reason": reason, "force": force}
-    shape |= {"for_s": _seconds("--for", lasting), "dry_run": dry_run}
+    options |= {"for_s": _optional_duration_s("--for", lasting), "dry_run": dry_run}
     async with access.connect() as client:
-        body["service"] = service = await _scope(client, service, namespace)
+        body["service"] = service = await _service_scope(client, service, namespace)
         if dry_run:
-            value = await client.post("overrides", {**body, **shape})
-            show_dry_run(value | await _advice(client, cluster, service, shape["for_s"]), output)
+            response = await client.post("overrides", {**body, **options})
+            show_dry_run(response | await _demand_advice(client, cluster, service, options["for_s"]), output)
             return
-        progress = AddressDrainProgress if names_address(cluster) else DrainProgress
-        leaving = progress(client, cluster, service, quiet=output is not Output.TABLE)
+        progress_class = AddressDrainProgress if names_address(cluster) else DrainProgress
+        progress = progress_class(client, cluster, service, quiet=output is not Output.TABLE)
         if wait:
-            await leaving.look()  # DNS answers from before the drain may still be cached
-        value = await client.post("overrides", {**body, **shape})
-        value |= await _advice(client, cluster, service, shape["for_s"])
+            await progress.look()  # DNS answers from before the drain may still be cached
+        response = await client.post("overrides", {**body, **options})
+        response |= await _demand_advice(client, cluster, service, options["for_s"])
         if output is Output.TABLE:
-            show(value, output, partial(show_drain_advice, value))
+            show(response, output, partial(show_drain_advice, response))
         if wait:
-            await _wait(leaving, limit_s)
-    show_line(value, output, f"{value['id']} is set; end it with: gtm undrain {cluster}")
+            await _wait_until_drained(progress, timeout_s)
+    show_line(response, output, f"{response['id']} is set; end it with: gtm undrain {cluster}")
 
 
-async def _advice(client: ApiClient, cluster: str, service: str, for_s: float | None) -> dict[str, object]:
+async def _demand_advice(
+    client: ApiClient, cluster: str, service: str, for_s: float | None
+) -> dict[str, object]:
     """Return the demand forecast for a drain that expires. Without a forecast, the drain still succeeds."""
     if for_s is None or names_address(cluster):
         return {}
@@ -159,12 +161,12 @@ async def _advice(client: ApiClient, cluster: str, service: str, for_s: float | 
         return {}
 
 
-async def _wait(leaving: DrainProgress, limit_s: float | None) -> None:
+async def _wait_until_drained(progress: DrainProgress, timeout_s: float | None) -> None:
     try:
-        async with asyncio.timeout(limit_s):
-            await leaving.gone()
+        async with asyncio.timeout(timeout_s):
+            await progress.gone()
     except TimeoutError:
-        raise GtmError(f"traffic isn't gone after {limit_s:g} s; the drain stays in effect") from None
+        raise GtmError(f"traffic isn't gone after {timeout_s:g} s; the drain stays in effect") from None
 
 
 @break_glass_command
@@ -182,18 +184,20 @@ async def undrain(
 
     Example: gtm undrain us
     """
-    await _remove(access, cluster, Action.DRAIN, output, reason=reason, force=force, dry_run=dry_run)
+    await _remove_overrides(
+        access, cluster, Action.DRAIN, output, reason=reason, force=force, dry_run=dry_run
+    )
 
 
-async def _remove(
+async def _remove_overrides(
     access: ApiAccess, cluster: str, action: Action | None, output: Output, **options: object
 ) -> None:
     async with access.connect() as client:
-        value = await client.delete("overrides", {"cluster": cluster, "action": action, **options})
+        response = await client.delete("overrides", {"cluster": cluster, "action": action, **options})
     if options["dry_run"]:
-        show_dry_run(value, output)
+        show_dry_run(response, output)
     else:
-        show_line(value, output, f"removed: {', '.join(value['removed'])}")
+        show_line(response, output, f"removed: {', '.join(response['removed'])}")
 
 
 @app.command("set")
@@ -234,13 +238,18 @@ async def set_override(
         raise ConfigError(["--side: requires the force-down action"])
     body = {"cluster": cluster, "action": action, "reason": reason, "force": force}
     async with access.connect() as client:
-        body["service"] = await _scope(client, service, namespace)
-        shape = {"weight": weight, "for_s": _seconds("--for", lasting), "side": side, "dry_run": dry_run}
-        value = await client.post("overrides", {**body, **shape})
+        body["service"] = await _service_scope(client, service, namespace)
+        options = {
+            "weight": weight,
+            "for_s": _optional_duration_s("--for", lasting),
+            "side": side,
+            "dry_run": dry_run,
+        }
+        response = await client.post("overrides", {**body, **options})
     if dry_run:
-        show_dry_run(value, output)
+        show_dry_run(response, output)
         return
-    show_line(value, output, f"{value['id']} is set")
+    show_line(response, output, f"{response['id']} is set")
 
 
 @app.command("list")
@@ -251,18 +260,18 @@ async def list_overrides(access: ApiAccess, output: OutputOption = Output.TABLE)
     Example: gtm override list
     """
     async with access.connect() as client:
-        value: list[dict[str, Any]] = await client.get("overrides")
+        overrides: list[dict[str, Any]] = await client.get("overrides")
         try:
             locked = (await client.get("overrides/lock"))["locked"]
         except StoreUnavailable:
             locked = "status unknown: etcd is unreachable"
 
-    def table(console: Console) -> None:
-        console.print(overrides_table(value) if value else "no override is set")
+    def print_table(console: Console) -> None:
+        console.print(overrides_table(overrides) if overrides else "no override is set")
         if locked:
             console.print(Text(f"locked {locked}", style="yellow"))
 
-    show(value, output, table)
+    show(overrides, output, print_table)
 
 
 @app.command("clear")
@@ -282,7 +291,7 @@ async def clear(
 
     Example: gtm override clear eu force-down --reason "release rolled back"
     """
-    await _remove(access, cluster, action, output, reason=reason, force=force, dry_run=dry_run)
+    await _remove_overrides(access, cluster, action, output, reason=reason, force=force, dry_run=dry_run)
 
 
 @app.command("switch")
@@ -306,14 +315,14 @@ async def switch(
 
     Example: gtm override switch --on us --off eu --reason "back to us"
     """
-    shape = _ramp(step, every)
-    body = {"on": on or [], "off": off or [], "reason": reason, "force": force, "dry_run": dry_run, **shape}
+    ramp = _ramp_fields(step, every)
+    body = {"on": on or [], "off": off or [], "reason": reason, "force": force, "dry_run": dry_run, **ramp}
     async with access.connect() as client:
-        value = await client.post("overrides/switch", body)
+        response = await client.post("overrides/switch", body)
     if dry_run:
-        show_dry_run(value, output)
+        show_dry_run(response, output)
         return
-    show_line(value, output, f"{len(value['set'])} set, {len(value['removed'])} removed, at once")
+    show_line(response, output, f"{len(response['set'])} set, {len(response['removed'])} removed, at once")
 
 
 @app.command("lock")
@@ -324,8 +333,8 @@ async def lock(access: ApiAccess, reason: ReasonOption, output: OutputOption = O
     Example: gtm override lock --reason "no changes during the sale"
     """
     async with access.connect() as client:
-        value = await client.post("overrides/lock", {"reason": reason})
-    show_line(value, output, f"overrides are locked {value['locked']}")
+        response = await client.post("overrides/lock", {"reason": reason})
+    show_line(response, output, f"overrides are locked {response['locked']}")
 
 
 @app.command("unlock")
@@ -336,5 +345,5 @@ async def unlock(access: ApiAccess, reason: ReasonOption, output: OutputOption =
     Example: gtm override unlock --reason "the sale is over"
     """
     async with access.connect() as client:
-        value = await client.delete("overrides/lock", {"reason": reason})
-    show_line(value, output, "overrides are unlocked")
+        response = await client.delete("overrides/lock", {"reason": reason})
+    show_line(response, output, "overrides are unlocked")

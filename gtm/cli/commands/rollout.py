@@ -54,7 +54,7 @@ MaxPauseOption = Annotated[
 ]
 _POLL_TIMEOUT_S = 10.0
 """How long a poll waits for one manager before it asks the next."""
-_STALE = "etcd is unreachable, so this is the last known state"
+_STALE_WARNING = "etcd is unreachable, so this is the last known state"
 
 
 @app.command()
@@ -91,10 +91,10 @@ async def start(
     """
     if (timeout or max_pause) and not wait:
         raise ConfigError([f"{'--timeout' if timeout else '--max-pause'}: requires --wait"])
-    limits = _limits(timeout, max_pause)
+    limits = _wait_limits(timeout, max_pause)
     body = {"reason": reason, "force": force, "trigger": trigger or f"cli-{uuid.uuid4().hex[:12]}"}
     async with access.connect() as client:
-        path = await _path(client, name, namespace)
+        path = await _rollout_path(client, name, namespace)
         row = await _post_idempotent(client, f"{path}/start", body)
         if wait:
             await _wait(client, name, namespace, output, limits, row)
@@ -127,10 +127,10 @@ async def status(
             rows = [row for row in rows if namespace in ("", row["name"].partition("/")[0])]
             show(rows, output, partial(_print_list, rows))
         else:
-            rows = [await client.get(await _path(client, name, namespace))]
+            rows = [await client.get(await _rollout_path(client, name, namespace))]
             show(rows[0], output, partial(_print_details, rows[0]))
     if any(row["stale"] for row in rows):
-        remark(_STALE)
+        remark(_STALE_WARNING)
     raise typer.Exit(0 if name is None else EXIT_CODES.get(rows[0]["phase"], 0))
 
 
@@ -148,7 +148,7 @@ async def pause(
     Example: gtm rollout pause shop/web-v2 --reason "checking a customer report"
     """
     async with access.connect() as client:
-        path = await _path(client, name, namespace)
+        path = await _rollout_path(client, name, namespace)
         _show_result(await _post_idempotent(client, f"{path}/pause", {"reason": reason}), output)
 
 
@@ -167,7 +167,7 @@ async def resume(
     Example: gtm rollout resume shop/web-v2
     """
     async with access.connect() as client:
-        path, body = await _path(client, name, namespace), {"reason": reason, "force": force}
+        path, body = await _rollout_path(client, name, namespace), {"reason": reason, "force": force}
         _show_result(await _post_idempotent(client, f"{path}/resume", body), output)
 
 
@@ -193,7 +193,10 @@ async def promote(
     gtm rollout promote shop/web-v2 --full --force --reason "v1 corrupts orders"
     """
     async with access.connect() as client:
-        path, body = await _path(client, name, namespace), {"reason": reason, "force": force, "full": full}
+        path, body = (
+            await _rollout_path(client, name, namespace),
+            {"reason": reason, "force": force, "full": full},
+        )
         try:
             _show_result(await client.post(f"{path}/promote", body), output)
         except ResponseLost as error:
@@ -216,7 +219,7 @@ async def abort(
     Example: gtm rollout abort shop/web-v2 --reason "wrong prices"
     """
     async with access.connect() as client:
-        path = await _path(client, name, namespace)
+        path = await _rollout_path(client, name, namespace)
         _show_result(await _post_idempotent(client, f"{path}/abort", {"reason": reason}), output)
 
 
@@ -238,12 +241,12 @@ async def wait_for(
 
     Example: gtm rollout wait shop/web-v2 --timeout 1h -o json
     """
-    limits = _limits(timeout, max_pause)
+    limits = _wait_limits(timeout, max_pause)
     async with access.connect() as client:
         await _wait(client, name, namespace, output, limits, None)
 
 
-def _limits(timeout: str | None, max_pause: str | None) -> dict[str, float | None]:
+def _wait_limits(timeout: str | None, max_pause: str | None) -> dict[str, float | None]:
     timeout_s = None if timeout is None else duration_s("--timeout", timeout)
     if timeout_s == 0:
         raise ConfigError(["--timeout: must be longer than 0s; `gtm rollout status` does not wait"])
@@ -251,14 +254,16 @@ def _limits(timeout: str | None, max_pause: str | None) -> dict[str, float | Non
     return {"timeout_s": timeout_s, "max_pause_s": max_pause_s}
 
 
-async def _path(client: ApiClient, text: str, namespace: str) -> str:
+async def _rollout_path(client: ApiClient, text: str, namespace: str) -> str:
     """Return a rollout's API path. The list of rollouts includes runs whose resource is gone."""
     namespace, name = split_name(text, namespace)
     if not name or "/" in namespace or text.startswith("/"):
         raise ConfigError([f"{text!r} is not of the form name or namespace/name"])
     if not namespace:
         names = [row["name"].split("/") for row in await client.get("rollouts")]
-        namespace = unique_namespace(name, (space for space, each in names if each == name))
+        namespace = unique_namespace(
+            name, (row_namespace for row_namespace, row_name in names if row_name == name)
+        )
     if not namespace:
         raise ConfigError([f"{name}: there is no such Rollout; see `gtm rollout status`"])
     return f"rollouts/{quote(namespace, safe='')}/{quote(name, safe='')}"
@@ -278,18 +283,18 @@ async def _wait(
     namespace: str,
     output: Output,
     limits: Mapping[str, float | None],
-    started: Row | None,
+    started_run: Row | None,
 ) -> None:
     path = ""
 
     async def fetch() -> Row:
         nonlocal path
-        path = path or await _path(client, name, namespace)
+        path = path or await _rollout_path(client, name, namespace)
         row: Row = await client.get(path, _POLL_TIMEOUT_S)
         return row
 
-    report = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else remark
-    result = await RolloutWaiter(fetch, report, **limits).wait(started)
+    on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else remark
+    result = await RolloutWaiter(fetch, on_event, **limits).wait(started_run)
     if result.row is not None and output is not Output.TABLE:
         _show_result(result.row, output)
     if result.code:
@@ -300,7 +305,7 @@ def _show_result(row: Row, output: Output) -> None:
     show_line(row, output, f"{row['name']}: {row['phase']}: {row['message']}")
 
 
-def _position(row: Row) -> str:
+def _describe_position(row: Row) -> str:
     if not row["run_id"]:
         return "-"
     wave = f"wave {row['wave']}/{len(row['waves'])}, " if len(row["waves"]) > 1 else ""
@@ -312,7 +317,12 @@ def _print_list(rows: list[Row], console: Console) -> None:
     for row in rows:
         versions = (row["old"]["name"], row["new"]["name"])
         table.add_row(
-            row["name"], row["service"], *versions, row["phase"], _position(row), f"{row['weight']} %"
+            row["name"],
+            row["service"],
+            *versions,
+            row["phase"],
+            _describe_position(row),
+            f"{row['weight']} %",
         )
     console.print(table if rows else "there are no rollouts")
 
@@ -328,7 +338,7 @@ def _print_details(row: Row, console: Console) -> None:
         return
     bake_s = row["steps"][row["step"] - 1]["bake_s"]
     facts += [
-        ("position", _position(row)),
+        ("position", _describe_position(row)),
         ("bake time", f"{row['baked_s']:.0f} s of {bake_s:.0f} s"),
         ("requests", f"{row['step_requests']} in this step, {row['checks']['min_requests']} needed"),
         (

@@ -47,11 +47,11 @@ class RolloutWaiter:
         timeout_s: float | None = None,
         max_pause_s: float | None = None,
     ) -> None:
-        self._fetch, self._report = fetch, report
+        self._fetch, self._on_event = fetch, report
         self._timeout_s, self._max_pause_s = timeout_s, max_pause_s
         self._row: Row | None = None
         self._outage = ""
-        self._reported = 0
+        self._last_event_number = 0
         self._paused_at: float | None = None
 
     async def wait(self, started: Row | None = None) -> WaitResult:
@@ -90,7 +90,7 @@ class RolloutWaiter:
         else:
             outage = "the manager cannot reach etcd" if row["stale"] else ""
         if outage and not self._outage:
-            self._report(f"{outage}; still waiting")
+            self._on_event(f"{outage}; still waiting")
         self._outage = outage
         return None if outage else row
 
@@ -103,9 +103,9 @@ class RolloutWaiter:
         if not row["run_id"]:
             return WaitResult(EXIT_USAGE, row, f"{row['name']} has not been started; see `gtm rollout start`")
         for event in row["events"]:
-            if event["number"] > self._reported:
-                self._reported = event["number"]
-                self._report(f"{event['after_s']:5.0f} s  {event['message']}")
+            if event["number"] > self._last_event_number:
+                self._last_event_number = event["number"]
+                self._on_event(f"{event['after_s']:5.0f} s  {event['message']}")
         code = EXIT_CODES.get(row["phase"])
         if code != EXIT_PAUSED:
             self._paused_at = None

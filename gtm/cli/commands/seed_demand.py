@@ -89,15 +89,17 @@ async def seed_demand(
         raise ConfigError(["pass one of --csv FILE, --prometheus URL with --query PROMQL, or --clear"])
     body: dict[str, object] = {"start": 0, "rates": []}
     if csv:
-        body = _seed(_read_file(csv, column, timezone), end_now=end_now)
+        body = _seed_request(_read_file(csv, column, timezone), end_now=end_now)
     elif prometheus:
         token = _read_token(prometheus_token) if prometheus_token else ""
-        body = _seed(await _query(prometheus, query, token, prometheus_ca), end_now=end_now)
+        body = _seed_request(
+            await _query_prometheus(prometheus, query, token, prometheus_ca), end_now=end_now
+        )
     async with access.connect() as client:
         key = await resolve_service(client, service, namespace)
-        value = await client.post(f"services/{key}/forecast/seed", body)
-    done = f"imported {value['values']} five-minute values; see `gtm forecast {key}`"
-    show_line(value, output, "removed the imported history" if clear else done)
+        response = await client.post(f"services/{key}/forecast/seed", body)
+    message = f"imported {response['values']} five-minute values; see `gtm forecast {key}`"
+    show_line(response, output, "removed the imported history" if clear else message)
 
 
 def _read_file(path: Path, column: str, timezone: str) -> _Samples:
@@ -112,7 +114,7 @@ def _read_file(path: Path, column: str, timezone: str) -> _Samples:
     try:
         return read_samples(data, column=column, zone=zone)
     except ConfigError as error:
-        raise ConfigError([f"{path}: {fault}" for fault in error.faults]) from error
+        raise ConfigError([f"{path}: {message}" for message in error.faults]) from error
 
 
 def _read_token(path: Path) -> str:
@@ -122,27 +124,27 @@ def _read_token(path: Path) -> str:
     return token
 
 
-async def _query(url: str, query: str, token: str, ca_file: Path | None) -> _Samples:
+async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | None) -> _Samples:
     """Return the last value of each step. Raises ConfigError unless the query yields one series of rates."""
     end = step_at(time.time()) * STEP_S
-    span = {"start": end - (HISTORY_STEPS - 1) * STEP_S, "end": end, "step": STEP_S}
+    time_range = {"start": end - (HISTORY_STEPS - 1) * STEP_S, "end": end, "step": STEP_S}
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     try:
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_QUERY_TIMEOUT_S)) as session,
             session.get(
                 f"{url.rstrip('/')}/api/v1/query_range",
-                params={"query": query, **{name: str(value) for name, value in span.items()}},
+                params={"query": query, **{name: str(value) for name, value in time_range.items()}},
                 headers=headers,
                 ssl=ssl.create_default_context(cafile=ca_file),
             ) as response,
         ):
             data = bytearray()
-            async for part in response.content.iter_any():
-                data += part
+            async for chunk in response.content.iter_any():
+                data += chunk
                 if len(data) > _MAX_BYTES:
                     raise ConfigError(["--query: returned more than 64 MiB; wrap it in sum(...)"])
-        found = msgspec.json.decode(data, type=_RangeResponse)
+        decoded = msgspec.json.decode(data, type=_RangeResponse)
     except msgspec.DecodeError:
         raise ConfigError(
             [f"--prometheus: HTTP {response.status} is not a result of a range query"]
@@ -151,32 +153,32 @@ async def _query(url: str, query: str, token: str, ca_file: Path | None) -> _Sam
         raise ConfigError(["--prometheus: expected a URL such as http://localhost:9090"]) from None
     except (aiohttp.ClientError, TimeoutError) as error:
         raise GtmError(f"--prometheus: the query failed: {str(error) or 'timed out'}") from error
-    if found.status != "success" or found.data is None:
-        raise ConfigError([f"--query: Prometheus rejected it: {found.error}"])
-    if len(results := found.data.result) != 1:
+    if decoded.status != "success" or decoded.data is None:
+        raise ConfigError([f"--query: Prometheus rejected it: {decoded.error}"])
+    if len(results := decoded.data.result) != 1:
         fix = "wrap it in sum(...)" if results else "check its metric and labels"
         raise ConfigError([f"--query: returned {len(results)} series instead of one; {fix}"])
-    samples = [(at, float(text)) for at, text in results[0].values if math.isfinite(float(text))]
+    samples = [(unix_s, float(text)) for unix_s, text in results[0].values if math.isfinite(float(text))]
     if not samples or not all(0 <= rate <= MAX_REQUEST_RATE for _, rate in samples):
         raise ConfigError([f"--query: must return rates from 0 to {MAX_REQUEST_RATE:g} requests per second"])
     return samples
 
 
-def _seed(samples: _Samples, *, end_now: bool) -> dict[str, object]:
+def _seed_request(samples: _Samples, *, end_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
     from gtm.forecast.series import resample
 
-    now_s, last_s = time.time(), max(at for at, _ in samples)
+    now_s, last_s = time.time(), max(unix_s for unix_s, _ in samples)
     if end_now:
-        shift = (step_at(now_s) - step_at(last_s)) * STEP_S
-        samples = [(at + shift, rate) for at, rate in samples]
+        shift_s = (step_at(now_s) - step_at(last_s)) * STEP_S
+        samples = [(unix_s + shift_s, rate) for unix_s, rate in samples]
     elif last_s > now_s + STEP_S:
         raise ConfigError([f"the last time, {utc(last_s)}, is in the future; check --timezone"])
     series = resample(samples, step_at(now_s))
     if series is None or (series.last + 1) * STEP_S < now_s - MAX_HORIZON_S:
         fix = "Export newer data, or pass --end-now to try it anyway"
         raise ConfigError([f"the last time, {utc(last_s)}, is not within the last 7 days. {fix}"])
-    if old := sum(step_at(at) <= step_at(now_s) - HISTORY_STEPS for at, _ in samples):
-        remark(f"skipped {old} samples that are older than {HISTORY_DAYS} days")
+    if skipped := sum(step_at(unix_s) <= step_at(now_s) - HISTORY_STEPS for unix_s, _ in samples):
+        remark(f"skipped {skipped} samples that are older than {HISTORY_DAYS} days")
     rates = [None if math.isnan(rate) else float(f"{rate:.5g}") for rate in series.values]
     return {"start": series.first * STEP_S, "rates": rates}

@@ -53,20 +53,22 @@ def run_app(settings: ManagerSettings, config: Path) -> None:
     command(lambda: _run(settings, config))()
 
 
-async def _run(settings: ManagerSettings, config: Path) -> None:
+async def _run(settings: ManagerSettings, config_file: Path) -> None:
     try:
         await serve_until_signalled(settings)
     except* OSError as group:
-        raise ConfigError([_place(settings, config, error) for error in leaf_errors(group)]) from group
+        raise ConfigError(
+            [_describe_os_error(settings, config_file, error) for error in leaf_errors(group)]
+        ) from group
 
 
-def _place(settings: ManagerSettings, config: Path, error: OSError) -> str:
+def _describe_os_error(settings: ManagerSettings, config_file: Path, error: OSError) -> str:
     """Describe an error, and name the setting that caused it if that is known."""
     text = str(error)
-    listening = {"api.listen": settings.api, "health.listen": settings.health, "xds.listen": settings.xds}
-    for name, part in listening.items():
-        if part and (str(part.listen) in text or str(part.listen.pair) in text):
+    sections = {"api.listen": settings.api, "health.listen": settings.health, "xds.listen": settings.xds}
+    for name, section in sections.items():
+        if section and (str(section.listen) in text or str(section.listen.pair) in text):
             reason = error.strerror or text
-            return f"{config}: {name}: {part.listen}: in use, or not an address of this machine ({reason})"
-    where = f"{error.filename}: " if error.filename else ""
-    return f"{config}: {where}{error.strerror or error}"
+            return f"{config_file}: {name}: {section.listen}: in use, or not an address of this machine ({reason})"
+    prefix = f"{error.filename}: " if error.filename else ""
+    return f"{config_file}: {prefix}{error.strerror or error}"

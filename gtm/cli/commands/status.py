@@ -59,55 +59,58 @@ async def status(access: ApiAccess, watch: WatchOption = False, output: OutputOp
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "status", _status_table, status_lines, output)
-        value = await client.get("status")
-    show(value, output, lambda console: _status_table(value, console))
-    if value["alarms"]:
+            await cli_watch.watch(client, "status", _print_status, status_lines, output)
+        fleet_status = await client.get("status")
+    show(fleet_status, output, lambda console: _print_status(fleet_status, console))
+    if fleet_status["alarms"]:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _status_table(value: Row, console: Console) -> None:
+def _print_status(fleet_status: Row, console: Console) -> None:
     console.print(
         Text.assemble(
-            f"{value['name']} {value['version']}  at {value['position']}  ",
-            "settled" if value["settled"] else "settling",
+            f"{fleet_status['name']} {fleet_status['version']}  at {fleet_status['position']}  ",
+            "settled" if fleet_status["settled"] else "settling",
             "  ",
-            _store_summary(value),
-            f"  plan {value['digests']['plan']}",
+            _store_summary(fleet_status),
+            f"  plan {fleet_status['digests']['plan']}",
         )
     )
-    print_database(value, console)
-    _print_incidents(value, console)
-    if activity := value.get("activity"):
+    print_database(fleet_status, console)
+    _print_incidents(fleet_status, console)
+    if activity := fleet_status.get("activity"):
         console.print(Text("Activity", style="bold"))
         console.print(make_grid(*((Text("~", style="cyan"), row["summary"]) for row in activity)))
-    if value["findings"]:
-        console.print(make_grid(*((Text("-", style="yellow"), finding) for finding in value["findings"])))
-    if value.get("standalone"):
-        _targets_table(value["clusters"], console)
+    if fleet_status["findings"]:
+        console.print(
+            make_grid(*((Text("-", style="yellow"), finding) for finding in fleet_status["findings"]))
+        )
+    if fleet_status.get("standalone"):
+        _print_targets(fleet_status["clusters"], console)
     else:
-        _clusters_table(value["clusters"], console)
+        _print_clusters(fleet_status["clusters"], console)
     if console.width < NARROW_COLUMNS:
         print_lines(
-            console, status_lines({**value, "clusters": [], "alarms": [], "incidents": [], "activity": []})
+            console,
+            status_lines({**fleet_status, "clusters": [], "alarms": [], "incidents": [], "activity": []}),
         )
         return
-    if value["gateways"]:
-        console.print(gateways_table(value["gateways"]))
-    in_force = [row for row in value["overrides"] if row["remaining_s"] != 0]
-    if in_force:
-        console.print(overrides_table(in_force))
+    if fleet_status["gateways"]:
+        console.print(gateways_table(fleet_status["gateways"]))
+    active_overrides = [row for row in fleet_status["overrides"] if row["remaining_s"] != 0]
+    if active_overrides:
+        console.print(overrides_table(active_overrides))
 
 
-def _print_incidents(value: Row, console: Console) -> None:
+def _print_incidents(fleet_status: Row, console: Console) -> None:
     """Print what is wrong, what gtm did and what to do. A manager of release 0.2.0 has only `alarms`."""
-    if not value["alarms"]:
+    if not fleet_status["alarms"]:
         console.print(Text("No incidents", style="green"))
         return
-    if not value.get("incidents"):
-        console.print(make_grid(*((Text("!", style="red"), alarm) for alarm in value["alarms"])))
+    if not fleet_status.get("incidents"):
+        console.print(make_grid(*((Text("!", style="red"), alarm) for alarm in fleet_status["alarms"])))
         return
-    for incident in value["incidents"]:
+    for incident in fleet_status["incidents"]:
         style = "bold red" if incident["severity"] == "critical" else "bold yellow"
         started_s = incident["started_s"]
         age = "" if started_s is None else f" for {humanize_duration(max(0, round(time.time() - started_s)))}"
@@ -124,7 +127,7 @@ def _print_incidents(value: Row, console: Console) -> None:
     console.print()
 
 
-def _targets_table(rows: list[Row], console: Console) -> None:
+def _print_targets(rows: list[Row], console: Console) -> None:
     table = make_table("cluster", "state", "targets", "out of rotation")
     for row in rows:
         table.add_row(
@@ -133,12 +136,12 @@ def _targets_table(rows: list[Row], console: Console) -> None:
     console.print(table)
 
 
-def _store_summary(value: Row) -> Text:
-    if standalone := value.get("standalone"):
+def _store_summary(fleet_status: Row) -> Text:
+    if standalone := fleet_status.get("standalone"):
         return Text(f"file {standalone['file']}")
-    if not value["etcd_connected"]:
+    if not fleet_status["etcd_connected"]:
         return Text("etcd unreachable", "red")
-    if (value.get("etcd_database") or {}).get("nospace"):
+    if (fleet_status.get("etcd_database") or {}).get("nospace"):
         return Text("etcd full", "red")
     return Text("etcd ok")
 
@@ -150,7 +153,7 @@ def print_database(value: Row, console: Console) -> None:
         console.print(f"etcd database: {size}")
 
 
-def _clusters_table(rows: list[Row], console: Console) -> None:
+def _print_clusters(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, cluster_lines(rows))
         return
@@ -182,10 +185,10 @@ def gateways_table(rows: list[Row]) -> Any:
         # This compares the local clock with the agent's.
         lag_s = max(0.0, time.time() - row["since_s"])
         behind = "-" if row["state"] == "SYNCED" or not row["since_s"] else f"{lag_s:.0f} s"
-        refused = "; ".join(
+        nack_messages = "; ".join(
             f"{', '.join(nack['documents']) or nack['type']}: {nack['message']}" for nack in row["nacks"]
         )
-        reason = refused or row.get("why") or "-"
+        reason = nack_messages or row.get("why") or "-"
         if reason == "-" and row["state"] == "SYNCED" and row.get("assignment") == "":
             reason = "as its agent reports; this process does not build its assignment"
         table.add_row(row["gateway"], row["cluster"], row["state"], behind, reason)
@@ -195,13 +198,15 @@ def gateways_table(rows: list[Row]) -> Any:
 def overrides_table(rows: list[Row]) -> Any:
     table = make_table("override", "cluster", "service", "owner", "reason", "expires in")
     for row in rows:
-        left = "never" if row["remaining_s"] is None else _left(row["remaining_s"])
+        expires_in = "never" if row["remaining_s"] is None else _format_remaining(row["remaining_s"])
         action = f"{row['action']} ({row['side']})" if row.get("side") else row["action"]
-        table.add_row(action, row["cluster"], row.get("service") or "all", row["owner"], row["reason"], left)
+        table.add_row(
+            action, row["cluster"], row.get("service") or "all", row["owner"], row["reason"], expires_in
+        )
     return table
 
 
-def _left(remaining_s: float) -> str:
+def _format_remaining(remaining_s: float) -> str:
     return f"{remaining_s:.0f} s" if remaining_s else "ended"
 
 
@@ -219,9 +224,9 @@ async def clusters(
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "clusters", _clusters_table, cluster_lines, output)
-        value = await client.get("clusters")
-    show(value, output, lambda console: _clusters_table(value, console))
+            await cli_watch.watch(client, "clusters", _print_clusters, cluster_lines, output)
+        rows = await client.get("clusters")
+    show(rows, output, lambda console: _print_clusters(rows, console))
 
 
 @api_command
@@ -238,12 +243,12 @@ async def witnesses(
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "witnesses", _witnesses_table, witness_lines, output)
-        value = await client.get("witnesses")
-    show(value, output, lambda console: _witnesses_table(value, console))
+            await cli_watch.watch(client, "witnesses", _print_witnesses, witness_lines, output)
+        rows = await client.get("witnesses")
+    show(rows, output, lambda console: _print_witnesses(rows, console))
 
 
-def _witnesses_table(rows: list[Row], console: Console) -> None:
+def _print_witnesses(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, witness_lines(rows))
         return
@@ -281,18 +286,18 @@ async def services(
 
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "services", _services_table, service_lines, output, select)
-        value = select(await client.get("services"))
-    show(value, output, lambda console: _services_table(value, console))
+            await cli_watch.watch(client, "services", _print_services, service_lines, output, select)
+        rows = select(await client.get("services"))
+    show(rows, output, lambda console: _print_services(rows, console))
 
 
-def _services_table(rows: list[Row], console: Console) -> None:
+def _print_services(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, service_lines(rows))
         return
     table = make_table("service", "source", "shares", "fallbacks", "ttl")
     for row in rows:
         shares = " ".join(f"{name}:{weight}" for name, weight in row["targets"].items())
-        then = " ".join(row["fallbacks"]) or "-"
-        table.add_row(row["service"], row["source"], shares or "-", then, f"{row['ttl_s']} s")
+        fallbacks = " ".join(row["fallbacks"]) or "-"
+        table.add_row(row["service"], row["source"], shares or "-", fallbacks, f"{row['ttl_s']} s")
     console.print(table)

@@ -40,12 +40,12 @@ async def sync(
     """
     configure_logging(json=True)
     async with access.connect() as managers, open_cluster(kubeconfig) as cluster:
-        follower = SyncController(cluster, managers, source, f"kubectl apply in cluster {source}")
-        working = asyncio.create_task(follower.run())
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, working.cancel)
+        controller = SyncController(cluster, managers, source, f"kubectl apply in cluster {source}")
+        task = asyncio.create_task(controller.run())
+        for signal_number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(signal_number, task.cancel)
         try:
-            await working
+            await task
         except asyncio.CancelledError:
-            if not working.cancelled():
+            if not task.cancelled():
                 raise

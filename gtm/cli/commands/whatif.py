@@ -92,33 +92,34 @@ async def whatif(
     gtm whatif --demand friday.yaml --each --pairs --within 30m
     """
     body = _build_request(without or [], drain or [], cut or [], each=each, pairs=pairs, demand=demand, at=at)
-    body["within_s"] = longest_s = duration_s("--within", within)
+    body["within_s"] = time_limit_s = duration_s("--within", within)
     async with access.connect() as client:
         if "demand" in body:
             body["demand"] = await _with_full_names(client, body["demand"])
-        count = len(await client.get("clusters")) if each or pairs else 0
-        total = count * each + count * (count - 1) // 2 * pairs
-        with _progress(total) as heard:
-            value = await client.post("whatif", body, within_s=longest_s + SLACK_S, heard=heard)
-    is_many = each or pairs
+        cluster_count = len(await client.get("clusters")) if each or pairs else 0
+        total = cluster_count * each + cluster_count * (cluster_count - 1) // 2 * pairs
+        with _progress(total) as on_progress:
+            response = await client.post("whatif", body, within_s=time_limit_s + SLACK_S, heard=on_progress)
+    is_sweep = each or pairs
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         if at:
             console.print(f"demand as forecast for {datetime.fromtimestamp(body['at'], UTC):%F %R} UTC")
-        if is_many:
-            _losses(value, console)
+        if is_sweep:
+            _print_losses(response, console)
         else:
-            show_changes(value, console, without or ())
+            show_changes(response, console, without or ())
 
-    show(value, output, table)
-    if not is_many:
+    show(response, output, print_table)
+    if not is_sweep:
         return
-    if len(value) < total:
-        left = f"{total - len(value)} of {total} losses were not simulated within {within}"
+    if len(response) < total:
+        message = f"{total - len(response)} of {total} losses were not simulated within {within}"
         fail(
-            EXIT_FAILED, (f"{left}; the busiest clusters were simulated first. Allow more time with --within")
+            EXIT_FAILED,
+            (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
         )
-    if any(changes["outcomes"] or changes["unserved"] for changes in value.values()):
+    if any(changes["outcomes"] or changes["unserved"] for changes in response.values()):
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -134,17 +135,17 @@ def _build_request(
 ) -> Row:
     """Build the request body. Raises ConfigError for missing, invalid or conflicting options."""
     if not (without or drain or cut or demand or at or each or pairs):
-        ways = "--without CLUSTER, --drain CLUSTER, --cut CLUSTER/CLUSTER, --demand FILE, --at TIME"
-        raise ConfigError([f"pass one of {ways}, --each or --pairs"])
+        options = "--without CLUSTER, --drain CLUSTER, --cut CLUSTER/CLUSTER, --demand FILE, --at TIME"
+        raise ConfigError([f"pass one of {options}, --each or --pairs"])
     if (each or pairs) and (without or drain or cut):
-        alone = "--each" if each else "--pairs"
-        raise ConfigError([f"{alone}: cannot be combined with --without, --drain or --cut"])
+        sweep_option = "--each" if each else "--pairs"
+        raise ConfigError([f"{sweep_option}: cannot be combined with --without, --drain or --cut"])
     links = [link.split("/") for link in cut]
-    wrong = [
+    errors = [
         f"--cut {'/'.join(link)}: expected two clusters, such as eu/us" for link in links if len(link) != 2
     ]
-    if wrong:
-        raise ConfigError(wrong)
+    if errors:
+        raise ConfigError(errors)
     body: Row = {"without": without, "drain": drain, "cut": links, "each": each, "pairs": pairs}
     if at:
         body["at"] = _parse_time(at, time.time())
@@ -158,13 +159,13 @@ def _parse_time(text: str, now_s: float) -> float:
         return now_s + (0.0 if cleaned == "now" else float(parse_duration(cleaned.removeprefix("+"))))
     is_daily = re.match(r"\d\d?:", cleaned)
     try:
-        found = datetime.fromisoformat(
+        parsed = datetime.fromisoformat(
             f"{now:%F}T{'0' * (cleaned[1] == ':')}{cleaned}" if is_daily else cleaned
         )
     except ValueError:
         raise ConfigError([f"--at: {text!r} is not a time such as 6h, 18:00 or 2027-03-05T18:00Z"]) from None
-    found = found.replace(tzinfo=found.tzinfo or UTC)
-    return (now + (found - now) % timedelta(days=1) if is_daily else found).timestamp()
+    parsed = parsed.replace(tzinfo=parsed.tzinfo or UTC)
+    return (now + (parsed - now) % timedelta(days=1) if is_daily else parsed).timestamp()
 
 
 async def _with_full_names(client: ApiClient, demand: dict[str, Row]) -> dict[str, Row]:
@@ -184,7 +185,7 @@ def _progress(total: int) -> Iterator[Callable[[int], None]]:
         *columns, console=console, transient=True, disable=not (total and console.is_terminal)
     ) as bar:
         task = bar.add_task("", total=total)
-        yield lambda more: bar.advance(task, more)
+        yield lambda completed: bar.advance(task, completed)
 
 
 def _read_demand(path: Path) -> dict[str, dict[str, float]]:
@@ -193,43 +194,49 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
         text = typer.get_text_stream("stdin").read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"--demand {path}: can't be read: {error}"]) from error
-    documents, faults = read_text(text)
-    if faults:
-        raise ConfigError([f"--demand {path}: {fault.reason} ({fault.remedy})" for fault in faults])
+    documents, syntax_errors = read_text(text)
+    if syntax_errors:
+        raise ConfigError(
+            [
+                f"--demand {path}: {syntax_error.reason} ({syntax_error.remedy})"
+                for syntax_error in syntax_errors
+            ]
+        )
     value = documents[0].value if len(documents) == 1 else None
     if not isinstance(value, dict):
         raise ConfigError([f"--demand {path}: isn't one mapping of services to sources to requests/s"])
-    wrong, found = [], {}
+    errors, demand = [], {}
     for service, rates in value.items():
         if not isinstance(rates, dict):
-            wrong.append(f"--demand {path}: {service}: isn't a mapping of sources to requests/s")
+            errors.append(f"--demand {path}: {service}: isn't a mapping of sources to requests/s")
             continue
         for source, rate in rates.items():
             if isinstance(rate, bool) or not isinstance(rate, int | float):
-                wrong.append(f"--demand {path}: {service}: {source}: {rate!r} isn't a number")
-        found[service] = {
+                errors.append(f"--demand {path}: {service}: {source}: {rate!r} isn't a number")
+        demand[service] = {
             source: float(rate) for source, rate in rates.items() if isinstance(rate, int | float)
         }
-    if wrong:
-        raise ConfigError(wrong)
-    return found
+    if errors:
+        raise ConfigError(errors)
+    return demand
 
 
-def _losses(results: dict[str, Row], console: Console) -> None:
+def _print_losses(results: dict[str, Row], console: Console) -> None:
     """Print one row per loss with the busiest remaining cluster, then the problems that each loss causes."""
-    known = any(total["limit"] for changes in results.values() for total in changes["totals"])
-    summary = make_table("loss of", "moves", *(_FULLEST if known else ()))
-    told = []
+    has_limits = any(total["limit"] for changes in results.values() for total in changes["totals"])
+    summary = make_table("loss of", "moves", *(_BUSIEST_COLUMNS if has_limits else ()))
+    problems = []
     for name, changes in results.items():
         label = name.replace("+", " and ")
         moves = f"{changes['impact']['moved']['percent']:g} %"
-        summary.add_row(label, moves, *(_fullest(name, changes) if known else ()))
-        told += [
-            (f"without {label}", f"{what}: {each}") for what, each in faults_of(changes, changes["impact"])
+        summary.add_row(label, moves, *(_busiest_cells(name, changes) if has_limits else ()))
+        problems += [
+            (f"without {label}", f"{kind}: {description}")
+            for kind, description in faults_of(changes, changes["impact"])
         ]
     console.print(summary)
-    show_faults(told, console)
-    if not known:
+    show_faults(problems, console)
+    if not has_limits:
         console.print(
             "It is unknown whether the other clusters can carry the load. That needs "
             "spec.capacity on the GlobalServices and load reports from the agents."
@@ -237,21 +244,21 @@ def _losses(results: dict[str, Row], console: Console) -> None:
     console.print("For the details of one loss, run: gtm whatif --without CLUSTER")
 
 
-_FULLEST = ("busiest after", "load", "limit", "unserved")
+_BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 
-def _fullest(lost: str, changes: Row) -> tuple[str, ...]:
+def _busiest_cells(lost_clusters: str, changes: Row) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
-    remaining = [total for total in changes["totals"] if total["cluster"] not in lost.split("+")]
-    fullest = max(remaining, key=_fill, default=None)
+    remaining = [total for total in changes["totals"] if total["cluster"] not in lost_clusters.split("+")]
+    busiest = max(remaining, key=_utilization, default=None)
     unserved = sum(changes["unserved"].values())
-    room = ("-", "-", "-")
-    if fullest is not None:
-        room = (fullest["cluster"], f"{fullest['after']:.0f}/s", f"{fullest['limit']:.0f}/s")
-    return (*room, f"{unserved:.0f}/s" if unserved else "-")
+    cells = ("-", "-", "-")
+    if busiest is not None:
+        cells = (busiest["cluster"], f"{busiest['after']:.0f}/s", f"{busiest['limit']:.0f}/s")
+    return (*cells, f"{unserved:.0f}/s" if unserved else "-")
 
 
-def _fill(total: Row) -> float:
+def _utilization(total: Row) -> float:
     """Return a cluster's load as a fraction of its limit."""
     limit: float = total["limit"]
     load: float = total["after"]

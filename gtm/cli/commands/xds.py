@@ -46,10 +46,10 @@ from gtm.xds.server.csds import StatusUnreachable, fetch_rows
 
 Held = Mapping[tuple[str, str], DumpedResource]
 
-_ADMIN_S = 10.0
+_ADMIN_TIMEOUT_S = 10.0
 # These defaults match deploy/systemd/agent.yaml.
-_AGENT = "unix:/run/gtm/xds.sock"
-_IDENTITY = "/etc/gtm/identity/gateway"
+_DEFAULT_AGENT = "unix:/run/gtm/xds.sock"
+_DEFAULT_IDENTITY = "/etc/gtm/identity/gateway"
 
 
 @command
@@ -87,30 +87,30 @@ async def configuration(
         raise ApiUnreachable(str(error)) from error
     if rows is None:
         raise GtmError(f"{node} isn't connected to the agent at {agent}")
-    held = parse_config_dump(await _config_dump(admin)) if admin else None
-    import_named_types([each.listener for each in (held or {}).values()])
-    shown = [_shown(row, held) for row in rows]
-    if held is not None:
-        known = {(row.type_url, row.name) for row in rows}
+    dumped = parse_config_dump(await _config_dump(admin)) if admin else None
+    import_named_types([resource.listener for resource in (dumped or {}).values()])
+    entries = [_resource_row(row, dumped) for row in rows]
+    if dumped is not None:
+        sent_keys = {(row.type_url, row.name) for row in rows}
         # Secrets also come from files and other SDS servers, so they differ only while they are missing.
-        shown += [
+        entries += [
             _unsent_resource_row(*key)
-            for key in sorted(held.keys() - known)
-            if key[0] != SECRET or held[key].warming
+            for key in sorted(dumped.keys() - sent_keys)
+            if key[0] != SECRET or dumped[key].warming
         ]
     if diff:
-        shown = [entry for entry in shown if entry["differs"]]
-    nothing = f"{node} has all {len(rows)} resources that it was sent"
-    show(shown, output, lambda console: console.print(_resources_table(shown) if shown else nothing))
-    if diff and shown:
+        entries = [entry for entry in entries if entry["differs"]]
+    all_synced = f"{node} has all {len(rows)} resources that it was sent"
+    show(entries, output, lambda console: console.print(_resources_table(entries) if entries else all_synced))
+    if diff and entries:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _shown(row: ResourceStatus, held: Held | None) -> dict[str, str]:
-    words = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
-    differs = row.error or words.get(row.state, "")
-    if held is not None and row.state != ERROR and row.type_url in DUMPED:
-        differs = describe_difference(row, held.get((row.type_url, row.name)))
+def _resource_row(row: ResourceStatus, dumped: Held | None) -> dict[str, str]:
+    state_descriptions = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
+    differs = row.error or state_descriptions.get(row.state, "")
+    if dumped is not None and row.state != ERROR and row.type_url in DUMPED:
+        differs = describe_difference(row, dumped.get((row.type_url, row.name)))
     return {
         "type": row.type_url.rpartition(".")[2],
         "name": row.name,
@@ -141,10 +141,10 @@ def _resources_table(rows: list[dict[str, str]]) -> Any:
 
 async def _config_dump(admin: str) -> dict[str, Any]:
     url = f"http://{dial_address('--admin', admin)}/config_dump?include_eds"
-    timeout = aiohttp.ClientTimeout(total=_ADMIN_S)
+    timeout = aiohttp.ClientTimeout(total=_ADMIN_TIMEOUT_S)
     try:
-        async with aiohttp.ClientSession(timeout=timeout) as http, http.get(url) as answer:
-            dump: dict[str, Any] = json.loads(await answer.read())
+        async with aiohttp.ClientSession(timeout=timeout) as session, session.get(url) as response:
+            dump: dict[str, Any] = json.loads(await response.read())
     except (aiohttp.ClientError, TimeoutError, ValueError) as error:
         raise ApiUnreachable(f"{url}: {error or type(error).__name__}") from error
     return dump
@@ -153,7 +153,9 @@ async def _config_dump(admin: str) -> dict[str, Any]:
 FolderOption = Annotated[
     Path | None,
     typer.Option(
-        "--identity", metavar="DIR", help=f"The gateway's identity directory. The default is {_IDENTITY}."
+        "--identity",
+        metavar="DIR",
+        help=f"The gateway's identity directory. The default is {_DEFAULT_IDENTITY}.",
     ),
 ]
 MountedOption = Annotated[
@@ -190,7 +192,9 @@ DomainOption = Annotated[
 ]
 AgentOption = Annotated[
     str,
-    typer.Option("--agent", metavar="ADDRESS:PORT", help=f"The agent's xds.listen. The default is {_AGENT}."),
+    typer.Option(
+        "--agent", metavar="ADDRESS:PORT", help=f"The agent's xds.listen. The default is {_DEFAULT_AGENT}."
+    ),
 ]
 AdminOption = Annotated[str, typer.Option("--admin", metavar="ADDRESS:PORT", help="Envoy's admin address.")]
 SecretsOption = Annotated[
@@ -278,8 +282,10 @@ def bootstrap(
         )
         return
     unused = {"--bundle": bundle, "--workload-token": workload_token}
-    xds_sidecar.reject_options("requires --sidecar", unused | {f"--{k}": v for k, v in metadata.items()})
-    source = _source(identity, spire, filed=mounted or secrets is not None)
+    xds_sidecar.reject_options(
+        "requires --sidecar", unused | {f"--{name}": value for name, value in metadata.items()}
+    )
+    source = _identity_source(identity, spire, filed=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
@@ -287,7 +293,7 @@ def bootstrap(
             cluster=cluster,
             trust_domain=trust_domain,
             locality=Locality(region or _assume("--region", cluster), zone),
-            agent_address=agent or _assume("--agent", _AGENT),
+            agent_address=agent or _assume("--agent", _DEFAULT_AGENT),
             identity=source,
             mounted=mounted,
             admin=admin,
@@ -314,14 +320,14 @@ def _memory_limit_bytes(text: str) -> int:
 
 
 def _write_secrets(
-    folder: Path | None, source: Path | SpireAgent, cluster: str, trust_domain: str, *, mounted: bool
+    directory: Path | None, source: Path | SpireAgent, cluster: str, trust_domain: str, *, mounted: bool
 ) -> None:
-    if folder is None or isinstance(source, SpireAgent):
+    if directory is None or isinstance(source, SpireAgent):
         return
     files = render_file_secrets(cluster=cluster, trust_domain=trust_domain, identity=source, mounted=mounted)
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
-        (folder / name).write_text(content)
+        (directory / name).write_text(content)
 
 
 def _assume(option: str, value: str, note: str = "") -> str:
@@ -331,23 +337,23 @@ def _assume(option: str, value: str, note: str = "") -> str:
 
 def _trust_domain(source: Path | SpireAgent, cluster: str) -> str:
     """Return the identity's trust domain, or a guess, because the bootstrap may be for another machine."""
-    why = "SPIRE is not queried"
+    reason = "SPIRE is not queried"
     if isinstance(source, Path):
         try:
-            found = IdentityFiles(source).load().spiffe_id
+            spiffe_id = IdentityFiles(source).load().spiffe_id
         except ConfigError:
-            why = f"no usable identity is in {source}"
+            reason = f"no usable identity is in {source}"
         else:
-            return _assume("--trust-domain", found.trust_domain, f"of the certificate in {source}")
-    note = f"a guess, since {why}; if it is wrong, Envoy rejects its agent"
+            return _assume("--trust-domain", spiffe_id.trust_domain, f"of the certificate in {source}")
+    note = f"a guess, since {reason}; if it is wrong, Envoy rejects its agent"
     return _assume("--trust-domain", f"{cluster}.example.com", note)
 
 
-def _source(identity: Path | None, spire: Path | None, *, filed: bool) -> Path | SpireAgent:
+def _identity_source(identity: Path | None, spire: Path | None, *, filed: bool) -> Path | SpireAgent:
     """Return the source of the identity. `filed` is true if other options refer to identity files."""
     if spire is None:
         note = "Envoy reloads a renewed identity only with --secrets"
-        return identity or Path(_assume("--identity", _IDENTITY, note))
+        return identity or Path(_assume("--identity", _DEFAULT_IDENTITY, note))
     if identity is not None or filed:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgent(spire)

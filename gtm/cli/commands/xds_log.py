@@ -64,20 +64,20 @@ async def log(
         raise ConfigError(["--for: needs --level"])
     override = None if level is None else {"levels": _parse_levels(level), "for_s": _parse_for(lasting)}
     async with access.connect() as client:
-        path = await _path(client, gateway)
+        path = await _log_path(client, gateway)
         if override:
-            value = await client.post(path, {**override, "reason": reason})
+            response = await client.post(path, {**override, "reason": reason})
         else:
-            value = await (client.delete(path, {"reason": reason}) if reset else client.get(path))
-    show(value, output, lambda console: _print_levels(console, value))
-    if any(replica["error"] for replica in value["replicas"].values()):
+            response = await (client.delete(path, {"reason": reason}) if reset else client.get(path))
+    show(response, output, lambda console: _print_levels(console, response))
+    if any(replica["error"] for replica in response["replicas"].values()):
         raise typer.Exit(EXIT_FAILED)
 
 
 def _parse_levels(text: str) -> dict[str, str]:
     levels = {}
-    for part in text.split(","):
-        logger, _, level = part.strip().rpartition(":")
+    for entry in text.split(","):
+        logger, _, level = entry.strip().rpartition(":")
         level = "warning" if level == "warn" else level
         if level not in _LEVELS:
             raise ConfigError([f"--level: {level!r} is not a log level; use {', '.join(_LEVELS)}"])
@@ -93,14 +93,14 @@ def _parse_for(text: str | None) -> float:
     return for_s
 
 
-async def _path(client: ApiClient, gateway: str) -> str:
-    known = [(row["cluster"], row["gateway"]) for row in await client.get("gateways")]
-    found = [(cluster, name) for cluster, name in known if gateway in {name, f"{cluster}/{name}"}]
-    if not found:
+async def _log_path(client: ApiClient, gateway: str) -> str:
+    gateways = [(row["cluster"], row["gateway"]) for row in await client.get("gateways")]
+    matches = [(cluster, name) for cluster, name in gateways if gateway in {name, f"{cluster}/{name}"}]
+    if not matches:
         raise ConfigError([f"{gateway}: there is no such gateway; see `gtm xds status`"])
-    if len(found) > 1:
+    if len(matches) > 1:
         raise ConfigError([f"{gateway}: several clusters have this gateway; write CLUSTER/{gateway}"])
-    return f"gateways/{'/'.join(map(quote, found[0]))}/log"
+    return f"gateways/{'/'.join(map(quote, matches[0]))}/log"
 
 
 def _print_levels(console: Console, report: dict[str, Any]) -> None:

@@ -57,8 +57,8 @@ OutboundOption = Annotated[
 
 def reject_options(reason: str, options: dict[str, object]) -> None:
     """Raise ConfigError for each of these options that has a value."""
-    if faults := [f"{name}: {reason}" for name, value in options.items() if value]:
-        raise ConfigError(faults)
+    if errors := [f"{name}: {reason}" for name, value in options.items() if value]:
+        raise ConfigError(errors)
 
 
 def emit_sidecar_bootstrap(

@@ -17,7 +17,7 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     Example: gtm xds status
     """
     async with access.connect() as client:
-        value = await client.get("gateways")
-    show(value, output, lambda console: console.print(gateways_table(value)))
-    if any(row["state"] != "SYNCED" for row in value):
+        rows = await client.get("gateways")
+    show(rows, output, lambda console: console.print(gateways_table(rows)))
+    if any(row["state"] != "SYNCED" for row in rows):
         raise typer.Exit(EXIT_FAILED)

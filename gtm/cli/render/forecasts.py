@@ -28,7 +28,7 @@ def show_loads(changes: Row, console: Console, gone: Sequence[str] = ()) -> None
         table = make_table("cluster", "load before", "after", "limit")
         for total in totals:
             table.add_row(
-                total["cluster"], *(f"{total[when]:.0f}/s" for when in ("before", "after", "limit"))
+                total["cluster"], *(f"{total[column]:.0f}/s" for column in ("before", "after", "limit"))
             )
         console.print(table)
 
@@ -41,13 +41,13 @@ def show_shares(changes: Row, console: Console) -> None:
         console.print(f"the traffic split{scope} does not change")
         return
     if len(shares) > MOST_ROWS:
-        shares = sorted(shares, key=lambda each: -abs(each["after"] - each["before"]))[:MOST_ROWS]
+        shares = sorted(shares, key=lambda share: -abs(share["after"] - share["before"]))[:MOST_ROWS]
     table = make_table("service", "source", "cluster", "before", "after")
-    for each in shares:
-        percents = (f"{each['before']} %", f"{each['after']} %")
-        table.add_row(each["service"], each["source"], each["cluster"], *percents)
+    for share in shares:
+        percents = (f"{share['before']} %", f"{share['after']} %")
+        table.add_row(share["service"], share["source"], share["cluster"], *percents)
     console.print(table)
-    _say_more(changes["shares"], "shares change", console)
+    _print_truncation_note(changes["shares"], "shares change", console)
 
 
 def show_addresses(changes: Row, console: Console) -> None:
@@ -58,27 +58,29 @@ def show_addresses(changes: Row, console: Console) -> None:
         for row in rows[:MOST_ROWS]:
             table.add_row(row["service"], ", ".join(row["removed"]) or "-", ", ".join(row["added"]) or "-")
         console.print(table)
-        _say_more(rows, "services change", console)
+        _print_truncation_note(rows, "services change", console)
 
 
 def faults_of(changes: Row, impact: Row) -> list[tuple[str, str]]:
     """Return (kind, description) for each problem that a change causes, most severe first."""
-    told = [("not detected", each) for each in changes.get("undetected", ())]
-    told += [("no target", each) for each in changes["outcomes"]]
-    told += [("no capacity", f"{name}: {lost:.0f}/s") for name, lost in changes["unserved"].items()]
-    return told + [("over its limit", each) for each in impact["over_limit"]]
+    problems = [("not detected", description) for description in changes.get("undetected", ())]
+    problems += [("no target", description) for description in changes["outcomes"]]
+    problems += [("no capacity", f"{name}: {lost:.0f}/s") for name, lost in changes["unserved"].items()]
+    return problems + [("over its limit", description) for description in impact["over_limit"]]
 
 
 def show_faults(told: Sequence[tuple[str, str]], console: Console) -> None:
     """Print up to MOST_ROWS problems in red."""
     if told:
-        console.print(make_grid(*((Text(what, style="red"), each) for what, each in told[:MOST_ROWS])))
-        _say_more(told, "problems", console)
+        console.print(
+            make_grid(*((Text(kind, style="red"), description) for kind, description in told[:MOST_ROWS]))
+        )
+        _print_truncation_note(told, "problems", console)
 
 
-def _say_more(rows: Sequence[object], what: str, console: Console) -> None:
+def _print_truncation_note(rows: Sequence[object], noun_phrase: str, console: Console) -> None:
     if len(rows) > MOST_ROWS:
-        console.print(f"{MOST_ROWS} of {len(rows)} {what}; --output json has all")
+        console.print(f"{MOST_ROWS} of {len(rows)} {noun_phrase}; --output json has all")
 
 
 def show_changes(changes: Row, console: Console, gone: Sequence[str] = ()) -> None:
@@ -95,7 +97,7 @@ def show_drain_advice(value: Row, console: Console) -> None:
     advice = value.get("demand")
     if not advice or not advice["services"]:
         return
-    show_faults([("warning", each) for each in advice["warnings"]], console)
+    show_faults([("warning", warning) for warning in advice["warnings"]], console)
     if not advice["warnings"]:
         console.print("the demand that is forecast for this drain fits into the other clusters")
     if advice["skipped"]:
@@ -107,13 +109,13 @@ def show_drain_advice(value: Row, console: Console) -> None:
 def show_dry_run(value: Row, output: Output) -> None:
     """Print the dry run of an override change. Exit with 3 if a safety check would reject it."""
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         show_changes(value["forecast"], console)
         show_drain_advice(value, console)
         show_refusals(value["refused"], console)
         console.print("nothing was changed")
 
-    show(value, output, table)
+    show(value, output, print_table)
     if value["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
@@ -121,4 +123,4 @@ def show_dry_run(value: Row, output: Output) -> None:
 def show_refusals(refused: Sequence[str], console: Console) -> None:
     """Print the safety checks that a dry run failed."""
     if refused:
-        console.print(make_grid(*((Text("rejected", style="red"), each) for each in refused)))
+        console.print(make_grid(*((Text("rejected", style="red"), reason) for reason in refused)))

@@ -10,7 +10,7 @@ from gtm.policy.finding import Finding, Severity, rule_of
 
 SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
 _LEVELS = {Severity.ERROR: "error", Severity.WARNING: "warning", Severity.INFO: "note"}
-_FORM = {
+_VALIDATION_RULES = {
     "document-refused": (
         "A resource is rejected as a whole if it has unknown fields, out-of-range values, invalid "
         "expressions or invalid YAML. Each finding gives the field and a fix."
@@ -33,7 +33,7 @@ def render_sarif(
     found: Sequence[LocatedFinding], asked: Mapping[str, str], version: str
 ) -> dict[str, object]:
     """Return a SARIF log with one run. It lists every rule in `asked`, even those without findings."""
-    rules = {**_FORM, **asked}
+    rules = {**_VALIDATION_RULES, **asked}
     index = {name: number for number, name in enumerate(rules)}
     driver = {
         "name": "gtm",
@@ -43,37 +43,37 @@ def render_sarif(
     run = {
         "tool": {"driver": driver},
         "columnKind": "unicodeCodePoints",
-        "results": [_result(each, index) for each in found],
+        "results": [_result(located, index) for located in found],
     }
     return {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
 
 
 def _rule(name: str, text: str) -> dict[str, object]:
-    whole = " ".join(text.split())
+    description = " ".join(text.split())
     return {
         "id": name,
         "shortDescription": {"text": name.replace("-", " ")},
-        "fullDescription": {"text": whole},
-        "help": {"text": f"{whole} See docs/traffic-policy/ and docs/reference/documents.md."},
+        "fullDescription": {"text": description},
+        "help": {"text": f"{description} See docs/traffic-policy/ and docs/reference/documents.md."},
     }
 
 
-def _result(placed: LocatedFinding, index: dict[str, int]) -> dict[str, object]:
-    finding, rule = placed.finding, rule_of(placed.finding)
+def _result(located: LocatedFinding, rule_indexes: dict[str, int]) -> dict[str, object]:
+    finding, rule = located.finding, rule_of(located.finding)
     hint = f" ({finding.hint})" if finding.hint else ""
-    place: dict[str, object] = {}
-    if placed.file and placed.file != "-":
+    location: dict[str, object] = {}
+    if located.file and located.file != "-":
         region = {"region": {"startLine": finding.line}} if finding.line is not None else {}
-        place["physicalLocation"] = {"artifactLocation": {"uri": _uri(placed.file)}, **region}
-    name = ": ".join(part for part in (finding.document, finding.path) if part)
+        location["physicalLocation"] = {"artifactLocation": {"uri": _uri(located.file)}, **region}
+    name = ": ".join(segment for segment in (finding.document, finding.path) if segment)
     if name:
-        place["logicalLocations"] = [{"fullyQualifiedName": name}]
+        location["logicalLocations"] = [{"fullyQualifiedName": name}]
     return {
         "ruleId": rule,
-        "ruleIndex": index[rule],
+        "ruleIndex": rule_indexes[rule],
         "level": _LEVELS[finding.severity],
         "message": {"text": f"{name}: {finding.message}{hint}" if name else f"{finding.message}{hint}"},
-        "locations": [place] if place else [],
+        "locations": [location] if location else [],
     }
 
 

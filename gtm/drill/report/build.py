@@ -40,21 +40,23 @@ class DrillObservations(msgspec.Struct, frozen=True, kw_only=True):
 def build_drill_report(course: DrillObservations, outcome: Outcome, why: str) -> Report:
     """Build the report. A passing drill fails here if it missed an expectation or was not restored."""
     state, spec = course.state, course.spec
-    marks = [each.at_s for each in phase_marks(course.events)]
-    first_fault = min([course.fault_at, *(course.began + at for at in marks)])
-    during = [each for each in course.samples if first_fault and each.at >= first_fault]
-    times = _times(course)
+    mark_times_s = [mark.at_s for mark in phase_marks(course.events)]
+    first_fault = min([course.fault_at, *(course.began + at_s for at_s in mark_times_s)])
+    samples_since_fault = [sample for sample in course.samples if first_fault and sample.at >= first_fault]
+    times = _measure_times(course)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
-    settled = course.fault_at + _settled_after(times, course.before, forecast)
-    held = [each for each in during if settled <= each.at < course.held_until]
-    error = measurements.forecast_error(held, forecast)
-    requests = measurements.count(during)
+    settled_at = course.fault_at + _settled_after(times, course.before, forecast)
+    settled_samples = [
+        sample for sample in samples_since_fault if settled_at <= sample.at < course.held_until
+    ]
+    error = measurements.forecast_error(settled_samples, forecast)
+    requests = measurements.count(samples_since_fault)
     expectations = (
-        evaluate_expectations(spec.expect, times, requests, error, _after_shift(course, times))
+        evaluate_expectations(spec.expect, times, requests, error, _counts_after_shift(course, times))
         if outcome is Outcome.PASSED
         else ()
     )
-    if not all(each.holds for each in expectations):
+    if not all(expectation.holds for expectation in expectations):
         outcome = Outcome.FAILED
     elif outcome is Outcome.PASSED and times.restored is None:
         outcome, why = Outcome.FAILED, course.amiss
@@ -74,56 +76,64 @@ def build_drill_report(course: DrillObservations, outcome: Outcome, why: str) ->
         times=times,
         requests=requests,
         envoy=dict(course.envoy),
-        shares=measurements.shares(held),
-        calls=measurements.calls(held),
+        shares=measurements.shares(settled_samples),
+        calls=measurements.calls(settled_samples),
         forecast_shares=forecast,
         forecast_error=error,
         expectations=expectations,
         events=tuple(course.events),
-        seconds=measurements.by_second(course.samples, course.began, spec.clusters, marks, _services(course)),
-        services=_services(course),
+        seconds=measurements.by_second(
+            course.samples, course.began, spec.clusters, mark_times_s, _affected_services(course)
+        ),
+        services=_affected_services(course),
         scenario=state.scenario,
     )
 
 
-def _times(course: DrillObservations) -> Times:
+def _measure_times(observations: DrillObservations) -> Times:
     """Return the detection times plus the times at which DNS changed and traffic moved."""
-    clusters, fault_at = course.spec.clusters, course.fault_at
-    until = _affected(course)
-    by_plan = all(isinstance(each.provider, DrainFault | WithdrawFault) for each in course.spec.method)
-    least = course.noticed.decided if by_plan else None
+    clusters, fault_at = observations.spec.clusters, observations.fault_at
+    samples = _affected_samples(observations)
+    moves_by_plan = all(
+        isinstance(action.provider, DrainFault | WithdrawFault) for action in observations.spec.method
+    )
+    earliest_s = observations.noticed.decided if moves_by_plan else None
     # A trickle can pause by chance, which would look like a late but complete move.
-    keeps_trickle = course.spec.expect.shifted is not None and course.spec.expect.moved is None
-    moved_99 = None if keeps_trickle else measurements.moved_after(until, fault_at, clusters, 0.99)
-    dns = None if keeps_trickle else measurements.dns_changed_after(until, fault_at, clusters)
+    keeps_trickle = observations.spec.expect.shifted is not None and observations.spec.expect.moved is None
+    moved_99 = None if keeps_trickle else measurements.moved_after(samples, fault_at, clusters, 0.99)
+    dns = None if keeps_trickle else measurements.dns_changed_after(samples, fault_at, clusters)
     return replace(
-        course.noticed,
-        dns=_not_before(least, dns),
-        moved_90=_not_before(least, measurements.moved_after(until, fault_at, clusters, 0.9)),
-        moved_99=_not_before(least, moved_99),
-        shifted=_not_before(least, measurements.shifted_after(until, fault_at, clusters)),
+        observations.noticed,
+        dns=_not_before(earliest_s, dns),
+        moved_90=_not_before(earliest_s, measurements.moved_after(samples, fault_at, clusters, 0.9)),
+        moved_99=_not_before(earliest_s, moved_99),
+        shifted=_not_before(earliest_s, measurements.shifted_after(samples, fault_at, clusters)),
     )
 
 
-def _services(course: DrillObservations) -> tuple[str, ...]:
+def _affected_services(observations: DrillObservations) -> tuple[str, ...]:
     """Return the services that the faults are limited to. The samples of `http` probes name no service."""
-    faults = [each.provider for each in course.spec.method if not isinstance(each.provider, LoadFault)]
-    services = {getattr(each, "service", "") for each in faults}
-    is_limited = "" not in services and measurements.of_services(course.samples, services)
+    faults = [
+        action.provider for action in observations.spec.method if not isinstance(action.provider, LoadFault)
+    ]
+    services = {getattr(fault, "service", "") for fault in faults}
+    is_limited = "" not in services and measurements.of_services(observations.samples, services)
     return tuple(sorted(services)) if is_limited else ()
 
 
-def _affected(course: DrillObservations) -> list[Sample]:
+def _affected_samples(observations: DrillObservations) -> list[Sample]:
     """Return the samples of the affected services until the end of the fault."""
-    until = (each for each in course.samples if each.at < course.held_until)
-    return measurements.of_services(until, _services(course))
+    samples = (sample for sample in observations.samples if sample.at < observations.held_until)
+    return measurements.of_services(samples, _affected_services(observations))
 
 
-def _after_shift(course: DrillObservations, times: Times) -> measurements.Counts | None:
+def _counts_after_shift(observations: DrillObservations, times: Times) -> measurements.Counts | None:
     if times.shifted is None:
         return None
     return measurements.count(
-        each for each in _affected(course) if each.at >= course.fault_at + times.shifted
+        sample
+        for sample in _affected_samples(observations)
+        if sample.at >= observations.fault_at + times.shifted
     )
 
 
@@ -138,6 +148,6 @@ def _settled_after(times: Times, before: Targets, forecast: Mapping[str, Mapping
     return max(times.moved_99 or times.moved_90 or 0.0, times.decided or 0.0, *times.gateways.values())
 
 
-def _not_before(least: float | None, seen: float | None) -> float | None:
-    """Clamp `seen` to `least`. An effect that seems to precede its plan change is a sampling artefact."""
-    return seen if seen is None or least is None else max(seen, least)
+def _not_before(earliest_s: float | None, measured_s: float | None) -> float | None:
+    """Clamp `measured_s` to `earliest_s`. An effect that seems to precede its plan change is a sampling artefact."""
+    return measured_s if measured_s is None or earliest_s is None else max(measured_s, earliest_s)

@@ -25,26 +25,35 @@ def compare(before: Report, after: Report) -> list[Compared]:
     Regressions are longer times, more failed requests, a drill that stopped passing, and a missing
     measurement.
     """
-    lost = before.outcome is Outcome.PASSED and after.outcome is not Outcome.PASSED
-    found = [
+    stopped_passing = before.outcome is Outcome.PASSED and after.outcome is not Outcome.PASSED
+    rows = [
         Compared("drill", before.id, after.id),
         Compared("title", before.title, after.title),
-        Compared("outcome", before.outcome.value, after.outcome.value, lost),
+        Compared("outcome", before.outcome.value, after.outcome.value, stopped_passing),
     ]
-    for name, what in TIMES.items():
-        was, now = getattr(before.times, name), getattr(after.times, name)
-        if was is not None or now is not None:
-            longer = was is not None and (now is None or now > was * (1 + _TOLERANCE) + _SLACK_S)
-            found.append(Compared(what, _seconds(was), _seconds(now), longer))
-    had, has = before.requests.failed_share, after.requests.failed_share
-    found.append(Compared("failed requests", _percent(before), _percent(after), has > had + 0.0005))
-    return found
+    for name, label in TIMES.items():
+        before_s, after_s = getattr(before.times, name), getattr(after.times, name)
+        if before_s is not None or after_s is not None:
+            is_slower = before_s is not None and (
+                after_s is None or after_s > before_s * (1 + _TOLERANCE) + _SLACK_S
+            )
+            rows.append(Compared(label, _format_seconds(before_s), _format_seconds(after_s), is_slower))
+    share_before, share_after = before.requests.failed_share, after.requests.failed_share
+    rows.append(
+        Compared(
+            "failed requests",
+            _format_failed_share(before),
+            _format_failed_share(after),
+            share_after > share_before + 0.0005,
+        )
+    )
+    return rows
 
 
-def _seconds(value: float | None) -> str:
-    return "not seen" if value is None else f"{value:.1f} s"
+def _format_seconds(seconds: float | None) -> str:
+    return "not seen" if seconds is None else f"{seconds:.1f} s"
 
 
-def _percent(report: Report) -> str:
+def _format_failed_share(report: Report) -> str:
     requests = report.requests
     return f"{100 * requests.failed_share:.3g} % of {requests.total}" if requests.total else "none was sent"

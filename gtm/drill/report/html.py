@@ -33,22 +33,25 @@ figure { margin: 1rem 0 } svg text { fill: currentColor }
 svg { width: 100%; height: auto; font-size: 12px; overflow: visible }
 @media (max-width: 40rem) { svg { font-size: 24px } }
 """
-_WIDTH, _HEIGHT, _LEFT, _BELOW, _ABOVE = 800, 190, 60, 28, 26
+_WIDTH, _HEIGHT, _MARGIN_LEFT, _MARGIN_BOTTOM, _MARGIN_TOP = 800, 190, 60, 28, 26
 """Chart dimensions in SVG units. Narrow pages scale the chart down and enlarge its text."""
 
 
 def page(report: Report) -> str:
-    good = report.outcome is Outcome.PASSED
-    mark = f'<strong class="{"good" if good else "bad"}">{report.outcome.value}</strong>'
-    why = f": {escape(report.why)}" if report.why else ""
-    expected = [(e.what, e.wanted, e.measured, "yes" if e.holds else "no") for e in report.expectations]
-    parts = [
+    has_passed = report.outcome is Outcome.PASSED
+    verdict = f'<strong class="{"good" if has_passed else "bad"}">{report.outcome.value}</strong>'
+    reason = f": {escape(report.why)}" if report.why else ""
+    expectation_rows = [
+        (expectation.what, expectation.wanted, expectation.measured, "yes" if expectation.holds else "no")
+        for expectation in report.expectations
+    ]
+    sections = [
         f"<h1>{escape(report.title)}</h1>",
         (
-            f"<p>{mark}{why}. {when(report)}, {report.lasted_s:.0f} s, by {escape(who(report))}: "
+            f"<p>{verdict}{reason}. {when(report)}, {report.lasted_s:.0f} s, by {escape(who(report))}: "
             f"{escape(report.reason)}. <code>{escape(report.id)}</code></p>"
         ),
-        table_section("Expectations", ("expected", "wanted", "measured", "holds"), expected),
+        table_section("Expectations", ("expected", "wanted", "measured", "holds"), expectation_rows),
         table_section("Forecast", ("what", "during the fault"), forecast_rows(report)),
         _charts(report),
         table_section("Requests by phase", PHASE_HEAD, phase_rows(report)),
@@ -59,9 +62,11 @@ def page(report: Report) -> str:
             request_rows(report),
         ),
         table_section("Shares", ("source", "forecast", "measured", "calls"), share_rows(report)),
-        table_section("What happened", ("at", "what"), [(f"{e.at_s:.1f} s", e.what) for e in report.events]),
+        table_section(
+            "What happened", ("at", "what"), [(f"{event.at_s:.1f} s", event.what) for event in report.events]
+        ),
     ]
-    return html_document(f"{report.title}: {report.outcome.value}", parts)
+    return html_document(f"{report.title}: {report.outcome.value}", sections)
 
 
 def html_document(title: str, parts: Iterable[str]) -> str:
@@ -79,9 +84,9 @@ def table_section(title: str, head: Sequence[str], rows: Iterable[Sequence[str]]
     lines = "".join(f"<tr>{''.join(_cell(cell) for cell in row)}</tr>" for row in rows)
     if not lines:
         return ""
-    heads = "".join(f'<th scope="col">{escape(each)}</th>' for each in head)
-    scrolls = f'<div tabindex="0" role="region" aria-label="{escape(title)}">'
-    return f"<h2>{escape(title)}</h2>{scrolls}<table><tr>{heads}</tr>{lines}</table></div>\n"
+    header_cells = "".join(f'<th scope="col">{escape(header)}</th>' for header in head)
+    scroll_container = f'<div tabindex="0" role="region" aria-label="{escape(title)}">'
+    return f"<h2>{escape(title)}</h2>{scroll_container}<table><tr>{header_cells}</tr>{lines}</table></div>\n"
 
 
 def _cell(text: str) -> str:
@@ -99,10 +104,14 @@ def _charts(report: Report) -> str:
         scope = f" for {', '.join(report.services)}" if report.services else ""
         title = f"Requests{scope} served by {', '.join(report.clusters)} (%)"
         charts.append(
-            step_chart(title, [(s.begins, s.on_target) for s in seconds], marks, end, "var(--mark)")
+            step_chart(
+                title, [(second.begins, second.on_target) for second in seconds], marks, end, "var(--mark)"
+            )
         )
     title = f"Lost or failed requests (count per interval of about {end / len(seconds):.0f} s)"
-    charts.append(step_chart(title, [(s.begins, s.failed) for s in seconds], marks, end, "var(--bad)"))
+    charts.append(
+        step_chart(title, [(second.begins, second.failed) for second in seconds], marks, end, "var(--bad)")
+    )
     return f"<h2>Over time</h2><p>Dashed lines mark each phase and the rollback.</p>{''.join(charts)}"
 
 
@@ -111,36 +120,39 @@ def step_chart(
 ) -> str:
     """Render a step chart, scaled to its maximum. Each value lasts from its time until the next one."""
     top = max(1.0, *(value for _, value in values))
-    bottom = _HEIGHT - _BELOW
+    bottom = _HEIGHT - _MARGIN_BOTTOM
 
-    def left(at: float) -> float:
-        return _LEFT + (_WIDTH - _LEFT) * at / end
+    def x_of(at_s: float) -> float:
+        return _MARGIN_LEFT + (_WIDTH - _MARGIN_LEFT) * at_s / end
 
-    def line(points: Iterable[tuple[float, float]], style: str) -> str:
-        places = (f"{left(at):.1f},{bottom - (bottom - _ABOVE) * value / top:.1f}" for at, value in points)
-        return f'<polyline points="{" ".join(places)}" fill="none" {style}/>'
+    def polyline(vertices: Iterable[tuple[float, float]], style: str) -> str:
+        coordinates = (
+            f"{x_of(at_s):.1f},{bottom - (bottom - _MARGIN_TOP) * value / top:.1f}"
+            for at_s, value in vertices
+        )
+        return f'<polyline points="{" ".join(coordinates)}" fill="none" {style}/>'
 
-    axis = line([(0, 0), (end, 0)], 'stroke="var(--line)"')
+    axis = polyline([(0, 0), (end, 0)], 'stroke="var(--line)"')
     dashed = "".join(
-        line([(mark.at_s, 0), (mark.at_s, top)], 'stroke="currentColor" stroke-dasharray="4"')
-        + f'<text x="{left(mark.at_s):.1f}" y="{_ABOVE - 6}" text-anchor="middle">'
-        + f"{escape(_short(mark))}</text>"
+        polyline([(mark.at_s, 0), (mark.at_s, top)], 'stroke="currentColor" stroke-dasharray="4"')
+        + f'<text x="{x_of(mark.at_s):.1f}" y="{_MARGIN_TOP - 6}" text-anchor="middle">'
+        + f"{escape(_mark_label(mark))}</text>"
         for mark in marks
     )
     steps = [
         (at, value) for (begin, value), (until, _) in pairwise([*values, (end, 0)]) for at in (begin, until)
     ]
-    curve = line(steps, f'stroke="{colour}" stroke-width="2"')
+    curve = polyline(steps, f'stroke="{colour}" stroke-width="2"')
     return (
         f"<figure><figcaption>{escape(title)}</figcaption>"
         f'<svg viewBox="0 0 {_WIDTH} {_HEIGHT}" role="img" aria-label="{escape(title)}">'
-        f'<text x="0" y="{_ABOVE + 5}">{top:g}</text><text x="0" y="{bottom}">0</text>'
-        f'<text x="{_LEFT}" y="{_HEIGHT - 4}">0 s</text>'
+        f'<text x="0" y="{_MARGIN_TOP + 5}">{top:g}</text><text x="0" y="{bottom}">0</text>'
+        f'<text x="{_MARGIN_LEFT}" y="{_HEIGHT - 4}">0 s</text>'
         f'<text x="{_WIDTH}" y="{_HEIGHT - 4}" text-anchor="end">{end:.0f} s</text>'
         f"{axis}{dashed}{curve}</svg></figure>\n"
     )
 
 
-def _short(mark: Event) -> str:
+def _mark_label(mark: Event) -> str:
     """Return a mark's label: the phase's number, or `restoring`."""
     return mark.what.removeprefix("phase ").partition(" ")[0]

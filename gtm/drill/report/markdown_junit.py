@@ -41,24 +41,24 @@ def forecast_rows(report: Report) -> list[tuple[str, str]]:
     """Return rows for the forecast and for overridden safety checks."""
     if report.forecast is None:
         return []
-    found = describe_impact(report.forecast)
-    found += [("over its limit", each) for each in report.forecast.over_limit]
-    return found + [("overridden safety check", each) for each in report.overruled]
+    rows = describe_impact(report.forecast)
+    rows += [("over its limit", description) for description in report.forecast.over_limit]
+    return rows + [("overridden safety check", check) for check in report.overruled]
 
 
 def time_rows(report: Report) -> list[tuple[str, str]]:
     """Return a row for each measured duration."""
-    found = [(text, getattr(report.times, name)) for name, text in TIMES.items()]
-    found += [(f"gateway {name} updated", at) for name, at in report.times.gateways.items()]
-    return [(text, f"{at:.2f} s") for text, at in found if at is not None]
+    durations = [(text, getattr(report.times, name)) for name, text in TIMES.items()]
+    durations += [(f"gateway {name} updated", seconds) for name, seconds in report.times.gateways.items()]
+    return [(text, f"{seconds:.2f} s") for text, seconds in durations if seconds is not None]
 
 
 def request_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
     """Return rows of counter, total, lost, failed and slow. Gateways do not count lost or slow requests."""
-    own = report.requests
+    requests = report.requests
     return [
-        ("this drill", str(own.total), str(own.lost), str(own.failed), str(own.slow)),
-        *((name, str(each.total), "-", str(each.failed), "-") for name, each in report.envoy.items()),
+        ("this drill", str(requests.total), str(requests.lost), str(requests.failed), str(requests.slow)),
+        *((name, str(counts.total), "-", str(counts.failed), "-") for name, counts in report.envoy.items()),
     ]
 
 
@@ -67,10 +67,10 @@ def phase_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
     rows = []
     marks = [Event(0.0, "before the fault"), *phase_marks(report.events), Event(inf, "")]
     for mark, following in pairwise(marks):
-        seconds = [each for each in report.seconds if mark.at_s <= each.begins < following.at_s]
-        if total := sum(each.total for each in seconds):
-            failed = sum(each.failed for each in seconds)
-            on_target = sum(each.on_target * each.total for each in seconds) / total
+        seconds = [second for second in report.seconds if mark.at_s <= second.begins < following.at_s]
+        if total := sum(second.total for second in seconds):
+            failed = sum(second.failed for second in seconds)
+            on_target = sum(second.on_target * second.total for second in seconds) / total
             served = f"{on_target:.0f} %" if report.clusters else "-"
             rows.append((mark.what, f"{mark.at_s:.1f} s", str(total), str(failed), served))
     return rows
@@ -81,8 +81,8 @@ def share_rows(report: Report) -> list[tuple[str, str, str, str]]:
     return [
         (
             label,
-            _shares(report.forecast_shares.get(label, {})),
-            _shares(measured),
+            _format_shares(report.forecast_shares.get(label, {})),
+            _format_shares(measured),
             str(report.calls.get(label, "-")),
         )
         for label, measured in report.shares.items()
@@ -91,7 +91,7 @@ def share_rows(report: Report) -> list[tuple[str, str, str, str]]:
 
 def markdown(report: Report) -> str:
     verdict = f"**{report.outcome.value}**" + (f": {_cell(report.why)}" if report.why else "")
-    parts = [
+    sections = [
         f"# {_cell(report.title)}",
         (
             f"{verdict}. {when(report)}, {report.lasted_s:.0f} s, by {_cell(who(report))}: "
@@ -99,53 +99,64 @@ def markdown(report: Report) -> str:
         ),
         _table(
             ("expected", "wanted", "measured", "holds"),
-            [(e.what, e.wanted, e.measured, "yes" if e.holds else "NO") for e in report.expectations],
+            [
+                (
+                    expectation.what,
+                    expectation.wanted,
+                    expectation.measured,
+                    "yes" if expectation.holds else "NO",
+                )
+                for expectation in report.expectations
+            ],
         ),
         _table(("forecast", "during the fault"), forecast_rows(report)),
         _table(PHASE_HEAD, phase_rows(report)),
         _table(("after the fault", "time"), time_rows(report)),
         _table(("counted by", "requests", "lost", "failed", "slow"), request_rows(report)),
         _table(("source", "forecast", "measured", "calls"), share_rows(report)),
-        _table(("at", "what happened"), [(f"{e.at_s:.1f} s", e.what) for e in report.events]),
+        _table(("at", "what happened"), [(f"{event.at_s:.1f} s", event.what) for event in report.events]),
     ]
-    return "\n\n".join(part for part in parts if part) + "\n"
+    return "\n\n".join(section for section in sections if section) + "\n"
 
 
 def junit(report: Report) -> str:
     """Render a test case for the drill and one per expectation: https://github.com/testmoapp/junitxml"""
     cases = [(report.title, report.outcome in {Outcome.PASSED, Outcome.FAILED}, report.why)]
-    cases += [(e.what, e.holds, f"wanted {e.wanted}, measured {e.measured}") for e in report.expectations]
+    cases += [
+        (expectation.what, expectation.holds, f"wanted {expectation.wanted}, measured {expectation.measured}")
+        for expectation in report.expectations
+    ]
     failures = sum(not holds for _, holds, _ in cases)
     suite = ET.Element(
         "testsuite",
-        name=_plain(report.title),
+        name=_xml_safe(report.title),
         tests=str(len(cases)),
         failures=str(failures),
         errors="0",
         time=f"{report.lasted_s:.1f}",
         timestamp=dt.datetime.fromtimestamp(report.wall_time_s, dt.UTC).strftime("%Y-%m-%dT%H:%M:%S"),
     )
-    for name, holds, why in cases:
-        case = ET.SubElement(suite, "testcase", name=_plain(name), classname=f"gtm.drill.{report.id}")
+    for name, holds, message in cases:
+        case = ET.SubElement(suite, "testcase", name=_xml_safe(name), classname=f"gtm.drill.{report.id}")
         if not holds:
-            ET.SubElement(case, "failure", message=_plain(why))
+            ET.SubElement(case, "failure", message=_xml_safe(message))
     ET.indent(suite)
     return '<?xml version="1.0" encoding="UTF-8"?>\n' + ET.tostring(suite, encoding="unicode") + "\n"
 
 
-def _plain(text: str) -> str:
+def _xml_safe(text: str) -> str:
     """Replace control characters that XML forbids."""
-    return "".join(letter if letter >= " " or letter in "\t\n" else "?" for letter in text)
+    return "".join(character if character >= " " or character in "\t\n" else "?" for character in text)
 
 
-def _shares(shares: dict[str, int] | dict[str, float]) -> str:
+def _format_shares(shares: dict[str, int] | dict[str, float]) -> str:
     return ", ".join(f"{name} {percent:g} %" for name, percent in shares.items()) or "-"
 
 
-def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:
+def _table(headers: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:
     if not rows:
         return ""
-    lines = [head, tuple("---" for _ in head), *rows]
+    lines = [headers, tuple("---" for _ in headers), *rows]
     return "\n".join(f"| {' | '.join(_cell(cell) for cell in line)} |" for line in lines)
 
 

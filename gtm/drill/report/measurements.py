@@ -19,7 +19,7 @@ ENOUGH = 20
 """The minimum sample size for estimating a share."""
 MAX_INTERVALS = 3600
 """A longer drill is charted in intervals of more than a second."""
-_BY_CHANCE = 2.6
+_Z_SCORE_99 = 2.6
 """The z-score of a 99 % confidence interval."""
 
 
@@ -79,12 +79,12 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
 
 def count(samples: Iterable[Sample]) -> Counts:
     """Count the requests, excluding DNS queries."""
-    requests = [each for each in samples if each.kind != "dns"]
+    requests = [sample for sample in samples if sample.kind != "dns"]
     return Counts(
         total=len(requests),
-        lost=sum(not each.answered for each in requests),
-        failed=sum(each.answered and not each.ok for each in requests),
-        slow=sum(each.ok and each.took_ms > SLOW_MS for each in requests),
+        lost=sum(not request.answered for request in requests),
+        failed=sum(request.answered and not request.ok for request in requests),
+        slow=sum(request.ok and request.took_ms > SLOW_MS for request in requests),
     )
 
 
@@ -99,20 +99,23 @@ def moved_after(
 
     Return None if that never happened, the clusters had no traffic, or there are too few samples.
     """
-    served = sorted((each for each in samples if each.kind in kinds and each.clusters), key=lambda s: s.at)
-    before = [each for each in served if each.at < fault]
-    after = [each for each in served if each.at >= fault]
-    usual = _share(before, clusters)
-    if len(before) < ENOUGH or len(after) < ENOUGH or not usual:
+    served = sorted(
+        (sample for sample in samples if sample.kind in kinds and sample.clusters),
+        key=lambda sample: sample.at,
+    )
+    before = [sample for sample in served if sample.at < fault]
+    after = [sample for sample in served if sample.at >= fault]
+    usual_share = _share(before, clusters)
+    if len(before) < ENOUGH or len(after) < ENOUGH or not usual_share:
         return None
-    left = sum(_is_on(each, clusters) for each in after)
-    for number, each in enumerate(after):
-        rest = len(after) - number
-        if rest < ENOUGH:
+    still_on_clusters = sum(_is_on(sample, clusters) for sample in after)
+    for index, sample in enumerate(after):
+        remaining = len(after) - index
+        if remaining < ENOUGH:
             return None
-        if left <= (1 - part) * usual * rest:
-            return round(each.at - fault, 3)
-        left -= _is_on(each, clusters)
+        if still_on_clusters <= (1 - part) * usual_share * remaining:
+            return round(sample.at - fault, 3)
+        still_on_clusters -= _is_on(sample, clusters)
     return None
 
 
@@ -121,9 +124,9 @@ def shifted_after(samples: Sequence[Sample], fault: float, clusters: Collection[
 
     Return None unless both did. Traffic without DNS queries is evaluated by its requests alone.
     """
-    planes = [SERVED, {"dns"}] if any(each.kind == "dns" for each in samples) else [SERVED]
-    times = [moved_after(samples, fault, clusters, 0.9, kinds) for kinds in planes]
-    return None if None in times else max(at or 0.0 for at in times)
+    kind_groups = [SERVED, {"dns"}] if any(sample.kind == "dns" for sample in samples) else [SERVED]
+    times = [moved_after(samples, fault, clusters, 0.9, kinds) for kinds in kind_groups]
+    return None if None in times else max(seconds or 0.0 for seconds in times)
 
 
 def dns_changed_after(samples: Iterable[Sample], fault: float, clusters: Collection[str]) -> float | None:
@@ -131,28 +134,36 @@ def dns_changed_after(samples: Iterable[Sample], fault: float, clusters: Collect
 
     Return None if no answer included them.
     """
-    answers = sorted((s for s in samples if s.kind == "dns" and s.ok), key=lambda s: s.at)
-    old = [each.at for each in answers if _is_on(each, clusters)]
-    new = [each.at for each in answers if old and each.at > old[-1] and each.at >= fault]
-    return round(new[0] - fault, 3) if new else None
+    answers = sorted(
+        (sample for sample in samples if sample.kind == "dns" and sample.ok), key=lambda sample: sample.at
+    )
+    old_answer_times = [answer.at for answer in answers if _is_on(answer, clusters)]
+    new_answer_times = [
+        answer.at
+        for answer in answers
+        if old_answer_times and answer.at > old_answer_times[-1] and answer.at >= fault
+    ]
+    return round(new_answer_times[0] - fault, 3) if new_answer_times else None
 
 
 def shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
     """Percent of answered calls by label and cluster."""
     counts: dict[str, Counter[str]] = {}
-    for each in samples:
-        if each.kind == "call" and each.clusters:
-            counts.setdefault(each.label, Counter())[each.clusters[0]] += 1
+    for sample in samples:
+        if sample.kind == "call" and sample.clusters:
+            counts.setdefault(sample.label, Counter())[sample.clusters[0]] += 1
     return {
-        label: {name: round(100 * n / found.total(), 1) for name, n in sorted(found.items())}
-        for label, found in sorted(counts.items())
+        label: {
+            name: round(100 * call_count / counter.total(), 1) for name, call_count in sorted(counter.items())
+        }
+        for label, counter in sorted(counts.items())
     }
 
 
 def calls(samples: Iterable[Sample]) -> dict[str, int]:
     """Count the answered calls for each label."""
-    found = Counter(each.label for each in samples if each.kind == "call" and each.clusters)
-    return dict(sorted(found.items()))
+    counts = Counter(sample.label for sample in samples if sample.kind == "call" and sample.clusters)
+    return dict(sorted(counts.items()))
 
 
 def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str, int]]) -> float | None:
@@ -160,18 +171,22 @@ def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str
 
     The 99 % sampling error is subtracted. Return None with fewer than 100 usable calls.
     """
-    counted = [s for s in samples if s.kind == "call" and s.clusters and s.label in forecast]
+    counted = [
+        sample for sample in samples if sample.kind == "call" and sample.clusters and sample.label in forecast
+    ]
     if len(counted) < 5 * ENOUGH:
         return None
-    measured = Counter(each.clusters[0] for each in counted)
+    measured = Counter(sample.clusters[0] for sample in counted)
     expected: dict[str, float] = dict.fromkeys(measured, 0.0)
     variance: dict[str, float] = dict.fromkeys(measured, 0.0)
-    for label, number in Counter(each.label for each in counted).items():
+    for label, call_count in Counter(sample.label for sample in counted).items():
         for cluster, percent in forecast[label].items():
-            part = percent / 100
-            expected[cluster] = expected.get(cluster, 0.0) + part * number
-            variance[cluster] = variance.get(cluster, 0.0) + part * (1 - part) * number
-    worst = max(abs(measured[name] - expected[name]) - _BY_CHANCE * sqrt(variance[name]) for name in expected)
+            fraction = percent / 100
+            expected[cluster] = expected.get(cluster, 0.0) + fraction * call_count
+            variance[cluster] = variance.get(cluster, 0.0) + fraction * (1 - fraction) * call_count
+    worst = max(
+        abs(measured[name] - expected[name]) - _Z_SCORE_99 * sqrt(variance[name]) for name in expected
+    )
     return round(100 * max(worst, 0.0) / len(counted), 2)
 
 
@@ -186,39 +201,49 @@ def by_second(
 
     If `services` are given, `on_target` covers only their requests.
     """
-    requests = sorted((s for s in samples if s.kind != "dns" and s.at >= start), key=lambda s: s.at)
+    requests = sorted(
+        (sample for sample in samples if sample.kind != "dns" and sample.at >= start),
+        key=lambda sample: sample.at,
+    )
     if not requests:
         return ()
-    times = [round(each.at - start, 6) for each in requests]
+    times = [round(request.at - start, 6) for request in requests]
     end = times[-1] + 0.001
     width = max(1.0, end / MAX_INTERVALS)
     edges = []
     for begin, until in pairwise(sorted({0.0, end, *(at for at in marks if at < end)})):
         # Equal parts leave no short remainder, whose few requests would give an extreme share.
-        parts = max(1, int((until - begin) / width))
-        edges += [round(begin + (until - begin) * part / parts, 3) for part in range(parts)]
+        interval_count = max(1, int((until - begin) / width))
+        edges += [
+            round(begin + (until - begin) * index / interval_count, 3) for index in range(interval_count)
+        ]
     return tuple(
         Second(
             at_s=int(begin),
             start_s=begin,
-            total=len(found),
-            failed=sum(not each.ok for each in found),
+            total=len(interval_requests),
+            failed=sum(not request.ok for request in interval_requests),
             on_target=round(
-                100 * _share([s for s in of_services(found, services) if s.clusters], clusters), 1
+                100
+                * _share(
+                    [sample for sample in of_services(interval_requests, services) if sample.clusters],
+                    clusters,
+                ),
+                1,
             ),
         )
         for begin, until in pairwise([*edges, end])
-        if (found := requests[bisect_left(times, begin) : bisect_left(times, until)])
+        if (interval_requests := requests[bisect_left(times, begin) : bisect_left(times, until)])
     )
 
 
 def of_services(samples: Iterable[Sample], services: Collection[str]) -> list[Sample]:
     """Return the samples of these services, or all samples if no service is given."""
-    return [each for each in samples if not services or each.label.partition(" from ")[0] in services]
+    return [sample for sample in samples if not services or sample.label.partition(" from ")[0] in services]
 
 
 def _share(samples: Sequence[Sample], clusters: Collection[str]) -> float:
-    return sum(_is_on(each, clusters) for each in samples) / len(samples) if samples else 0.0
+    return sum(_is_on(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
 
 
 def _is_on(sample: Sample, clusters: Collection[str]) -> bool:

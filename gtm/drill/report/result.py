@@ -106,9 +106,9 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 def phase_marks(events: Iterable[Event]) -> list[Event]:
     """Return the start of each phase and of the rollback, with a short name."""
     return [
-        Event(each.at_s, each.what.partition(":")[0])
-        for each in events
-        if each.what.startswith("phase ") or each.what == "restoring"
+        Event(event.at_s, event.what.partition(":")[0])
+        for event in events
+        if event.what.startswith("phase ") or event.what == "restoring"
     ]
 
 
@@ -120,16 +120,16 @@ def evaluate_expectations(
     after_shift: Counts | None = None,
 ) -> tuple[Expectation, ...]:
     """Evaluate the scenario's expectations. A missing measurement fails its expectation."""
-    found = [
-        _at_most("new plan", expect.decided, times.decided),
-        _at_most("99 % of the traffic moved", expect.moved, times.moved_99),
-        _at_most("90 % of requests and DNS answers moved", expect.shifted, times.shifted),
-        _at_most("restored", expect.restored, times.restored),
-        _few_failed("failed requests", expect.failed_share, requests),
-        _few_failed("failed requests after the shift", expect.failed_share_after_shift, after_shift),
+    expectations = [
+        _expect_within("new plan", expect.decided, times.decided),
+        _expect_within("99 % of the traffic moved", expect.moved, times.moved_99),
+        _expect_within("90 % of requests and DNS answers moved", expect.shifted, times.shifted),
+        _expect_within("restored", expect.restored, times.restored),
+        _expect_few_failures("failed requests", expect.failed_share, requests),
+        _expect_few_failures("failed requests after the shift", expect.failed_share_after_shift, after_shift),
     ]
     if forecast_error is not None:
-        found.append(
+        expectations.append(
             Expectation(
                 what="shares as forecast",
                 wanted=f"within {100 * expect.forecast_within:g} points",
@@ -137,26 +137,26 @@ def evaluate_expectations(
                 holds=forecast_error <= 100 * expect.forecast_within,
             )
         )
-    return tuple(each for each in found if each is not None)
+    return tuple(expectation for expectation in expectations if expectation is not None)
 
 
-def _at_most(what: str, limit: float | None, measured: float | None) -> Expectation | None:
-    if limit is None:
+def _expect_within(what: str, limit_s: float | None, measured: float | None) -> Expectation | None:
+    if limit_s is None:
         return None
     return Expectation(
         what=what,
-        wanted=f"within {limit:g} s",
+        wanted=f"within {limit_s:g} s",
         measured="not seen" if measured is None else f"after {measured:.1f} s",
-        holds=measured is not None and measured <= limit,
+        holds=measured is not None and measured <= limit_s,
     )
 
 
-def _few_failed(what: str, limit: float | None, requests: Counts | None) -> Expectation | None:
-    if limit is None:
+def _expect_few_failures(what: str, max_share: float | None, requests: Counts | None) -> Expectation | None:
+    if max_share is None:
         return None
-    wanted = f"at most {100 * limit:g} %"
+    wanted = f"at most {100 * max_share:g} %"
     if requests is None or not requests.total:
         measured = "no shift was seen" if requests is None else "none was sent"
         return Expectation(what=what, wanted=wanted, measured=measured, holds=False)
     measured = f"{100 * requests.failed_share:.3g} % of {requests.total}"
-    return Expectation(what=what, wanted=wanted, measured=measured, holds=requests.failed_share <= limit)
+    return Expectation(what=what, wanted=wanted, measured=measured, holds=requests.failed_share <= max_share)

@@ -26,43 +26,43 @@ STATUS: dict[str, object] = {
     "provider": {"type": "process", "path": "gtm", "arguments": ["status"]},
 }
 """Replaces gtm's own probes in an export. `gtm status` exits with 1 if an alert is active."""
-_RUN = 'printf %s "$0" | gtm drill run - --reason "$1" --yes'
+_RUN_COMMAND = 'printf %s "$0" | gtm drill run - --reason "$1" --yes'
 _FLAGS = frozenset({"--wait", "--force", "--break-glass"})
 """Options of `gtm drain` without a value."""
-_OWN = ("title", "description", "tags")
-_FOREIGN = frozenset({"python", "process"})
-_REFERS = "refers to configuration or secrets; use literal values"
-_THEIRS = frozenset(
+_COPIED_KEYS = ("title", "description", "tags")
+_CHAOS_TOOLKIT_PROVIDERS = frozenset({"python", "process"})
+_USES_VARIABLES = "refers to configuration or secrets; use literal values"
+_CHAOS_TOOLKIT_KEYS = frozenset(
     {"version", "extensions", "configuration", "secrets", "controls", "runtime", "contributions"}
 )
 
 
 def is_experiment(value: Mapping[str, Raw]) -> bool:
     """Return whether `value` is a Chaos Toolkit experiment and not a gtm scenario."""
-    if _THEIRS & value.keys():
+    if _CHAOS_TOOLKIT_KEYS & value.keys():
         return True
-    return any(_provider(each).get("type") in _FOREIGN for each in _activities(value))
+    return any(_provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(value))
 
 
 def read_experiment(value: Mapping[str, Raw]) -> tuple[dict[str, Raw], list[str]]:
     """Return the unvalidated scenario, and each skipped part with its reason."""
     for extension in _dicts(value.get("extensions")):
-        own = extension.get("scenario")
-        if extension.get("name") == EXTENSION and isinstance(own, dict):
-            return own, []
-    left_out: list[str] = []
-    found: dict[str, Raw] = {key: value[key] for key in _OWN if key in value}
+        embedded = extension.get("scenario")
+        if extension.get("name") == EXTENSION and isinstance(embedded, dict):
+            return embedded, []
+    skipped: list[str] = []
+    scenario: dict[str, Raw] = {key: value[key] for key in _COPIED_KEYS if key in value}
     hypothesis = value.get("steady-state-hypothesis")
     if isinstance(hypothesis, dict):
-        probes = _kept(_dicts(hypothesis.get("probes")), left_out, _probe)
-        found["steady-state-hypothesis"] = {"title": str(hypothesis.get("title", "")), "probes": probes}
-    method = [each for each in _dicts(value.get("method")) if _is_action(each, left_out)]
-    found["method"] = _kept(method, left_out, _action)
-    rollbacks = [each for each in _dicts(value.get("rollbacks")) if not _is_undrain(each)]
-    found["rollbacks"] = _kept(rollbacks, left_out, _call)
-    known = {*_OWN, "steady-state-hypothesis", "method", "rollbacks", "version", "extensions"}
-    left_out += [f"{key}: has no equivalent in gtm" for key in value if key not in known]
-    return found, left_out
+        probes = _convert_activities(_dicts(hypothesis.get("probes")), skipped, _convert_probe)
+        scenario["steady-state-hypothesis"] = {"title": str(hypothesis.get("title", "")), "probes": probes}
+    method = [activity for activity in _dicts(value.get("method")) if _is_action(activity, skipped)]
+    scenario["method"] = _convert_activities(method, skipped, _convert_action)
+    rollbacks = [activity for activity in _dicts(value.get("rollbacks")) if not _is_undrain(activity)]
+    scenario["rollbacks"] = _convert_activities(rollbacks, skipped, _convert_rollback)
+    known_keys = {*_COPIED_KEYS, "steady-state-hypothesis", "method", "rollbacks", "version", "extensions"}
+    skipped += [f"{key}: has no equivalent in gtm" for key in value if key not in known_keys]
+    return scenario, skipped
 
 
 def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
@@ -70,11 +70,11 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
 
     The drill restores itself, so there are no rollbacks. `extensions` holds the full scenario.
     """
-    value = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    scenario = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     hypothesis = spec.steady_state_hypothesis
-    asked = [each for each in hypothesis.probes if isinstance(each.provider, HttpProvider)]
+    http_probes = [probe for probe in hypothesis.probes if isinstance(probe.provider, HttpProvider)]
     # Pass the scenario as an argument, because the experiment's path is unknown.
-    arguments = ["-c", _RUN, json.dumps(value), f"Chaos Toolkit: {spec.title}"]
+    arguments = ["-c", _RUN_COMMAND, json.dumps(scenario), f"Chaos Toolkit: {spec.title}"]
     drill = {
         "type": "action",
         "name": ", ".join(action.name for action in spec.method),
@@ -87,15 +87,15 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
         "tags": list(spec.tags),
         "steady-state-hypothesis": {
             "title": hypothesis.title or "Steady state",
-            "probes": [STATUS, *(_written_probe(each) for each in asked)],
+            "probes": [STATUS, *(_export_probe(probe) for probe in http_probes)],
         },
         "method": [drill],
         "rollbacks": [],
-        "extensions": [{"name": EXTENSION, "scenario": value}],
+        "extensions": [{"name": EXTENSION, "scenario": scenario}],
     }
 
 
-def _written_probe(probe: ProbePart) -> dict[str, object]:
+def _export_probe(probe: ProbePart) -> dict[str, object]:
     """Export an HTTP probe. Chaos Toolkit expects durations in seconds."""
     assert isinstance(probe.provider, HttpProvider)
     provider = probe.provider.model_dump(mode="json") | {"timeout": probe.provider.timeout}
@@ -103,35 +103,35 @@ def _written_probe(probe: ProbePart) -> dict[str, object]:
     return {"type": "probe", "name": probe.name, "tolerance": tolerance, "provider": provider}
 
 
-def _kept(activities: list[dict[str, Raw]], left_out: list[str], read: Reader) -> list[Raw]:
-    kept: list[Raw] = []
+def _convert_activities(activities: list[dict[str, Raw]], skipped: list[str], convert: Reader) -> list[Raw]:
+    converted: list[Raw] = []
     for activity in activities:
-        found = _REFERS if "${" in str(activity.get("provider")) else read(activity)
-        if isinstance(found, str):
-            left_out.append(f"{activity.get('name', 'an activity')}: {found}")
+        result = _USES_VARIABLES if "${" in str(activity.get("provider")) else convert(activity)
+        if isinstance(result, str):
+            skipped.append(f"{activity.get('name', 'an activity')}: {result}")
         else:
-            kept.append(found)
-    return kept
+            converted.append(result)
+    return converted
 
 
-def _probe(activity: dict[str, Raw]) -> dict[str, Raw] | str:
+def _convert_probe(activity: dict[str, Raw]) -> dict[str, Raw] | str:
     tolerance = activity.get("tolerance", 200)
     if isinstance(tolerance, bool) or not isinstance(tolerance, int | list):
         return "a tolerance other than statuses isn't supported; use the expected HTTP status"
-    provider = _http(activity)
+    provider = _convert_http_provider(activity)
     if isinstance(provider, str):
         return provider
     return {"type": "probe", "name": activity.get("name"), "tolerance": tolerance, "provider": provider}
 
 
-def _call(activity: dict[str, Raw]) -> dict[str, Raw] | str:
-    provider = _http(activity)
+def _convert_rollback(activity: dict[str, Raw]) -> dict[str, Raw] | str:
+    provider = _convert_http_provider(activity)
     if isinstance(provider, str):
         return provider
     return {"type": "action", "name": activity.get("name"), "provider": provider}
 
 
-def _http(activity: dict[str, Raw]) -> dict[str, Raw] | str:
+def _convert_http_provider(activity: dict[str, Raw]) -> dict[str, Raw] | str:
     provider = _provider(activity)
     if provider.get("type") != "http":
         return f"providers of type {provider.get('type')} aren't run by gtm; use http"
@@ -139,53 +139,55 @@ def _http(activity: dict[str, Raw]) -> dict[str, Raw] | str:
         return "only GET is supported"
     if provider.get("verify_tls") is False:
         return "certificates are always verified"
-    kept: dict[str, Raw] = {key: provider[key] for key in ("type", "url", "headers") if key in provider}
+    converted: dict[str, Raw] = {key: provider[key] for key in ("type", "url", "headers") if key in provider}
     timeout = provider.get("timeout")
     # The timeout is one number, or a pair for connecting and reading.
-    parts = [each for each in (timeout if isinstance(timeout, list) else [timeout]) if _is_number(each)]
-    return kept | ({"timeout": render_duration(sum(parts))} if parts else {})
+    timeouts_s = [
+        seconds for seconds in (timeout if isinstance(timeout, list) else [timeout]) if _is_number(seconds)
+    ]
+    return converted | ({"timeout": render_duration(sum(timeouts_s))} if timeouts_s else {})
 
 
-def _action(activity: dict[str, Raw]) -> dict[str, Raw] | str:
+def _convert_action(activity: dict[str, Raw]) -> dict[str, Raw] | str:
     if _provider(activity).get("type") == "gtm":
         return dict(activity)
     if "ref" in activity:
         return f"refers to {activity['ref']}; inline that activity"
-    words = _gtm_words(activity)
+    words = _gtm_arguments(activity)
     if not words:
         return "only `gtm drain` can be imported; write the fault as a provider of type gtm"
     if words[0] != "drain":
         return f"`gtm {words[0]}` cannot be imported; write the fault as a provider of type gtm"
     if "--dry-run" in words:
         return "a dry run changes nothing"
-    fault = _drain(words[1:])
+    fault = _convert_drain(words[1:])
     if isinstance(fault, str):
         return fault
-    found: dict[str, Raw] = {"type": "action", "name": activity.get("name"), "provider": fault}
+    action: dict[str, Raw] = {"type": "action", "name": activity.get("name"), "provider": fault}
     pauses = activity.get("pauses")
     if isinstance(pauses, dict):
-        found["pauses"] = {
-            key: render_duration(each) if _is_number(each) else each for key, each in pauses.items()
+        action["pauses"] = {
+            key: render_duration(pause) if _is_number(pause) else pause for key, pause in pauses.items()
         }
-    return found
+    return action
 
 
-def _drain(words: Sequence[str]) -> dict[str, Raw] | str:
+def _convert_drain(words: Sequence[str]) -> dict[str, Raw] | str:
     """Convert `gtm drain` arguments to a fault. The drill sets its own rate, duration and reason."""
     fault: dict[str, Raw] = {"type": "gtm", "fault": "drain"}
-    rest = iter(words)
-    for word in rest:
+    remaining_words = iter(words)
+    for word in remaining_words:
         option, _, value = word.partition("=")
         if not word.startswith("-"):
             fault["cluster"] = word
         elif option == "--service":
-            fault["service"] = value or next(rest, "")
+            fault["service"] = value or next(remaining_words, "")
         elif option not in _FLAGS and not value:
-            next(rest, "")
+            next(remaining_words, "")
     return fault if "cluster" in fault else "`gtm drain` names no cluster"
 
 
-def _gtm_words(activity: Mapping[str, Raw]) -> list[str]:
+def _gtm_arguments(activity: Mapping[str, Raw]) -> list[str]:
     """Return the arguments of an activity that runs `gtm`. They may be a string or a list."""
     provider = _provider(activity)
     arguments = provider.get("arguments")
@@ -202,22 +204,26 @@ def _is_number(value: object) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
-def _is_action(activity: dict[str, Raw], left_out: list[str]) -> bool:
+def _is_action(activity: dict[str, Raw], skipped: list[str]) -> bool:
     if activity.get("type") != "probe":
         return True
-    left_out.append(f"{activity.get('name', 'a probe')}: probes belong in steady-state-hypothesis")
+    skipped.append(f"{activity.get('name', 'a probe')}: probes belong in steady-state-hypothesis")
     return False
 
 
 def _is_undrain(activity: dict[str, Raw]) -> bool:
     """Return whether the activity is `gtm undrain`, which a drill does not need."""
-    return _gtm_words(activity)[:1] == ["undrain"]
+    return _gtm_arguments(activity)[:1] == ["undrain"]
 
 
-def _activities(value: Mapping[str, Raw]) -> list[dict[str, Raw]]:
-    hypothesis = value.get("steady-state-hypothesis")
+def _activities(experiment: Mapping[str, Raw]) -> list[dict[str, Raw]]:
+    hypothesis = experiment.get("steady-state-hypothesis")
     probes = hypothesis.get("probes") if isinstance(hypothesis, dict) else None
-    return [each for part in (value.get("method"), value.get("rollbacks"), probes) for each in _dicts(part)]
+    return [
+        activity
+        for section in (experiment.get("method"), experiment.get("rollbacks"), probes)
+        for activity in _dicts(section)
+    ]
 
 
 def _provider(activity: Mapping[str, Raw]) -> dict[str, Raw]:
@@ -226,4 +232,4 @@ def _provider(activity: Mapping[str, Raw]) -> dict[str, Raw]:
 
 
 def _dicts(value: object) -> list[dict[str, Raw]]:
-    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []

@@ -28,9 +28,11 @@ class ParsedScenario:
 
 def read_scenario(text: str, where: str = "scenario") -> ParsedScenario:
     """Parse the single scenario in `text`. Raise ConfigError with every error, prefixed with `where`."""
-    documents, faults = read_text(text)
-    if faults:
-        raise ConfigError([f"{where}: {fault.reason} ({fault.remedy})" for fault in faults])
+    documents, syntax_errors = read_text(text)
+    if syntax_errors:
+        raise ConfigError(
+            [f"{where}: {syntax_error.reason} ({syntax_error.remedy})" for syntax_error in syntax_errors]
+        )
     if len(documents) != 1 or not isinstance(documents[0].value, dict):
         raise ConfigError([f"{where}: contains {len(documents)} documents; write one scenario"])
     value = documents[0].value
@@ -42,7 +44,7 @@ def read_scenario(text: str, where: str = "scenario") -> ParsedScenario:
             spec = _validate(TextDocument(value=converted), where)
         except ConfigError as error:  # the ignored parts may explain why the rest is invalid
             raise ConfigError(
-                [*error.faults, *(f"{where}: left out: {each}" for each in left_out)]
+                [*error.faults, *(f"{where}: left out: {description}" for description in left_out)]
             ) from error
         return ParsedScenario(spec=spec, left_out=tuple(left_out))
     return ParsedScenario(spec=_validate(documents[0], where))
@@ -56,26 +58,31 @@ def check_dates(spec: DrillPlanSpec, today: dt.date) -> list[str]:
     return [f"schedule.dates: all of them are past (the last is {max(schedule.dates)}); name a later day"]
 
 
-def _read_document(text: str, where: str) -> ParsedScenario:
+def _read_document(text: str, source_name: str) -> ParsedScenario:
     documents, findings = load_documents(text)
-    errors = [f"{where}: {finding}" for finding in findings if finding.severity is Severity.ERROR]
+    errors = [f"{source_name}: {finding}" for finding in findings if finding.severity is Severity.ERROR]
     if errors:
         raise ConfigError(errors)
     if len(documents) != 1 or not isinstance(documents[0], DrillPlan):
-        raise ConfigError([f"{where}: contains no DrillPlan"])
+        raise ConfigError([f"{source_name}: contains no DrillPlan"])
     return ParsedScenario(spec=documents[0].spec)
 
 
-def _validate(document: TextDocument, where: str) -> DrillPlanSpec:
+def _validate(document: TextDocument, source_name: str) -> DrillPlanSpec:
     try:
         return DrillPlanSpec.model_validate(document.value)
     except ValidationError as error:
-        found = explain_validation_error(error, DrillPlanSpec, document.value)
-        raise ConfigError([f"{where}{_line(document, fault)}: {fault}" for fault in found]) from error
+        field_errors = explain_validation_error(error, DrillPlanSpec, document.value)
+        raise ConfigError(
+            [
+                f"{source_name}{_line_suffix(document, field_error)}: {field_error}"
+                for field_error in field_errors
+            ]
+        ) from error
 
 
-def _line(document: TextDocument, fault: FieldError) -> str:
+def _line_suffix(document: TextDocument, field_error: FieldError) -> str:
     """Return the line of the field or its nearest parent, such as `:12`."""
-    places = (fault.path[:depth] for depth in range(len(fault.path), 0, -1))
-    line = next((document.lines[place] for place in places if place in document.lines), None)
+    paths = (field_error.path[:depth] for depth in range(len(field_error.path), 0, -1))
+    line = next((document.lines[path] for path in paths if path in document.lines), None)
     return f":{line}" if line is not None else ""

@@ -28,9 +28,9 @@ _WAIT_S = 240.0
 _SAMPLE_S = 12.0
 _WARM_UP_S = 6.0
 _TTL_S = 3.0
-_USUAL = {"serviceTime": "20ms"}
+_NORMAL_BEHAVIOR = {"serviceTime": "20ms"}
 _FAULTS: dict[Symptom, dict[str, object]] = {
-    "errors": {**_USUAL, "errorRate": "35%", "status": 500},
+    "errors": {**_NORMAL_BEHAVIOR, "errorRate": "35%", "status": 500},
     "latency": {"serviceTime": "200ms"},
 }
 
@@ -62,18 +62,28 @@ class GrayFailureResult:
 
 def caller_view(records: Sequence[Request], cluster: str, gateways: Collection[str]) -> CallerView:
     """Summarize the traffic from `cluster`, whose gateways have the addresses `gateways`."""
-    own = [each for each in records if each.source == cluster and each.target.startswith("web.")]
-    requests = [each for each in own if each.kind != "dns"]
+    cluster_records = [
+        record for record in records if record.source == cluster and record.target.startswith("web.")
+    ]
+    requests = [record for record in cluster_records if record.kind != "dns"]
 
     def share(flags: Sequence[bool]) -> float:
         return statistics.fmean(flags) if flags else 1.0  # No traffic must not pass as a good result.
 
     return CallerView(
         requests=len(requests),
-        failed=share([not each.ok for each in requests]),
-        median_ms=statistics.median([each.took_ms for each in requests] or [0.0]),
-        gateway_share=share([each.cluster == cluster for each in own if each.kind == "egress"]),
-        dns_share=share([any(a in gateways for a in each.answers) for each in own if each.kind == "dns"]),
+        failed=share([not request.ok for request in requests]),
+        median_ms=statistics.median([request.took_ms for request in requests] or [0.0]),
+        gateway_share=share(
+            [record.cluster == cluster for record in cluster_records if record.kind == "egress"]
+        ),
+        dns_share=share(
+            [
+                any(address in gateways for address in record.answers)
+                for record in cluster_records
+                if record.kind == "dns"
+            ]
+        ),
     )
 
 
@@ -104,14 +114,14 @@ async def measure_gray_failure(
     async def is_back() -> bool:
         return min(await shares()) == 100 and not await is_impaired()
 
-    async with _gray_failure_action(stage, action), _backend_fault(stage, "", _USUAL):
+    async with _gray_failure_action(stage, action), _backend_fault(stage, "", _NORMAL_BEHAVIOR):
         await stage.hold(_WARM_UP_S)
         async with _backend_fault(stage, cluster, _FAULTS[symptom]):
             detected_s = await stage.until(f"{cluster} is impaired", is_impaired, within_s=_WAIT_S)
             shifted_s = None
             if action == "shift":
-                what = f"{cluster} is down to a trickle"
-                shifted_s = detected_s + await stage.until(what, is_trickle, within_s=_WAIT_S)
+                description = f"{cluster} is down to a trickle"
+                shifted_s = detected_s + await stage.until(description, is_trickle, within_s=_WAIT_S)
             else:
                 await stage.hold(max(0.0, SHIFT_WITHIN_S - detected_s))
             start = time.monotonic() + _TTL_S
@@ -148,13 +158,13 @@ async def gray_errors(stage: Stage, *, await_return: bool = True) -> StepResult:
     step = await stage.begin(
         "ap passes its health checks but fails 35 % of its requests, so gtm shifts its traffic away."
     )
-    found = await measure_gray_failure(stage, "ap", "errors", await_return=await_return)
+    measured = await measure_gray_failure(stage, "ap", "errors", await_return=await_return)
     result = stage.finish(step, may_fail=lambda request: request.cluster == "ap" and request.status == 500)
     result.notes.append("only the errors that ap's backends return may fail a request")
-    evaluate_shift(result, found)
-    if found.returned_s is not None:
+    evaluate_shift(result, measured)
+    if measured.returned_s is not None:
         result.expect(
-            found.returned_s <= RETURN_WITHIN_S, f"the return took more than {RETURN_WITHIN_S:.0f} s"
+            measured.returned_s <= RETURN_WITHIN_S, f"the return took more than {RETURN_WITHIN_S:.0f} s"
         )
     return result
 
@@ -164,9 +174,9 @@ async def gray_latency(stage: Stage) -> StepResult:
     step = await stage.begin(
         "us passes its health checks but becomes ten times slower, so gtm shifts its traffic away."
     )
-    found = await measure_gray_failure(stage, "us", "latency")
+    measured = await measure_gray_failure(stage, "us", "latency")
     result = stage.finish(step)
-    evaluate_shift(result, found)
+    evaluate_shift(result, measured)
     return result
 
 
@@ -174,7 +184,7 @@ async def gray_latency(stage: Stage) -> StepResult:
 async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]:
     """Set the web service's `grayFailure.action` for the duration of the block."""
     documents = yaml.safe_load_all(stage.lab.folder.documents.read_text())
-    web: dict[str, Any] = next(each for each in documents if each["metadata"]["name"] == "web")
+    web: dict[str, Any] = next(document for document in documents if document["metadata"]["name"] == "web")
     original = yaml.safe_dump(web)
     web["spec"]["routing"]["grayFailure"] = {"action": action}
     async with stage.api() as api:

@@ -70,7 +70,7 @@ class Observer:
 
     def __init__(self, folder: LabFolder, topology: Topology) -> None:
         self.seen = Observations()
-        self._folder = folder
+        self._paths = folder
         self._topology = topology
         root = folder.operator
         files = TlsFiles(ca=root / "bundle.pem", certificate=root / "svid.pem", key=root / "key.pem")
@@ -84,7 +84,7 @@ class Observer:
         store = EtcdStore(self._options, CollectorRegistry())
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._follow_lines(self._folder.records))
+                group.create_task(self._follow_lines(self._paths.records))
                 group.create_task(self._follow_store(store))
                 group.create_task(self._meter_store(store))
                 group.create_task(self._meter_loop())
@@ -95,10 +95,10 @@ class Observer:
 
     async def _follow_lines(self, path: Path) -> None:
         with path.open("rb") as file:
-            rest = b""
+            partial_line = b""
             while True:
-                data = rest + file.read()
-                *lines, rest = data.split(b"\n")
+                data = partial_line + file.read()
+                *lines, partial_line = data.split(b"\n")
                 self.seen.requests += [msgspec.json.decode(line, type=Request) for line in lines]
                 await asyncio.sleep(_LINES_EVERY_S)
 
@@ -111,7 +111,7 @@ class Observer:
     async def _follow_plans(self, name: str, address: str) -> None:
         while True:
             try:
-                async with ApiClient([address], self._folder.operator) as api:
+                async with ApiClient([address], self._paths.operator) as api:
                     async for event in api.events():
                         self.seen.plans.append(Seen(time.monotonic(), name, event))
             except GtmError:
@@ -130,5 +130,5 @@ class Observer:
         while True:
             started = time.monotonic()
             await asyncio.sleep(_LAG_EVERY_S)
-            lag = time.monotonic() - started - _LAG_EVERY_S
-            self.seen.worst_lag_s = max(self.seen.worst_lag_s, lag)
+            lag_s = time.monotonic() - started - _LAG_EVERY_S
+            self.seen.worst_lag_s = max(self.seen.worst_lag_s, lag_s)

@@ -17,15 +17,17 @@ async def play(stage: Stage, chapter: DemoStep) -> StepResult:
     """
     result = await chapter.act(stage)
     result.name = chapter.name
-    stall = _stall(stage, chapter)
+    stall = _describe_stall(stage, chapter)
     if result.ok or not stall or not chapter.repeatable:
         return result
     stage.say(f"The step failed while {stall}, so it is repeated.")
     await chapter.undo(stage)
-    again = await chapter.act(stage)
-    again.name = chapter.name
-    again.notes.append(f"repeated because {stall}; the first attempt failed: {'; '.join(result.faults)}")
-    return again
+    second_result = await chapter.act(stage)
+    second_result.name = chapter.name
+    second_result.notes.append(
+        f"repeated because {stall}; the first attempt failed: {'; '.join(result.faults)}"
+    )
+    return second_result
 
 
 async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Task[None]) -> StepResult:
@@ -34,16 +36,16 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Tas
     After a failure, `stage.lab.explanation` describes the moment of the failure, if a manager responded.
     """
     lab, stage.current = stage.lab, None
-    playing = asyncio.create_task(play(stage, chapter))
+    step_task = asyncio.create_task(play(stage, chapter))
     try:
-        while not (playing.done() or observing.done() or lab.processes.unexpected_exits):
-            await asyncio.wait({playing}, timeout=POLL_S)
+        while not (step_task.done() or observing.done() or lab.processes.unexpected_exits):
+            await asyncio.wait({step_task}, timeout=POLL_S)
         if observing.done():
             observing.result()
         if lab.processes.unexpected_exits:
             result = stage.abort("\n".join(map(str, lab.processes.unexpected_exits)))
         else:
-            result = playing.result()
+            result = step_task.result()
         await lab.explain()
     except StepFailed as error:
         result = stage.abort(str(error))
@@ -52,14 +54,14 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Tas
         await lab.explain()
     finally:
         # After Ctrl-C, the step must clean up while the lab still runs.
-        await cancel_and_wait(playing)
+        await cancel_and_wait(step_task)
     result.name = chapter.name
-    if not result.ok and (stall := _stall(stage, chapter)):
+    if not result.ok and (stall := _describe_stall(stage, chapter)):
         result.notes.append(stall)
     return result
 
 
-def _stall(stage: Stage, chapter: DemoStep) -> str:
+def _describe_stall(stage: Stage, chapter: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
     lag_s, commit_s = stage.seen.worst_lag_s, stage.seen.worst_commit_s
     if lag_s > STALL_S or (chapter.etcd_well and commit_s > STALL_S):

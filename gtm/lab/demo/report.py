@@ -68,8 +68,8 @@ def text_chart(timeline: Timeline, width: int, blocks: str = BLOCKS) -> list[str
         labels = [f"{cluster:<6}{top:>4.0f}", *[""] * (_BAR_ROWS - 2), "0"]
         for label, bars in zip(labels, _bars(values, top, _BAR_ROWS, blocks), strict=True):
             lines.append(f"{label:>10} |{bars}")
-    most_failed = max(failures)
-    lines.append(f"{FAILED}{math.ceil(most_failed):>4} |{_bars(failures, most_failed or 1.0, 1, blocks)[0]}")
+    max_failed = max(failures)
+    lines.append(f"{FAILED}{math.ceil(max_failed):>4} |{_bars(failures, max_failed or 1.0, 1, blocks)[0]}")
     axis = ""
     for number, start in enumerate(timeline.step_starts, start=1):
         column = int(len(failures) * (start - timeline.step_starts[0]) / timeline.duration_s)
@@ -104,7 +104,7 @@ def html_report(result: DemoResult, timeline: Timeline) -> str:
                 step_chart(f"Requests/s served by {name}", points, marks, duration_s, "var(--mark)")
             )
     notes = [(step.name, note) for step in result.steps for note in (*step.notes, *step.faults)]
-    parts = [
+    sections = [
         f"<h1>{title}</h1>",
         table_section("Steps", TABLE_HEAD, table_rows(result)),
         f"<p>{' '.join(TABLE_LEGEND)}</p>",
@@ -112,4 +112,4 @@ def html_report(result: DemoResult, timeline: Timeline) -> str:
         *charts,
         table_section("Notes", ("step", "note"), notes),
     ]
-    return html_document(title, parts)
+    return html_document(title, sections)

@@ -108,7 +108,9 @@ def measured_shares(requests: Iterable[Request]) -> Shares:
         if request.kind == "egress" and request.ok:
             counts.setdefault(_label(request.target, request.source), Counter())[request.cluster] += 1
     return {
-        label: {cluster: round(100 * n / counter.total(), 1) for cluster, n in sorted(counter.items())}
+        label: {
+            cluster: round(100 * count / counter.total(), 1) for cluster, count in sorted(counter.items())
+        }
         for label, counter in sorted(counts.items())
     }
 
@@ -135,20 +137,22 @@ def wrong_sources(requests: Sequence[Request], predicted: Shares) -> list[str]:
 
     Two requests are allowed on top of the tolerance, because samples start and end mid-cycle.
     """
-    faults = []
+    mismatches = []
     for label, weights in predicted.items():
         served = [
-            r.cluster for r in requests if _is_predicted(r, predicted) and _label(r.target, r.source) == label
+            request.cluster
+            for request in requests
+            if _is_predicted(request, predicted) and _label(request.target, request.source) == label
         ]
         if not served:
-            faults.append(f"{label}: no request was counted")
+            mismatches.append(f"{label}: no request was counted")
             continue
         allowed = SHARE_TOLERANCE + 200 / len(served)
         shares = {name: 100 * served.count(name) / len(served) for name in {*served, *weights}}
         if any(abs(share - weights.get(name, 0.0)) > allowed for name, share in shares.items()):
-            told = {name: round(share, 1) for name, share in sorted(shares.items())}
-            faults.append(f"{label}: {told} instead of {weights}, over {len(served)} requests")
-    return faults
+            rounded = {name: round(share, 1) for name, share in sorted(shares.items())}
+            mismatches.append(f"{label}: {rounded} instead of {weights}, over {len(served)} requests")
+    return mismatches
 
 
 def _is_predicted(request: Request, predicted: Shares) -> bool:
@@ -165,8 +169,8 @@ def plan_shares(plan: dict[str, object]) -> Shares:
     shares: Shares = {}
     services = plan["services"]
     assert isinstance(services, dict)
-    for service, part in services.items():
-        for route in part["routes"]:
+    for service, service_plan in services.items():
+        for route in service_plan["routes"]:
             if route["source"]["kind"] == "cluster":
                 weights = {target["cluster"]: float(target["weight"]) for target in route.get("targets", ())}
                 shares[f"{service} from {route['source']['name']}"] = weights

@@ -92,27 +92,31 @@ class Stage:
         self.current: MeasuredStep | None = None
         self.lost_processes: list[str] = []
         """The processes that died with their cluster, for the step that restarts them."""
-        self._slack = slack
-        self._judged = 0
+        self._slack_factor = slack
+        self._checked_count = 0
 
     def skip_start(self) -> None:
         """Exclude the requests sent during lab startup."""
-        self._judged = len(self.seen.requests)
+        self._checked_count = len(self.seen.requests)
 
     async def begin(self, name: str) -> MeasuredStep:
         """Start a step, say what it shows, and record the current plan digest."""
         self.seen.reset_meters()
         now = time.monotonic()
         self.say(name)
-        plan = _digest(self.seen.plans[-1]) if self.seen.plans else ""
+        plan_digest = _digest(self.seen.plans[-1]) if self.seen.plans else ""
         self.current = MeasuredStep(
-            result=StepResult(name=name), start=now, fault=now, plan_before=plan, first_request=self._judged
+            result=StepResult(name=name),
+            start=now,
+            fault=now,
+            plan_before=plan_digest,
+            first_request=self._checked_count,
         )
         return self.current
 
-    def strike(self, step: MeasuredStep, *killed: str) -> None:
+    def strike(self, step: MeasuredStep, *killed_addresses: str) -> None:
         """Record the time of the fault and the addresses of the processes that it kills."""
-        step.fault, step.killed = time.monotonic(), (*step.killed, *killed)
+        step.fault, step.killed = time.monotonic(), (*step.killed, *killed_addresses)
 
     def finish(
         self,
@@ -126,12 +130,12 @@ class Stage:
         No DNS query may have failed. Each request counts in exactly one step, including those sent
         during recovery.
         """
-        requests = self.seen.requests[self._judged :]
-        self._judged += len(requests)
+        requests = self.seen.requests[self._checked_count :]
+        self._checked_count += len(requests)
         result = step.result
         count_requests(result, requests, step.killed)
         if moves is not None:
-            self._time(step, moves)
+            self._measure_times(step, moves)
         check_requests(result, requests, may_fail)
         result.measured = measured_shares(requests)
         return result
@@ -140,35 +144,50 @@ class Stage:
         """Return the result of a step that cannot go on, with the requests that it has seen so far."""
         step = self.current
         result = step.result if step else StepResult(name="")
-        requests = self.seen.requests[step.first_request if step else self._judged :]
-        self._judged = len(self.seen.requests)
+        requests = self.seen.requests[step.first_request if step else self._checked_count :]
+        self._checked_count = len(self.seen.requests)
         count_requests(result, requests, step.killed if step else ())
         result.measured, result.stuck = measured_shares(requests), True
         result.expect(False, reason)
         return result
 
-    def _time(self, step: MeasuredStep, moves: Moves) -> None:
+    def _measure_times(self, step: MeasuredStep, moves: Moves) -> None:
         """Time the first etcd report, new plan, new DNS answer and rerouted request."""
-        seen, result = self.seen, step.result
+        observations, result = self.seen, step.result
         detected = first_after(
-            seen.changes, step.fault, lambda change: change.what.startswith(moves.keys) and moves.says(change)
+            observations.changes,
+            step.fault,
+            lambda change: change.what.startswith(moves.keys) and moves.says(change),
         )
         new_plans = [
-            plan.at for plan in seen.plans if plan.at >= step.fault and _digest(plan) != step.plan_before
+            plan.at
+            for plan in observations.plans
+            if plan.at >= step.fault and _digest(plan) != step.plan_before
         ]
         # A manager's plan can reach the observer before the report that caused it.
         decided = next((at for at in new_plans if at >= (detected or 0.0)), max(new_plans, default=None))
-        own = [r for r in seen.requests if r.at >= step.fault and r.source == moves.source]
-        web = [r for r in own if r.ok and "web." in r.target]
+        from_source = [
+            record
+            for record in observations.requests
+            if record.at >= step.fault and record.source == moves.source
+        ]
+        web = [record for record in from_source if record.ok and "web." in record.target]
         # Each sample holds a time, and whether the DNS answer was new or the request was rerouted.
         answers = [
-            (r.at + r.took_ms / 1000, bool(r.answers) and not {*r.answers} & {*moves.gone})
-            for r in web
-            if r.kind == "dns"
+            (
+                record.at + record.took_ms / 1000,
+                bool(record.answers) and not {*record.answers} & {*moves.gone},
+            )
+            for record in web
+            if record.kind == "dns"
         ]
-        served = [(r.at, r.cluster not in (moves.leaves or ())) for r in web if r.kind == "egress"]
-        answered = _first(moves, step.fault, answers)
-        moved = None if moves.leaves is None else _first(moves, step.fault, served)
+        served = [
+            (record.at, record.cluster not in (moves.leaves or ()))
+            for record in web
+            if record.kind == "egress"
+        ]
+        answered = _first_new_sample(moves, step.fault, answers)
+        moved = None if moves.leaves is None else _first_new_sample(moves, step.fault, served)
         for name, at in (
             ("detect_ms", detected),
             ("decide_ms", decided),
@@ -178,19 +197,22 @@ class Stage:
             setattr(result, name, None if at is None else round((at - step.fault) * 1000, 1))
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
-        limit_ms = FOLLOW_S * self._slack + (SAMPLING_MS if moves.partly else 0.0)
+        limit_ms = FOLLOW_S * self._slack_factor + (SAMPLING_MS if moves.partly else 0.0)
         for name in ("dns_ms", "xds_ms") if moves.leaves is not None else ("dns_ms",):
             value = getattr(result, name)
             result.expect(value is not None, f"{name}: traffic never moved")
             if value is not None and result.detect_ms is not None:
-                late = value - result.detect_ms
+                late_ms = value - result.detect_ms
                 result.expect(
-                    late <= limit_ms, f"{name}: {late:.0f} ms after the report, over {limit_ms:.0f}"
+                    late_ms <= limit_ms, f"{name}: {late_ms:.0f} ms after the report, over {limit_ms:.0f}"
                 )
         if result.dns_ms is not None and result.detect_ms is not None and not moves.may_lose_quorum:
             # Gateways may fail over on their own, but DNS changes only after a report.
-            early = result.detect_ms - result.dns_ms
-            result.expect(early <= SEEN_WITHIN_MS * self._slack, f"dns_ms: {early:.0f} ms before the report")
+            early_ms = result.detect_ms - result.dns_ms
+            result.expect(
+                early_ms <= SEEN_WITHIN_MS * self._slack_factor,
+                f"dns_ms: {early_ms:.0f} ms before the report",
+            )
 
     # Querying and waiting.
 
@@ -231,7 +253,11 @@ class Stage:
         """Wait until the latest web answers for the clients in `source` have none of the addresses."""
 
         def omitted(records: Sequence[Request]) -> bool:
-            queries = [r for r in records if r.kind == "dns" and r.source == source and r.target == WEB_HOST]
+            queries = [
+                record
+                for record in records
+                if record.kind == "dns" and record.source == source and record.target == WEB_HOST
+            ]
             answers = [query.answers for query in queries if query.ok][-_RECENT_ANSWERS:]
             return len(answers) == _RECENT_ANSWERS and all(map(set(addresses).isdisjoint, answers))
 
@@ -250,34 +276,41 @@ class Stage:
         """Every manager that runs is settled, and their digests are equal."""
         statuses = await self.statuses()
         digests = {str(status["digests"]["plan"]) for status in statuses}
-        well = all(status["settled"] and status["etcd_connected"] for status in statuses)
-        return bool(statuses) and well and len(digests) == 1
+        is_healthy = all(status["settled"] and status["etcd_connected"] for status in statuses)
+        return bool(statuses) and is_healthy and len(digests) == 1
 
     async def statuses(self) -> list[Api]:
         """`status` of every manager and DNS node that runs."""
-        found = []
+        statuses = []
         for node in (*self.lab.topology.managers, *self.lab.topology.dns_nodes):
             if self.lab.processes.pid(node.name) is not None:
                 async with ApiClient([node.api], self.lab.folder.operator) as api:
-                    found.append(await api.get("status"))
-        return found
+                    statuses.append(await api.get("status"))
+        return statuses
 
     async def steady(self) -> bool:
         """Return whether everything is healthy and routed locally, with no ramp in progress."""
         status: Api = await self.ask("status")
         if not status["etcd_connected"]:
             return False
-        fresh = all(row["liveness"] == "FRESH" and not row["sides_out"] for row in status["clusters"])
-        everyone = all(row["may_vote"] and not row["unreachable"] for row in status["witnesses"])
+        all_fresh = all(row["liveness"] == "FRESH" and not row["sides_out"] for row in status["clusters"])
+        all_witnesses_healthy = all(row["may_vote"] and not row["unreachable"] for row in status["witnesses"])
         services: Api = (await self.ask("plan"))["services"]
-        local = all(
+        is_routed_locally = all(
             weights_for(services[WEB]["routes"], f"{kind}:{cluster.name}") == {cluster.name: 100}
             for cluster in self.lab.topology.clusters
             for kind in ("cluster", "clients")
         )
-        split = weights_for(services[CHECKOUT]["routes"], "cluster:ap") == {"eu": 60, "us": 40}
-        served = self._all_gateways_served(services[WEB]["clusters"])
-        return fresh and everyone and local and split and served and await self.settled()
+        has_checkout_split = weights_for(services[CHECKOUT]["routes"], "cluster:ap") == {"eu": 60, "us": 40}
+        all_served = self._all_gateways_served(services[WEB]["clusters"])
+        return (
+            all_fresh
+            and all_witnesses_healthy
+            and is_routed_locally
+            and has_checkout_split
+            and all_served
+            and await self.settled()
+        )
 
     def _all_gateways_served(self, clusters: Api) -> bool:
         return all(
@@ -298,8 +331,8 @@ class Stage:
         await self.until(f"{MIN_GATEWAY_REQUESTS} successful gateway requests", enough)
         requests = self.seen.between(start, time.monotonic())
         counted, worst = share_error(requests, predicted)
-        for fault in wrong_sources(requests, predicted):
-            step.result.expect(False, fault)
+        for mismatch in wrong_sources(requests, predicted):
+            step.result.expect(False, mismatch)
         step.result.predicted = predicted
         step.result.notes.append(f"shares within {worst} points over {counted} gateway requests")
         step.result.expect(worst <= SHARE_TOLERANCE, f"measured shares are {worst} points off the plan")
@@ -309,21 +342,23 @@ class Stage:
         plan: Api = await self.ask("plan")
         routes = plan["services"][CHECKOUT]["routes"]
         topology = self.lab.topology
-        owner = {g.address: c.name for c in topology.clusters for g in c.gateways}
-        worst, asked, failed = 0.0, 0, 0
+        cluster_by_address = {
+            gateway.address: cluster.name for cluster in topology.clusters for gateway in cluster.gateways
+        }
+        worst, query_count, failed = 0.0, 0, 0
         for node in topology.dns_nodes:
             for cluster in topology.clusters:
-                answers = await self._answer_run(node.dns, cluster)
-                counts = Counter(owner[addresses[0]] for addresses in answers if addresses)
-                asked, failed = asked + len(answers), failed + len(answers) - counts.total()
+                answers = await self._consecutive_answers(node.dns, cluster)
+                counts = Counter(cluster_by_address[addresses[0]] for addresses in answers if addresses)
+                query_count, failed = query_count + len(answers), failed + len(answers) - counts.total()
                 weights = weights_for(routes, f"clients:{cluster.name}")
                 for name in {*counts, *weights}:
                     worst = max(worst, abs(100 * counts[name] / len(answers) - weights.get(name, 0)))
-        step.result.notes.append(f"DNS shares within {worst:.1f} points over {asked} queries")
-        step.result.expect(not failed, f"{failed} of the {asked} queries for DNS shares failed")
+        step.result.notes.append(f"DNS shares within {worst:.1f} points over {query_count} queries")
+        step.result.expect(not failed, f"{failed} of the {query_count} queries for DNS shares failed")
         step.result.expect(worst <= SHARE_TOLERANCE, f"DNS shares are {worst:.1f} points off the plan")
 
-    async def _answer_run(self, server: str, cluster: ClusterSite) -> list[list[str]]:
+    async def _consecutive_answers(self, server: str, cluster: ClusterSite) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
         resolver, start = StubResolver(cluster.client_address, [server]), time.monotonic()
         answers = [(await resolver.query(CHECKOUT_HOST)).addresses for _ in range(DNS_CYCLE_QUERIES)]
@@ -355,7 +390,7 @@ def _digest(event: Seen) -> str:
     return str(event.value["digests"]["plan"])
 
 
-def _first(moves: Moves, fault: float, samples: Sequence[tuple[float, bool]]) -> float | None:
+def _first_new_sample(moves: Moves, fault: float, samples: Sequence[tuple[float, bool]]) -> float | None:
     """Return the time of the first new sample; with `entirely`, the first after the last old one."""
-    since = max((at for at, new in samples if not new), default=fault) if moves.entirely else fault
-    return min((at for at, new in samples if new and at >= since), default=None)
+    since = max((at for at, is_new in samples if not is_new), default=fault) if moves.entirely else fault
+    return min((at for at, is_new in samples if is_new and at >= since), default=None)

@@ -23,12 +23,12 @@ from gtm.lab.topology import RAMP_STEP, ClusterSite
 from gtm.model.ledger import ClusterLedger
 
 Act = Callable[[Stage], Awaitable[StepResult]]
-_CACHED_S = 4.0
+_DNS_CACHE_S = 4.0
 """How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 _RECENT_REQUESTS = 100
 
 
-async def _nothing(_stage: Stage) -> None:
+async def _no_undo(_stage: Stage) -> None:
     return None
 
 
@@ -38,7 +38,7 @@ class DemoStep:
 
     name: str
     act: Act
-    undo: Callable[[Stage], Awaitable[None]] = _nothing
+    undo: Callable[[Stage], Awaitable[None]] = _no_undo
     etcd_well: bool = True
     repeatable: bool = True
     """False if the step has no undo action, or if flap damping would change a second run."""
@@ -61,7 +61,7 @@ async def steady_state(stage: Stage) -> StepResult:
     return stage.finish(step)
 
 
-_EU_REPORT = ("clusters/eu/services/shop/web",)
+_EU_REPORT_KEYS = ("clusters/eu/services/shop/web",)
 
 
 async def zone_killed(stage: Stage) -> StepResult:
@@ -69,9 +69,9 @@ async def zone_killed(stage: Stage) -> StepResult:
     step = await stage.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
     stage.strike(step)
     await stage.lab.processes.kill(_eu(stage).backends[0].name)
-    await stage.until("eu spills", lambda: _eu_share(stage, lambda share: 0 < share < 100))
+    await stage.until("eu spills", lambda: _eu_share_matches(stage, lambda share: 0 < share < 100))
     await stage.hold(4)
-    return stage.finish(step, Moves(keys=_EU_REPORT, gone=_gateways(stage, "eu"), partly=True))
+    return stage.finish(step, Moves(keys=_EU_REPORT_KEYS, gone=_gateway_addresses(stage, "eu"), partly=True))
 
 
 async def zone_restored(stage: Stage) -> None:
@@ -87,17 +87,19 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     )
     stage.strike(step)
     await stage.lab.processes.kill(*stage.lab.names(site="eu", role="backend"))
-    await stage.until("eu is out", lambda: _eu_share(stage, lambda share: share == 0))
-    await stage.until_dns_omits("eu", _gateways(stage, "eu"))
-    await stage.hold(_CACHED_S)
-    return stage.finish(step, Moves(keys=_EU_REPORT, gone=_gateways(stage, "eu"), entirely=True))
+    await stage.until("eu is out", lambda: _eu_share_matches(stage, lambda share: share == 0))
+    await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
+    await stage.hold(_DNS_CACHE_S)
+    return stage.finish(
+        step, Moves(keys=_EU_REPORT_KEYS, gone=_gateway_addresses(stage, "eu"), entirely=True)
+    )
 
 
 async def one_zone_back(stage: Stage) -> None:
     """Undo `all_backends_killed`: back to one dead zone."""
     await stage.lab.start_backend(_eu(stage), _eu(stage).backends[1])
     await stage.until(
-        "eu is partly back in rotation", lambda: _eu_share(stage, lambda share: 60 <= share < 100)
+        "eu is partly back in rotation", lambda: _eu_share_matches(stage, lambda share: 60 <= share < 100)
     )
 
 
@@ -142,12 +144,15 @@ async def _gateway_gone(stage: Stage, name: str, *, frozen: bool) -> StepResult:
     else:
         await stage.lab.processes.kill(gateway.name)
 
-    async def out() -> bool:
+    async def has_left_plan() -> bool:
         plan: dict[str, Any] = await stage.ask("plan")
-        part = plan["services"]["shop/web"]["clusters"]["eu"]
-        return gateway.name not in (*part.get("public_gateways", ()), *part.get("ingress_gateways", ()))
+        cluster_plan = plan["services"]["shop/web"]["clusters"]["eu"]
+        return gateway.name not in (
+            *cluster_plan.get("public_gateways", ()),
+            *cluster_plan.get("ingress_gateways", ()),
+        )
 
-    await stage.until("eu-gw-1 leaves the plan", out)
+    await stage.until("eu-gw-1 leaves the plan", has_left_plan)
     await stage.hold(3)
     await gateway_restored(stage)
     keys = ("clusters/eu/services/shop/web", "ledger/eu")
@@ -169,7 +174,7 @@ async def agent_stopped(stage: Stage) -> StepResult:
     before = await stage.weights("shop/web", "cluster:eu")
     stage.strike(step)
     await stage.lab.processes.kill("agent-eu")
-    await stage.until("eu is STALE", lambda: _liveness(stage, "eu", "STALE"))
+    await stage.until("eu is STALE", lambda: _has_liveness(stage, "eu", "STALE"))
     step.result.detect_ms = round((time.monotonic() - step.fault) * 1000, 1)
     await stage.hold(4)
     after = await stage.weights("shop/web", "cluster:eu")
@@ -194,16 +199,16 @@ async def etcd_leader_killed(stage: Stage) -> StepResult:
     """etcd elects a new leader, and routing does not change."""
     step = await stage.begin("etcd's leader is killed, and routing does not change.")
     leader = await stage.lab.etcd_leader()
-    plan = (await stage.ask("status"))["digests"]["plan"]
+    plan_digest = (await stage.ask("status"))["digests"]["plan"]
     stage.strike(step)
     await stage.lab.processes.kill(leader)
     await stage.hold(6)
     await stage.lab.start_etcd(leader)
     await stage.until("steady state", stage.steady)
-    plans = {seen.value["digests"]["plan"] for seen in stage.seen.plans if seen.at >= step.fault}
+    plan_digests = {event.value["digests"]["plan"] for event in stage.seen.plans if event.at >= step.fault}
     result = stage.finish(step)
     result.notes.append(f"{leader} was the leader")
-    result.expect(plans <= {plan}, f"the plan changed: {plans}")
+    result.expect(plan_digests <= {plan_digest}, f"the plan changed: {plan_digests}")
     return result
 
 
@@ -217,21 +222,25 @@ async def etcd_stopped(stage: Stage) -> StepResult:
     await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd))
     await stage.until("managers notice", lambda: _etcd_connected(stage, connected=False))
     await stage.lab.replace_backends(eu, replaced=True)
-    new = {address for backend in eu.replacements for address in backend.addresses}
-    await stage.until("eu serves from the new addresses", lambda: _served_by(stage, new))
+    new_addresses = {address for backend in eu.replacements for address in backend.addresses}
+    await stage.until("eu serves from the new addresses", lambda: _served_by(stage, new_addresses))
     await stage.lab.processes.kill(*(backend.name for backend in eu.backends))
     for gateway in eu.gateways:
         await stage.lab.processes.stop(gateway.name)
         since = time.monotonic()
         await stage.lab.start_gateway(eu, gateway)
-        answered = partial(_answered_by, stage, gateway.address, since)
-        await stage.until(f"{gateway.name} serves again", answered)
+        has_responded = partial(_answered_by, stage, gateway.address, since)
+        await stage.until(f"{gateway.name} serves again", has_responded)
     await stage.hold(2)
     result = stage.finish(step)
     served = {
-        r.endpoint for r in stage.seen.between(time.monotonic() - 2, time.monotonic()) if _local(r, "eu")
+        request.endpoint
+        for request in stage.seen.between(time.monotonic() - 2, time.monotonic())
+        if _is_successful_web_call(request, "eu")
     }
-    result.expect(bool(served) and served <= new, f"eu was served by {sorted(served)}, not the new addresses")
+    result.expect(
+        bool(served) and served <= new_addresses, f"eu was served by {sorted(served)}, not the new addresses"
+    )
     return result
 
 
@@ -244,10 +253,10 @@ async def etcd_back(stage: Stage) -> StepResult:
     stage.strike(step)
     for member in stage.lab.topology.etcd:
         await stage.lab.start_etcd(member.name)
-    took = await stage.until("steady state", stage.steady)
+    steady_s = await stage.until("steady state", stage.steady)
     await stage.hold(3)
     result = stage.finish(step)
-    result.notes.append(f"steady after {took:.1f} s")
+    result.notes.append(f"steady after {steady_s:.1f} s")
     result.expect(before == await stage.ask("documents"), "the resources differ from those before the outage")
     result.expect(not (await stage.ask("status"))["held"], "a bulk deletion is pending")
     return result
@@ -269,9 +278,11 @@ async def managers_killed(stage: Stage) -> StepResult:
     await stage.until("steady state", stage.steady)
     result = stage.finish(step)
     statuses = await stage.statuses()
-    plans = {status["digests"]["plan"] for status in statuses}
-    result.notes.append(f"plan digest on {len(statuses)} managers and DNS nodes: {', '.join(sorted(plans))}")
-    result.expect(len(plans) == 1 and len(statuses) == 4, f"digests differ: {plans}")
+    plan_digests = {status["digests"]["plan"] for status in statuses}
+    result.notes.append(
+        f"plan digest on {len(statuses)} managers and DNS nodes: {', '.join(sorted(plan_digests))}"
+    )
+    result.expect(len(plan_digests) == 1 and len(statuses) == 4, f"digests differ: {plan_digests}")
     return result
 
 
@@ -279,12 +290,12 @@ async def cluster_killed(stage: Stage) -> StepResult:
     """Kill every process in eu. A witness quorum removes it from DNS and the gateways."""
     step = await stage.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
     stage.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
-    stage.strike(step, *_gateways(stage, "eu"))
+    stage.strike(step, *_gateway_addresses(stage, "eu"))
     stage.lost_processes = await stage.lab.kill_site("eu")
-    await stage.until("eu is LOST", lambda: _liveness(stage, "eu", "LOST"))
-    out_at = time.monotonic()
-    await stage.until_dns_omits("eu", _gateways(stage, "eu"))
-    await stage.hold(max(0.0, out_at + _CACHED_S - time.monotonic()))
+    await stage.until("eu is LOST", lambda: _has_liveness(stage, "eu", "LOST"))
+    removed_at = time.monotonic()
+    await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
+    await stage.hold(max(0.0, removed_at + _DNS_CACHE_S - time.monotonic()))
     await stage.until_recorded(
         "requests after the failover", lambda records: len(records) >= 2 * _RECENT_REQUESTS
     )
@@ -292,16 +303,16 @@ async def cluster_killed(stage: Stage) -> StepResult:
         step,
         Moves(
             keys=("ledger/eu",),
-            gone=_gateways(stage, "eu"),
+            gone=_gateway_addresses(stage, "eu"),
             leaves=None,
-            says=_withdraws_public_side,
+            says=_withdraws_public_listener,
             may_lose_quorum=True,
         ),
-        may_fail=lambda request: request.at < out_at + _CACHED_S,
+        may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
     )
-    result.notes.append(f"removed by witness quorum after {out_at - step.fault:.1f} s")
+    result.notes.append(f"removed by witness quorum after {removed_at - step.fault:.1f} s")
     result.notes.append(
-        f"requests may fail until {_CACHED_S:.0f} s after that, when cached DNS answers have expired"
+        f"requests may fail until {_DNS_CACHE_S:.0f} s after that, when cached DNS answers have expired"
     )
     return result
 
@@ -312,7 +323,7 @@ async def cluster_back(stage: Stage) -> StepResult:
     if not stage.lost_processes:
         raise StepFailed("eu is running; run cluster-killed before this step")
     eu, processes = _eu(stage), stage.lab.processes
-    stage.strike(step, *_gateways(stage, "eu"))
+    stage.strike(step, *_gateway_addresses(stage, "eu"))
     lost, stage.lost_processes = stage.lost_processes, []
     backends = [name for name in lost if processes.specs[name].role == "backend"]
     for name in backends:
@@ -329,7 +340,10 @@ async def cluster_back(stage: Stage) -> StepResult:
     await stage.until("steady state", stage.steady)
     steady_s = time.monotonic() - step.fault
     await stage.until_recorded(
-        "eu serves its callers", lambda records: any(r.cluster == "eu" and _local(r, "eu") for r in records)
+        "eu serves its callers",
+        lambda records: any(
+            request.cluster == "eu" and _is_successful_web_call(request, "eu") for request in records
+        ),
     )
     # Clients that were sent to eu before it was out may still be waiting when this step begins.
     result = stage.finish(step, may_fail=lambda request: request.at < step.start)
@@ -352,18 +366,22 @@ async def drained(stage: Stage) -> StepResult:
     drained_at = time.monotonic()
     await stage.expect_dns_shares(step)
     await stage.expect_shares(step, drained_at)
-    pinned = [r for r in stage.seen.between(drained_at, time.monotonic()) if r.kind == "pinned"]
-    elsewhere = [r for r in pinned if r.cluster not in ("us", "")]
+    pinned = [
+        request for request in stage.seen.between(drained_at, time.monotonic()) if request.kind == "pinned"
+    ]
+    forwarded = [request for request in pinned if request.cluster not in ("us", "")]
     await undrained(stage)
-    moves = Moves(keys=("overrides/",), gone=_gateways(stage, "us"), source="us", leaves=("us",), partly=True)
+    moves = Moves(
+        keys=("overrides/",), gone=_gateway_addresses(stage, "us"), source="us", leaves=("us",), partly=True
+    )
     result = stage.finish(step, moves)
     result.notes.append("us's share fell " + " -> ".join(f"{share} %" for share in shares))
     result.notes.append(
-        f"client with a stale DNS answer: {len(elsewhere)} of {len(pinned)} requests forwarded"
+        f"client with a stale DNS answer: {len(forwarded)} of {len(pinned)} requests forwarded"
     )
     result.expect(shares == sorted(shares, reverse=True), "us's share rose during the drain")
     result.expect(any(0 < share < 100 for share in shares), "us's share fell in one step")
-    result.expect(bool(pinned) and len(elsewhere) == len(pinned), "the pinned client wasn't forwarded")
+    result.expect(bool(pinned) and len(forwarded) == len(pinned), "the pinned client wasn't forwarded")
     return result
 
 
@@ -412,58 +430,62 @@ def _none_served_by_us(records: Sequence[Request]) -> bool:
     return len(recent) == _RECENT_REQUESTS and "us" not in recent
 
 
-def _gateways(stage: Stage, cluster: str) -> set[str]:
+def _gateway_addresses(stage: Stage, cluster: str) -> set[str]:
     return {gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways}
 
 
-def _withdraws_public_side(change: Seen) -> bool:
+def _withdraws_public_listener(change: Seen) -> bool:
     ledger = msgspec.json.decode(change.value, type=ClusterLedger) if change.value else ClusterLedger()
     return ledger.lost is not None or "public" in ledger.sides
 
 
-async def _eu_share(stage: Stage, fits: Callable[[int], bool]) -> bool:
-    return fits((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
+async def _eu_share_matches(stage: Stage, accepts: Callable[[int], bool]) -> bool:
+    return accepts((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
 
 
 async def _watch_share(
-    stage: Stage, service: str, source: str, cluster: str, done: Callable[[int], bool]
+    stage: Stage, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
 ) -> list[int]:
-    """Poll until `done` accepts the share, and return the sequence of distinct shares."""
+    """Poll until `is_final` accepts the share, and return the sequence of distinct shares."""
     shares: list[int] = []
 
-    async def look() -> bool:
+    async def poll() -> bool:
         share = (await stage.weights(service, source)).get(cluster, 0)
         if not shares or shares[-1] != share:
             shares.append(share)
-        return done(share) and len(shares) > 1
+        return is_final(share) and len(shares) > 1
 
-    await stage.until(f"{cluster}'s share reaches its target", look)
+    await stage.until(f"{cluster}'s share reaches its target", poll)
     return shares
 
 
-async def _liveness(stage: Stage, cluster: str, wanted: str) -> bool:
+async def _has_liveness(stage: Stage, cluster: str, liveness: str) -> bool:
     rows = await stage.ask("clusters")
-    return any(row["name"] == cluster and row["liveness"] == wanted for row in rows)
+    return any(row["name"] == cluster and row["liveness"] == liveness for row in rows)
 
 
 async def _etcd_connected(stage: Stage, *, connected: bool) -> bool:
     return all(status["etcd_connected"] is connected for status in await stage.statuses())
 
 
-def _local(request: Request, source: str) -> bool:
+def _is_successful_web_call(request: Request, source: str) -> bool:
     return request.kind == "egress" and request.source == source and "web" in request.target and request.ok
 
 
 async def _served_by(stage: Stage, addresses: set[str]) -> bool:
     now = time.monotonic()
-    served = {request.endpoint for request in stage.seen.between(now - 0.5, now) if _local(request, "eu")}
+    served = {
+        request.endpoint
+        for request in stage.seen.between(now - 0.5, now)
+        if _is_successful_web_call(request, "eu")
+    }
     return bool(served) and served <= addresses
 
 
-async def _answered_by(stage: Stage, gateway: str, since: float) -> bool:
+async def _answered_by(stage: Stage, gateway_address: str, since: float) -> bool:
     """Whether the gateway itself has answered a caller since then."""
     return any(
-        request.ok and request.hops and f"//{gateway}:" in request.hops[-1]
+        request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
         for request in stage.seen.between(since, time.monotonic())
         if request.kind == "egress"
     )

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 _LIBRARY = "faketime/libfaketime.so.1"
-_SHARED = Path("/dev") / "shm"
+_SHARED_MEMORY_DIR = Path("/dev") / "shm"
 
 
 def missing_for_clocks() -> str:
@@ -21,14 +21,14 @@ def clock_environment(ahead_s: float) -> Mapping[str, str]:
     return {"LD_PRELOAD": str(_library()), "FAKETIME": f"+{ahead_s:g}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
-def sweep_clocks(shared: Path = _SHARED) -> None:
+def sweep_clocks(shared: Path = _SHARED_MEMORY_DIR) -> None:
     """Remove the shared memory that libfaketime leaves behind when a process is killed."""
-    for kept in (*shared.glob("faketime_shm_*"), *shared.glob("sem.faketime_sem_*")):
-        if not Path("/proc", kept.name.rpartition("_")[2]).exists():
-            kept.unlink(missing_ok=True)
+    for leftover in (*shared.glob("faketime_shm_*"), *shared.glob("sem.faketime_sem_*")):
+        if not Path("/proc", leftover.name.rpartition("_")[2]).exists():
+            leftover.unlink(missing_ok=True)
 
 
 def _library() -> Path | None:
     return next(
-        (found for base in ("/usr/lib", "/usr/lib64") for found in Path(base).glob(f"*/{_LIBRARY}")), None
+        (path for base in ("/usr/lib", "/usr/lib64") for path in Path(base).glob(f"*/{_LIBRARY}")), None
     )

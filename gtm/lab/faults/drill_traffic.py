@@ -26,15 +26,17 @@ class LabTraffic:
 
     def __init__(self, config: Path, services: Mapping[str, str], owners: Mapping[str, str]) -> None:
         self.samples: list[Sample] = []
-        self._services, self._owners = services, owners
-        self._extra: list[ExtraLoad] = []
-        found = msgspec.json.decode(config.read_bytes(), type=LoadConfig)
+        self._service_by_host, self._cluster_by_address = services, owners
+        self._extra_loads: list[ExtraLoad] = []
+        lab_load = msgspec.json.decode(config.read_bytes(), type=LoadConfig)
         # Omit the pinned client: it always fails with its gateway, which says nothing about the drill.
         self._config = replace(
-            found,
-            callers=tuple(replace(each, per_second=each.per_second / 2) for each in found.callers),
+            lab_load,
+            callers=tuple(replace(caller, per_second=caller.per_second / 2) for caller in lab_load.callers),
             clients=tuple(
-                replace(each, per_second=each.per_second / 2) for each in found.clients if not each.pinned
+                replace(client, per_second=client.per_second / 2)
+                for client in lab_load.clients
+                if not client.pinned
             ),
             dns_per_second=DNS_PER_SECOND,
         )
@@ -42,32 +44,32 @@ class LabTraffic:
     async def run(self) -> None:
         """Send until cancelled, then wait for the requests in flight."""
         try:
-            await Load(self._config, _Lines(self)).run()
+            await Load(self._config, _RecordWriter(self)).run()
         finally:
             self.stop_extra_load()
-            await asyncio.gather(*(load.wait() for load in self._extra))
+            await asyncio.gather(*(load.wait() for load in self._extra_loads))
 
     def start_extra_load(self, fault: LoadFault) -> None:
         """Send the requests of a load fault as well."""
-        self._extra.append(ExtraLoad(fault, self._config, _Lines(self)))
+        self._extra_loads.append(ExtraLoad(fault, self._config, _RecordWriter(self)))
 
     def stop_extra_load(self) -> None:
         """End all load faults. Their requests in flight still become samples."""
-        for load in self._extra:
+        for load in self._extra_loads:
             load.stop()
 
     def take(self, request: Request) -> None:
         """Record one line from the load generator."""
-        service = self._services.get(request.target, request.target)
-        side = "cluster" if request.kind == "egress" else "clients"
+        service = self._service_by_host.get(request.target, request.target)
+        source_kind = "cluster" if request.kind == "egress" else "clients"
         served: tuple[str, ...] = (request.cluster,) if request.cluster else ()
         if request.kind == "dns":
-            served = tuple(sorted({self._owners.get(address, "") for address in request.answers}))
+            served = tuple(sorted({self._cluster_by_address.get(address, "") for address in request.answers}))
         self.samples.append(
             Sample(
                 at=request.at,
                 kind=KINDS.get(request.kind, "call"),
-                label=f"{service} from {side}:{request.source}",
+                label=f"{service} from {source_kind}:{request.source}",
                 ok=request.ok,
                 answered=bool(request.status) or request.ok,
                 took_ms=request.took_ms,
@@ -76,7 +78,7 @@ class LabTraffic:
         )
 
 
-class _Lines(io.StringIO):
+class _RecordWriter(io.StringIO):
     """Receives the load generator's output."""
 
     def __init__(self, traffic: LabTraffic) -> None:

@@ -47,9 +47,9 @@ from gtm.model.errors import GtmError, GuardRefused
 from gtm.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
-_ANSWER_S = 30.0
-_UP_S = 20.0
-"""How long to wait for a restarted process. Must be less than `_ANSWER_S`."""
+_RESPONSE_TIMEOUT_S = 30.0
+_READY_TIMEOUT_S = 20.0
+"""How long to wait for a restarted process. Must be less than `_RESPONSE_TIMEOUT_S`."""
 Undo = Callable[[], Awaitable[None]]
 
 
@@ -90,8 +90,8 @@ class FaultServer:
         self._host = host
         self._backends = BackendControl(host.folder, host.processes, host.topology)
         self._server: asyncio.Server | None = None
-        self._serving: set[asyncio.Task[None]] = set()
-        self._ending = False
+        self._connection_tasks: set[asyncio.Task[None]] = set()
+        self._is_closing = False
 
     async def start(self, path: Path) -> None:
         """Listen at `path`, whose folder is private."""
@@ -99,48 +99,56 @@ class FaultServer:
 
     async def close(self) -> None:
         """Close all connections without undoing their faults, because the lab is stopping."""
-        self._ending = True
+        self._is_closing = True
         if self._server is not None:
             self._server.close()
-        await cancel_and_wait(*self._serving)
+        await cancel_and_wait(*self._connection_tasks)
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._serving.add(task)
-        undo: list[Undo] = []
+        self._connection_tasks.add(task)
+        undo_steps: list[Undo] = []
         try:
             while line := await reader.readline():
-                told = await self._answer(line, undo)
-                writer.write(msgspec.json.encode(told) + b"\n")
+                response = await self._handle_request(line, undo_steps)
+                writer.write(msgspec.json.encode(response) + b"\n")
                 await writer.drain()
         except (asyncio.CancelledError, ConnectionError):
             pass
         finally:
-            self._serving.discard(task)
-            faults = [] if self._ending else await _undo(undo)
-            if faults:
-                writer.write(msgspec.json.encode(LabFaultResponse(left="; ".join(faults))) + b"\n")
+            self._connection_tasks.discard(task)
+            errors = [] if self._is_closing else await _undo(undo_steps)
+            if errors:
+                writer.write(msgspec.json.encode(LabFaultResponse(left="; ".join(errors))) + b"\n")
             writer.close()
 
-    async def _answer(self, line: bytes, undo: list[Undo]) -> LabFaultResponse:
+    async def _handle_request(self, line: bytes, undo_steps: list[Undo]) -> LabFaultResponse:
         try:
-            asked = msgspec.json.decode(line, type=LabFaultRequest)
-            if asked.fault is None:
-                return LabFaultResponse(counts=await self._counts())
-            spec = {"title": "t", "method": [{"name": "f", "provider": asked.fault}]}
+            request = msgspec.json.decode(line, type=LabFaultRequest)
+            if request.fault is None:
+                return LabFaultResponse(counts=await self._gateway_counts())
+            spec = {"title": "t", "method": [{"name": "f", "provider": request.fault}]}
             fault = DrillPlanSpec.model_validate(spec).method[0].provider
             if isinstance(fault, ProcessFault):
-                return LabFaultResponse(done=await self._processes(fault, undo, only_check=asked.only_check))
+                return LabFaultResponse(
+                    done=await self._kill_or_freeze(fault, undo_steps, only_check=request.only_check)
+                )
             if isinstance(fault, CutFault):
-                return LabFaultResponse(done=await self._cut(fault, undo, only_check=asked.only_check))
+                return LabFaultResponse(
+                    done=await self._cut_links(fault, undo_steps, only_check=request.only_check)
+                )
             if isinstance(fault, ClockFault):
-                return LabFaultResponse(done=await self._clocks(fault, undo, only_check=asked.only_check))
+                return LabFaultResponse(
+                    done=await self._skew_clocks(fault, undo_steps, only_check=request.only_check)
+                )
             if isinstance(fault, TrustFault):
-                return LabFaultResponse(done=await self._trust(fault, undo, only_check=asked.only_check))
+                return LabFaultResponse(
+                    done=await self._replace_trust_bundle(fault, undo_steps, only_check=request.only_check)
+                )
             if isinstance(fault, BackendFault):
                 return LabFaultResponse(
-                    done=await self._degrade_backends(fault, undo, only_check=asked.only_check)
+                    done=await self._degrade_backends(fault, undo_steps, only_check=request.only_check)
                 )
             if isinstance(fault, LoadFault):
                 return LabFaultResponse(done=self._describe_load(fault))
@@ -148,42 +156,44 @@ class FaultServer:
         except (GtmError, ValueError, OSError, aiohttp.ClientError, TimeoutError) as error:
             return LabFaultResponse(error=str(error) or type(error).__name__)
 
-    async def _processes(self, fault: ProcessFault, undo: list[Undo], *, only_check: bool) -> str:
+    async def _kill_or_freeze(self, fault: ProcessFault, undo_steps: list[Undo], *, only_check: bool) -> str:
         if fault.service:
             raise LabError("a lab's backends serve all services: leave `service` out")
-        names = self._named(fault)
+        names = self._selected_processes(fault)
         if fault.count == "leader":
             names = [name for name in names if name == await self._host.etcd_leader()]
         if only_check:
             return ""
-        table = self._host.processes
+        processes = self._host.processes
 
         async def restart() -> None:
             for name in names:
-                if table.pid(name) is None:
-                    await table.restart(name)
+                if processes.pid(name) is None:
+                    await processes.restart(name)
 
         async def thaw() -> None:
             for name in names:
-                table.signal(name, signal.SIGCONT, whole=True)
+                processes.signal(name, signal.SIGCONT, whole=True)
 
         if fault.fault == "kill":
-            undo.append(restart)
-            await table.kill(*names, whole=True)
+            undo_steps.append(restart)
+            await processes.kill(*names, whole=True)
             return f"killed {', '.join(names)}"
-        undo.append(thaw)
+        undo_steps.append(thaw)
         for name in names:
-            table.signal(name, signal.SIGSTOP, whole=True)
+            processes.signal(name, signal.SIGSTOP, whole=True)
         return f"froze {', '.join(names)}"
 
-    async def _degrade_backends(self, fault: BackendFault, undo: list[Undo], *, only_check: bool) -> str:
+    async def _degrade_backends(
+        self, fault: BackendFault, undo_steps: list[Undo], *, only_check: bool
+    ) -> str:
         names = self._host.names(site=fault.cluster or "", role="backend")
         if not names:
             raise LabError(f"no backend runs{f' in {fault.cluster}' if fault.cluster else ''}")
         if only_check:
             return ""
         for name in names:
-            undo.append(partial(self._backends.remove, name, fault))
+            undo_steps.append(partial(self._backends.remove, name, fault))
             await self._backends.add(name, fault)
         effects = [
             (fault.service_time, f"{fault.service_time:g} s per request"),
@@ -206,65 +216,67 @@ class FaultServer:
             f"{f' for {fault.duration:g} s' if fault.duration else ''}"
         )
 
-    def _named(self, fault: ProcessFault | ClockFault) -> list[str]:
+    def _selected_processes(self, fault: ProcessFault | ClockFault) -> list[str]:
         """Return the processes that the fault selects. Raise LabError if there are none."""
         names = self._host.names(site=fault.cluster or "", role=fault.process)
         if not names:
             raise LabError(f"no {fault.process} runs{f' in {fault.cluster}' if fault.cluster else ''}")
         return names[:1] if fault.count == "one" else names
 
-    async def _clocks(self, fault: ClockFault, undo: list[Undo], *, only_check: bool) -> str:
+    async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, only_check: bool) -> str:
         if missing := missing_for_clocks():
             raise LabError(missing)
-        names, table = self._named(fault), self._host.processes
+        names, processes = self._selected_processes(fault), self._host.processes
         if only_check:
             return ""
-        right = [table.specs[name] for name in names]
-        wrong = [replace(spec, environment=clock_environment(fault.ahead)) for spec in right]
+        original_specs = [processes.specs[name] for name in names]
+        skewed_specs = [replace(spec, environment=clock_environment(fault.ahead)) for spec in original_specs]
 
         async def start(specs: Sequence[ProcessSpec]) -> None:
-            await table.kill(*names, whole=True)
+            await processes.kill(*names, whole=True)
             sweep_clocks()
             for spec in specs:
-                await table.start(spec)
+                await processes.start(spec)
 
-        undo.append(partial(start, right))
-        await start(wrong)
-        await asyncio.gather(*map(self._is_up, names))
+        undo_steps.append(partial(start, original_specs))
+        await start(skewed_specs)
+        await asyncio.gather(*map(self._wait_until_ready, names))
         return f"the clock of {', '.join(names)} is {fault.ahead:.0f} s ahead"
 
-    async def _is_up(self, name: str) -> None:
-        """Wait up to `_UP_S` for an agent, manager or DNS node to become ready."""
+    async def _wait_until_ready(self, name: str) -> None:
+        """Wait up to `_READY_TIMEOUT_S` for an agent, manager or DNS node to become ready."""
         topology = self._host.topology
-        places = {node.name: node.health for node in (*topology.managers, *topology.dns_nodes)}
-        places |= {f"agent-{site.name}": site.agent_api for site in topology.clusters}
-        until = time.monotonic() + _UP_S
+        health_addresses = {node.name: node.health for node in (*topology.managers, *topology.dns_nodes)}
+        health_addresses |= {f"agent-{site.name}": site.agent_api for site in topology.clusters}
+        deadline = time.monotonic() + _READY_TIMEOUT_S
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=1)) as session:
-            while time.monotonic() < until:
+            while time.monotonic() < deadline:
                 with suppress(aiohttp.ClientError, TimeoutError):
-                    async with session.get(f"http://{places[name]}/readyz") as response:
+                    async with session.get(f"http://{health_addresses[name]}/readyz") as response:
                         if response.status == 200:
                             return
                 await asyncio.sleep(0.1)
 
-    async def _trust(self, fault: TrustFault, undo: list[Undo], *, only_check: bool) -> str:
+    async def _replace_trust_bundle(
+        self, fault: TrustFault, undo_steps: list[Undo], *, only_check: bool
+    ) -> str:
         sites = {site.name: site for site in self._host.topology.clusters}
         if fault.cluster not in sites:
             raise LabError(f"no site of this lab is called {fault.cluster}")
         if only_check:
             return ""
-        lab, domain = self._host.folder, sites[fault.cluster].trust_domain
-        folder = lab.identity(f"agent-{fault.cluster}") / "cluster"
-        identity = IdentityFiles(folder).load()
+        paths, domain = self._host.folder, sites[fault.cluster].trust_domain
+        identity_dir = paths.identity(f"agent-{fault.cluster}") / "cluster"
+        identity = IdentityFiles(identity_dir).load()
 
-        async def put(anchors: bytes) -> None:
-            await asyncio.to_thread(put_anchors, folder, identity, anchors)
+        async def write_bundle(bundle_pem: bytes) -> None:
+            await asyncio.to_thread(put_anchors, identity_dir, identity, bundle_pem)
 
-        undo.append(partial(put, identity.bundle_pem))
-        await put(wrong_anchors(lab.authority(domain), fault.anchors))
+        undo_steps.append(partial(write_bundle, identity.bundle_pem))
+        await write_bundle(wrong_anchors(paths.authority(domain), fault.anchors))
         return f"the agent of {fault.cluster} finds {fault.anchors} trust anchors"
 
-    async def _cut(self, fault: CutFault, undo: list[Undo], *, only_check: bool) -> str:
+    async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, only_check: bool) -> str:
         if self._host.links.missing:
             raise LabError(self._host.links.missing)
         sites = [site.name for site in self._host.topology.clusters]
@@ -274,30 +286,31 @@ class FaultServer:
             raise LabError(f"no site of this lab is called {', '.join(sorted(unknown))}")
         if only_check:
             return ""
-        undo.append(await self._host.links.cut(fault.cluster, peers))
+        undo_steps.append(await self._host.links.cut(fault.cluster, peers))
         return f"cut {fault.cluster} off from {', '.join(peers)}"
 
-    async def _counts(self) -> dict[str, GatewayCounts]:
+    async def _gateway_counts(self) -> dict[str, GatewayCounts]:
         """Return the counters of each gateway that responds."""
-        known = (gateway for site in self._host.topology.clusters for gateway in site.gateways)
-        gateways = [gateway for gateway in known if self._host.processes.pid(gateway.name) is not None]
-        counted = await asyncio.gather(
-            *(count_requests(f"{each.address}:{each.admin}") for each in gateways), return_exceptions=True
+        all_gateways = (gateway for site in self._host.topology.clusters for gateway in site.gateways)
+        gateways = [gateway for gateway in all_gateways if self._host.processes.pid(gateway.name) is not None]
+        results = await asyncio.gather(
+            *(count_requests(f"{gateway.address}:{gateway.admin}") for gateway in gateways),
+            return_exceptions=True,
         )
-        found = zip(gateways, counted, strict=True)
-        return {gateway.name: counts for gateway, counts in found if isinstance(counts, GatewayCounts)}
+        pairs = zip(gateways, results, strict=True)
+        return {gateway.name: counts for gateway, counts in pairs if isinstance(counts, GatewayCounts)}
 
 
 async def _undo(steps: Sequence[Undo]) -> list[str]:
     """Undo the steps in reverse order, continuing after failures. Return the errors."""
-    faults = []
+    errors = []
     for step in reversed(steps):
         try:
             await step()
         except (GtmError, OSError, aiohttp.ClientError) as error:
-            faults.append(str(error))
+            errors.append(str(error))
             _log.error("fault_not_undone", reason=str(error))
-    return faults
+    return errors
 
 
 class LabFaults:
@@ -309,37 +322,39 @@ class LabFaults:
     lab = True
 
     def __init__(self, path: Path, traffic: LabTraffic | None = None) -> None:
-        self._path = path
+        self._socket_path = path
         self._traffic = traffic
         self._connection: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._unanswered = 0
 
     async def check(self, faults: Sequence[FaultPart]) -> None:
         """Raise GuardRefused, listing each fault that cannot be injected."""
-        needing = [
+        lab_faults = [
             fault
             for fault in faults
             if not isinstance(fault, DrainFault | WithdrawFault) and agent_fault_name(fault, lab=True) is None
         ]
-        refusals = []
-        for fault in needing:
-            told = await self._ask(
+        rejections = []
+        for fault in lab_faults:
+            response = await self._send_request(
                 LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True), only_check=True)
             )
-            refusals += [f"{fault.fault}: {told.error}"] if told.error else []
-        if refusals:
-            raise GuardRefused("\n".join(refusals))
+            rejections += [f"{fault.fault}: {response.error}"] if response.error else []
+        if rejections:
+            raise GuardRefused("\n".join(rejections))
 
     async def inject(self, fault: FaultPart) -> str:
         """Raises LabError where it failed."""
-        told = await self._ask(LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True)))
-        if told.error:
-            raise LabError(f"{fault.fault}: {told.error}")
+        response = await self._send_request(
+            LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True))
+        )
+        if response.error:
+            raise LabError(f"{fault.fault}: {response.error}")
         if isinstance(fault, LoadFault):
             if self._traffic is None:
                 raise LabError("load: this drill has no load generator")
             self._traffic.start_extra_load(fault)
-        return told.done
+        return response.done
 
     async def lift(self) -> None:
         """Half-close the connection. The lab undoes all faults and then closes its end."""
@@ -350,28 +365,28 @@ class LabFaults:
         reader, writer = self._connection
         if not writer.is_closing():
             writer.write_eof()
-        async with asyncio.timeout(_ANSWER_S):
+        async with asyncio.timeout(_RESPONSE_TIMEOUT_S):
             lines = (await reader.read()).splitlines()
         writer.close()
         self._connection, self._unanswered = None, 0
         # Responses to abandoned requests may come first.
-        for told in (msgspec.json.decode(line, type=LabFaultResponse) for line in lines):
-            if told.left:
-                raise LabError(f"not everything was undone: {told.left}")
+        for response in (msgspec.json.decode(line, type=LabFaultResponse) for line in lines):
+            if response.left:
+                raise LabError(f"not everything was undone: {response.left}")
 
     async def gateway_counts(self) -> Mapping[str, GatewayCounts]:
-        return (await self._ask(LabFaultRequest())).counts
+        return (await self._send_request(LabFaultRequest())).counts
 
-    async def _ask(self, asked: LabFaultRequest) -> LabFaultResponse:
+    async def _send_request(self, request: LabFaultRequest) -> LabFaultResponse:
         if self._connection is None:
-            self._connection = await asyncio.open_unix_connection(self._path)
+            self._connection = await asyncio.open_unix_connection(self._socket_path)
         reader, writer = self._connection
-        writer.write(msgspec.json.encode(asked) + b"\n")
+        writer.write(msgspec.json.encode(request) + b"\n")
         self._unanswered += 1
         await writer.drain()
         line = b""
         while self._unanswered:  # skip responses to abandoned requests
-            async with asyncio.timeout(_ANSWER_S):
+            async with asyncio.timeout(_RESPONSE_TIMEOUT_S):
                 line = await reader.readline()
             if not line:
                 raise LabError("the lab has gone away")

@@ -17,9 +17,9 @@ from gtm.lab.topology import ClusterSite, Topology
 
 _NET_ADMIN, _SETGID = 12, 6
 """Numbers of capabilities, from capabilities(7)."""
-_FIRST_GROUP = 1 << 24
+_FIRST_GROUP_ID = 1 << 24
 """Far above the group IDs in ordinary use."""
-_ANSWER_S = 10.0
+_NFT_TIMEOUT_S = 10.0
 
 
 def missing_for_cuts() -> str:
@@ -33,10 +33,10 @@ def missing_for_cuts() -> str:
         for line in Path("/proc/self/status").read_text().splitlines()
         if line.startswith("CapEff:")
     )
-    may = all(capabilities >> number & 1 for number in (_NET_ADMIN, _SETGID))
+    has_capabilities = all(capabilities >> number & 1 for number in (_NET_ADMIN, _SETGID))
     # A user namespace may know only a few groups.
     first, _, length = (int(word) for word in Path("/proc/self/gid_map").read_text().split()[:3])
-    if may and first == 0 and length > 1 << 31:
+    if has_capabilities and first == 0 and length > 1 << 31:
         return ""
     return "the lab may not change packet filters: start it as root"
 
@@ -46,9 +46,9 @@ class Links:
 
     def __init__(self, topology: Topology, token: str) -> None:
         self._sites = {site.name: site for site in topology.clusters}
-        self._token, self._cuts = token, 0
-        first = _FIRST_GROUP + (int(token[:6], 16) << 4)
-        self._groups = {name: first + number for number, name in enumerate(self._sites)}
+        self._token, self._cut_count = token, 0
+        first_group_id = _FIRST_GROUP_ID + (int(token[:6], 16) << 4)
+        self._groups = {name: first_group_id + number for number, name in enumerate(self._sites)}
         self.missing = missing_for_cuts()
 
     def group(self, site: str) -> int | None:
@@ -57,8 +57,8 @@ class Links:
 
     async def cut(self, name: str, peers: Collection[str]) -> Callable[[], Awaitable[None]]:
         """Cut a cluster's links to `peers` and return a function that restores them. Raise LabError."""
-        self._cuts += 1
-        table = f"gtm_lab_{self._token}_{self._cuts}"
+        self._cut_count += 1
+        table = f"gtm_lab_{self._token}_{self._cut_count}"
         process = await asyncio.create_subprocess_exec(
             *("nft", "--interactive"),
             stdin=asyncio.subprocess.PIPE,
@@ -73,8 +73,8 @@ class Links:
             await process.wait()
 
         try:
-            async with asyncio.timeout(_ANSWER_S):
-                await _load(process, table, self._rules(table, self._sites[name], peers))
+            async with asyncio.timeout(_NFT_TIMEOUT_S):
+                await _load_rules(process, table, self._rules(table, self._sites[name], peers))
         except BaseException:
             await heal()
             raise
@@ -84,21 +84,21 @@ class Links:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
         nets = ", ".join(f"127.0.{self._sites[peer].net}.0/24" for peer in peers)
         groups = ", ".join(str(self._groups[peer]) for peer in peers)
-        own = self._groups[site.name]
-        note = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
-        ends = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
+        site_group = self._groups[site.name]
+        track_and_drop = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
+        flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
         return (
             f"table inet {table} {{ flags owner; "
-            f"set asked {{ {ends}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
+            f"set asked {{ {flow_type}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
-            f"meta skgid {own} ip daddr {{ {nets} }} {note}; "
-            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.net}.0/24 {note}; "
-            f"meta skgid {{ {own}, {groups} }} ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
+            f"meta skgid {site_group} ip daddr {{ {nets} }} {track_and_drop}; "
+            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.net}.0/24 {track_and_drop}; "
+            f"meta skgid {{ {site_group}, {groups} }} ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
         )
 
 
-async def _load(process: asyncio.subprocess.Process, table: str, rules: str) -> None:
+async def _load_rules(process: asyncio.subprocess.Process, table: str, rules: str) -> None:
     """Load the rules, then list the table to confirm it, because `nft` is silent on success."""
     assert process.stdin is not None
     assert process.stdout is not None

@@ -24,7 +24,7 @@ class BackendControl:
     """Applies faults to running backend processes through their control sockets."""
 
     def __init__(self, folder: LabFolder, processes: ProcessTable, topology: Topology) -> None:
-        self._folder, self._processes, self._topology = folder, processes, topology
+        self._paths, self._processes, self._topology = folder, processes, topology
         # By name and PID, because a restarted backend has no faults.
         self._faults: defaultdict[tuple[str, int | None], list[BackendFault]] = defaultdict(list)
 
@@ -62,7 +62,7 @@ class BackendControl:
         await self._request(name, "PUT", "/behaviors", msgspec.json.encode(behaviors))
 
     async def _request(self, name: str, method: str, path: str, body: bytes | None = None) -> bytes:
-        connector = aiohttp.UnixConnector(str(self._folder.backend_control(name)))
+        connector = aiohttp.UnixConnector(str(self._paths.backend_control(name)))
         timeout = aiohttp.ClientTimeout(total=_CONTROL_TIMEOUT_S)
         try:
             async with (

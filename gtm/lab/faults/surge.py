@@ -18,7 +18,7 @@ MAX_AMPLIFICATION = 1.05
 MIN_QUEUEING_S = 1.5
 """The surge should queue requests for 3 s. If no request takes half of that, nothing was overloaded."""
 RECOVERED_S = 1.0
-_LAST_S = 2.0
+_FINAL_WINDOW_S = 2.0
 
 # Two backends give each cluster a capacity of 20 requests/s. The load is 50 % of that, and 150 % for 6 s.
 _CAPACITY = BackendFault.model_validate(
@@ -70,7 +70,7 @@ def evaluate_surge(result: StepResult, sent: Sequence[Request], received: int) -
     amplification = received / len(sent)
     end = max(request.at for request in sent)
     peak_s = max(request.took_ms for request in sent) / 1000
-    last_s = max(request.took_ms for request in sent if request.at >= end - _LAST_S) / 1000
+    last_s = max(request.took_ms for request in sent if request.at >= end - _FINAL_WINDOW_S) / 1000
     result.notes.append(f"callers sent {len(sent)} requests, backends saw {received} ({amplification:.2f}x)")
     result.notes.append(f"the slowest response took {peak_s:.1f} s in the surge, {last_s:.1f} s at the end")
     result.expect(amplification <= MAX_AMPLIFICATION, f"gateways multiplied the load by {amplification:.2f}")

@@ -27,25 +27,25 @@ def put_anchors(folder: Path, identity: Identity, anchors: bytes) -> None:
 
 def wrong_anchors(authority: Path, state: Literal["expired", "older"]) -> bytes:
     """Return the PEM of an expired copy of the CA's root, or of a root from before a rotation."""
-    vault, now = CaKeyStore.open(authority), datetime.now(UTC)
+    key_store, now = CaKeyStore.open(authority), datetime.now(UTC)
     if state == "older":
-        root = new_root(SpiffeId(vault.state.trust_domain), now, now + timedelta(days=1)).certificate
+        root = new_root(SpiffeId(key_store.state.trust_domain), now, now + timedelta(days=1)).certificate
     else:
-        root = _over(vault.root, now)
+        root = _expired_copy(key_store.root, now)
     return root.public_bytes(Encoding.PEM)
 
 
-def _over(root: CertificateKeyPair, now: datetime) -> x509.Certificate:
-    present = root.certificate
+def _expired_copy(root: CertificateKeyPair, now: datetime) -> x509.Certificate:
+    original = root.certificate
     builder = (
         x509.CertificateBuilder()
-        .subject_name(present.subject)
-        .issuer_name(present.issuer)
-        .public_key(present.public_key())
-        .serial_number(present.serial_number)
+        .subject_name(original.subject)
+        .issuer_name(original.issuer)
+        .public_key(original.public_key())
+        .serial_number(original.serial_number)
         .not_valid_before(now - timedelta(days=2))
         .not_valid_after(now - timedelta(hours=1))
     )
-    for extension in present.extensions:
+    for extension in original.extensions:
         builder = builder.add_extension(extension.value, extension.critical)
     return builder.sign(root.key, hashes.SHA256())

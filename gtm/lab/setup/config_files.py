@@ -150,31 +150,34 @@ def write_lab(folder: LabFolder, topology: Topology, *, capacity: bool = False) 
     folder.documents.write_text(documents)
     for cluster in topology.clusters:
         folder.services(cluster.name).write_text(manifests.render_services(cluster))
-        settings = _agent(folder, topology, cluster) | _write_sidecars(folder, cluster)
+        settings = _agent_settings(folder, topology, cluster) | _write_sidecars(folder, cluster)
         _write_yaml(folder.config(f"agent-{cluster.name}"), settings)
     for node in (*topology.managers, *topology.dns_nodes):
-        _write_yaml(folder.config(node.name), _manager(folder, topology, node))
-    folder.load_config.write_bytes(msgspec.json.encode(_load(folder, topology)))
+        _write_yaml(folder.config(node.name), _manager_settings(folder, topology, node))
+    folder.load_config.write_bytes(msgspec.json.encode(_load_config(folder, topology)))
 
 
 def replace_services(folder: LabFolder, cluster: ClusterSite, *, replaced: bool) -> None:
     """Swap a cluster's services.yaml atomically for its other set of backends."""
-    new = folder.services(cluster.name).with_suffix(".new")
-    new.write_text(manifests.render_services(cluster, replaced=replaced))
-    new.replace(folder.services(cluster.name))
+    temporary = folder.services(cluster.name).with_suffix(".new")
+    temporary.write_text(manifests.render_services(cluster, replaced=replaced))
+    temporary.replace(folder.services(cluster.name))
 
 
 def etcd_command(folder: LabFolder, topology: Topology, member: EtcdSite) -> list[str]:
     """Return an etcd member's command line, with mutual TLS and timings for one machine."""
     identity = folder.identity(member.name)
     tls = [
-        *(f"--{side}cert-file={identity / 'svid.pem'}" for side in ("", "peer-")),
-        *(f"--{side}key-file={identity / 'key.pem'}" for side in ("", "peer-")),
-        *(f"--{side}trusted-ca-file={identity / 'bundle.pem'}" for side in ("", "peer-")),
+        *(f"--{prefix}cert-file={identity / 'svid.pem'}" for prefix in ("", "peer-")),
+        *(f"--{prefix}key-file={identity / 'key.pem'}" for prefix in ("", "peer-")),
+        *(f"--{prefix}trusted-ca-file={identity / 'bundle.pem'}" for prefix in ("", "peer-")),
         "--client-cert-auth=true",
         "--peer-client-cert-auth=true",
     ]
-    peers = ",".join(f"{other.name}=https://{other.address}:{other.peer}" for other in topology.etcd)
+    peers = ",".join(
+        f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer}"
+        for peer_member in topology.etcd
+    )
     client, peer = f"https://{member.address}:{member.client}", f"https://{member.address}:{member.peer}"
     return [
         "etcd",
@@ -198,41 +201,46 @@ def etcd_command(folder: LabFolder, topology: Topology, member: EtcdSite) -> lis
     ]
 
 
-def _write_identities(folder: LabFolder, topology: Topology) -> None:
-    control = Authority.create(folder.authority(CONTROL_DOMAIN), CONTROL_DOMAIN)
+def _write_identities(paths: LabFolder, topology: Topology) -> None:
+    control_ca = Authority.create(paths.authority(CONTROL_DOMAIN), CONTROL_DOMAIN)
     for member in topology.etcd:
         _issue(
-            control, folder.identity(member.name), ETCD, member.name, ips=[member.address], dns=["localhost"]
+            control_ca,
+            paths.identity(member.name),
+            ETCD,
+            member.name,
+            ips=[member.address],
+            dns=["localhost"],
         )
     for manager in topology.managers:
         _issue(
-            control,
-            folder.identity(manager.name),
+            control_ca,
+            paths.identity(manager.name),
             MANAGER,
             manager.name,
             user="manager",
             dns=["manager.gtm.internal"],
         )
     for node in topology.dns_nodes:
-        _issue(control, folder.identity(node.name), DNS, node.name, user="dns", dns=["dns.gtm.internal"])
-    _issue(control, folder.operator, OPERATOR, "lab", user="operator")
-    _issue(control, folder.identity("root"), OPERATOR, "root", user="root")
-    anchors = b""
+        _issue(control_ca, paths.identity(node.name), DNS, node.name, user="dns", dns=["dns.gtm.internal"])
+    _issue(control_ca, paths.operator, OPERATOR, "lab", user="operator")
+    _issue(control_ca, paths.identity("root"), OPERATOR, "root", user="root")
+    public_bundle = b""
     for cluster in topology.clusters:
-        own = folder.identity(f"agent-{cluster.name}")
-        _issue(control, own / "control", AGENT, cluster.name, user=f"agent-{cluster.name}")
-        authority = Authority.create(folder.authority(cluster.trust_domain), cluster.trust_domain)
-        _issue(authority, own / "cluster", AGENT, cluster.name, dns=["agent.gtm.internal"])
-        _issue(authority, own / "gateway", GATEWAY, cluster.name)
+        agent_dir = paths.identity(f"agent-{cluster.name}")
+        _issue(control_ca, agent_dir / "control", AGENT, cluster.name, user=f"agent-{cluster.name}")
+        cluster_ca = Authority.create(paths.authority(cluster.trust_domain), cluster.trust_domain)
+        _issue(cluster_ca, agent_dir / "cluster", AGENT, cluster.name, dns=["agent.gtm.internal"])
+        _issue(cluster_ca, agent_dir / "gateway", GATEWAY, cluster.name)
         hosts = [manifests.WEB_HOST, manifests.CHECKOUT_HOST]
-        _issue(authority, own / "public", GATEWAY, f"{cluster.name}-public", dns=hosts)
-        anchors += authority.bundle().pem()
-    (folder.root / "identities" / "public-anchors.pem").write_bytes(anchors)
+        _issue(cluster_ca, agent_dir / "public", GATEWAY, f"{cluster.name}-public", dns=hosts)
+        public_bundle += cluster_ca.bundle().pem()
+    (paths.root / "identities" / "public-anchors.pem").write_bytes(public_bundle)
 
 
 def _issue(
-    authority: Authority,
-    folder: Path,
+    ca: Authority,
+    directory: Path,
     kind: str,
     name: str,
     *,
@@ -240,18 +248,16 @@ def _issue(
     dns: Sequence[str] = (),
     ips: Sequence[str] = (),
 ) -> None:
-    spiffe_id = SpiffeId(authority.trust_domain, f"/gtm/{kind}/{name}")
-    issued = authority.issue(
-        spiffe_id, common_name=user, dns_names=dns, ip_addresses=ips, ttl_s=IDENTITY_TTL_S
-    )
-    write_identity(folder, issued)
+    spiffe_id = SpiffeId(ca.trust_domain, f"/gtm/{kind}/{name}")
+    issued = ca.issue(spiffe_id, common_name=user, dns_names=dns, ip_addresses=ips, ttl_s=IDENTITY_TTL_S)
+    write_identity(directory, issued)
 
 
 def _write_yaml(path: Path, content: dict[str, Any]) -> None:
     path.write_text(yaml.safe_dump(content, sort_keys=False))
 
 
-def _etcd(topology: Topology, identity: Path) -> dict[str, Any]:
+def _etcd_settings(topology: Topology, identity: Path) -> dict[str, Any]:
     files = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
     return {
         "endpoints": topology.etcd_endpoints,
@@ -260,14 +266,14 @@ def _etcd(topology: Topology, identity: Path) -> dict[str, Any]:
     }
 
 
-def _manager(folder: LabFolder, topology: Topology, node: ManagerSite) -> dict[str, Any]:
-    identity = folder.identity(node.name)
+def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -> dict[str, Any]:
+    identity = paths.identity(node.name)
     settings: dict[str, Any] = {
         "name": node.name,
-        "etcd": _etcd(topology, identity),
-        "api": {"listen": node.api, "local_listen": node.browser, "access_file": str(folder.access)},
+        "etcd": _etcd_settings(topology, identity),
+        "api": {"listen": node.api, "local_listen": node.browser, "access_file": str(paths.access)},
         "health": {"listen": node.health},
-        "state_dir": str(folder.state(node.name)),
+        "state_dir": str(paths.state(node.name)),
         "identity": {"dir": str(identity)},
         "witness": _WITNESS,
     }
@@ -278,47 +284,48 @@ def _manager(folder: LabFolder, topology: Topology, node: ManagerSite) -> dict[s
     return settings
 
 
-def _agent(folder: LabFolder, topology: Topology, cluster: ClusterSite) -> dict[str, Any]:
+def _agent_settings(paths: LabFolder, topology: Topology, cluster: ClusterSite) -> dict[str, Any]:
     name = f"agent-{cluster.name}"
-    identity = folder.identity(name)
+    identity = paths.identity(name)
     return {
         "cluster": cluster.name,
-        "etcd": _etcd(topology, identity / "control"),
+        "etcd": _etcd_settings(topology, identity / "control"),
         "managers": [manager.xds for manager in topology.managers],
         "xds": {"listen": cluster.agent_xds},
         "api": {"listen": cluster.agent_api},
-        "state_dir": str(folder.state(name)),
+        "state_dir": str(paths.state(name)),
         "identity": {"dir": str(identity)},
-        "sources": [{"static": {"path": str(folder.services(cluster.name))}}],
-        "gateways": [_gateway(identity / "public", gateway) for gateway in cluster.gateways],
+        "sources": [{"static": {"path": str(paths.services(cluster.name))}}],
+        "gateways": [_gateway_settings(identity / "public", gateway) for gateway in cluster.gateways],
         "witness": _WITNESS,
-        "wasm": {"modules_dir": str(folder.wasm_modules)},
+        "wasm": {"modules_dir": str(paths.wasm_modules)},
         # The lab injects process faults itself.
         "drills": {"allow": ["freeze", "delay", "error", "cut"]},
     }
 
 
-def _write_sidecars(folder: LabFolder, cluster: ClusterSite) -> dict[str, object]:
+def _write_sidecars(paths: LabFolder, cluster: ClusterSite) -> dict[str, object]:
     """Write the files of the cluster's sidecars, and return the agent's settings for them."""
-    bundle = folder.identity(f"agent-{cluster.name}") / "cluster" / "bundle.pem"
+    bundle = paths.identity(f"agent-{cluster.name}") / "cluster" / "bundle.pem"
     workloads = [
-        sidecars.write_sidecar(folder.identity(one.name), cluster, one, bundle) for one in cluster.sidecars
+        sidecars.write_sidecar(paths.identity(sidecar.name), cluster, sidecar, bundle)
+        for sidecar in cluster.sidecars
     ]
-    ca = str(folder.authority(sidecars.WORKLOAD_DOMAIN))
+    ca = str(paths.authority(sidecars.WORKLOAD_DOMAIN))
     return (
         {"sidecars": {"listen": cluster.sidecar_xds, "ca": ca, "workloads": workloads}} if workloads else {}
     )
 
 
-def _gateway(public: Path, gateway: GatewaySite) -> dict[str, Any]:
+def _gateway_settings(public_identity: Path, gateway: GatewaySite) -> dict[str, Any]:
     return {
         "name": gateway.name,
         "address": gateway.address,
         "egress": gateway.egress,
         "ingress": gateway.ingress,
         "public": gateway.public,
-        "public_certificate": str(public / "svid.pem"),
-        "public_key": str(public / "key.pem"),
+        "public_certificate": str(public_identity / "svid.pem"),
+        "public_key": str(public_identity / "key.pem"),
         "zone": gateway.zone,
     }
 
@@ -330,7 +337,7 @@ _MAX_PENDING = 750
 """Five seconds of requests and queries, so that the load drops none before the oldest has timed out."""
 
 
-def _load(folder: LabFolder, topology: Topology) -> LoadConfig:
+def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
     """100 requests/s and 50 DNS queries/s in all; one client in us resolved once and never again."""
     ports = {gateway.address: gateway.public for cluster in topology.clusters for gateway in cluster.gateways}
     authorities = ("web.shop.global", "web.shop.global", "checkout.shop.global")
@@ -344,9 +351,9 @@ def _load(folder: LabFolder, topology: Topology) -> LoadConfig:
         )
         for cluster in topology.clusters
     ]
-    in_us = next(client for client in clients if client.source == "us")
+    us_client = next(client for client in clients if client.source == "us")
     pinned = topology.cluster("us").gateways[0].address
-    clients.append(msgspec.structs.replace(in_us, per_second=_PINNED_PER_SECOND, pinned=pinned))
+    clients.append(msgspec.structs.replace(us_client, per_second=_PINNED_PER_SECOND, pinned=pinned))
     return LoadConfig(
         callers=tuple(
             EgressCaller(
@@ -354,7 +361,7 @@ def _load(folder: LabFolder, topology: Topology) -> LoadConfig:
                 gateways=tuple(f"{gateway.address}:{gateway.egress}" for gateway in cluster.gateways),
                 authorities=authorities,
                 per_second=_CALLS_PER_SECOND[cluster.name],
-                paused=str(folder.paused(cluster.name)),
+                paused=str(paths.paused(cluster.name)),
             )
             for cluster in topology.clusters
         ),
@@ -362,7 +369,7 @@ def _load(folder: LabFolder, topology: Topology) -> LoadConfig:
         nameservers=tuple(node.dns for node in topology.dns_nodes),
         dns_hosts=(manifests.WEB_HOST, manifests.CHECKOUT_HOST),
         dns_per_second=50.0,
-        ca_file=str(folder.root / "identities" / "public-anchors.pem"),
-        records=str(folder.records),
+        ca_file=str(paths.root / "identities" / "public-anchors.pem"),
+        records=str(paths.records),
         max_pending=_MAX_PENDING,
     )

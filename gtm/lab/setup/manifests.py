@@ -64,12 +64,12 @@ def render_services(cluster: ClusterSite, *, replaced: bool = False) -> str:
     services += [
         {
             "namespace": "shop",
-            "name": each.workload,
+            "name": sidecar.workload,
             "port": 80,
-            "endpoints": [{"address": each.address, "port": each.inbound, "zone": "a"}],
+            "endpoints": [{"address": sidecar.address, "port": sidecar.inbound, "zone": "a"}],
         }
-        for each in cluster.sidecars
-        if each.inbound
+        for sidecar in cluster.sidecars
+        if sidecar.inbound
     ]
     return yaml.safe_dump({"services": services}, sort_keys=False)
 
@@ -80,10 +80,10 @@ def _document(kind: str, name: str, spec: _Raw, namespace: str | None = None) ->
 
 
 def _cluster(cluster: ClusterSite) -> _Raw:
-    where = {"latitude": cluster.coordinates.latitude, "longitude": cluster.coordinates.longitude}
+    coordinates = {"latitude": cluster.coordinates.latitude, "longitude": cluster.coordinates.longitude}
     spec = {
         "locality": {"region": cluster.name},
-        "coordinates": where,
+        "coordinates": coordinates,
         "trustDomain": cluster.trust_domain,
         "state": "active",
     }
@@ -115,9 +115,9 @@ def _client_map(topology: Topology) -> _Raw:
                 "latitude": cluster.coordinates.latitude,
                 "longitude": cluster.coordinates.longitude,
             },
-            "cidrs": [f"127.0.{cluster.net}.0/24", documentation],
+            "cidrs": [f"127.0.{cluster.net}.0/24", documentation_cidr],
         }
-        for cluster, documentation in zip(
+        for cluster, documentation_cidr in zip(
             topology.clusters, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"), strict=True
         )
     ]

@@ -50,10 +50,10 @@ spec:
 
 def render_manifests(topology: Topology, authority: Authority) -> str:
     """Return the manifests of a service behind a sidecar, which only the workload `orders` may call."""
-    (served,) = [each for cluster in topology.clusters for each in cluster.sidecars if each.inbound]
+    (server,) = [sidecar for cluster in topology.clusters for sidecar in cluster.sidecars if sidecar.inbound]
     bundle = authority.bundle().pem().decode().replace("\n", "\\n")
     return _MANIFESTS.format(
-        domain=WORKLOAD_DOMAIN, bundle=bundle, port=served.inbound, application=served.application
+        domain=WORKLOAD_DOMAIN, bundle=bundle, port=server.inbound, application=server.application
     )
 
 

@@ -8,7 +8,7 @@ import pytest
 from rich.console import Console
 
 from gtm.api.views import fleet
-from gtm.cli.commands.status import _services_table, _status_table, _witnesses_table
+from gtm.cli.commands.status import _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.routing.compute import compute_plan
 from tests.simulation.scripted import ScriptedFleet
@@ -56,9 +56,9 @@ def test_each_change_is_one_line(status: dict[str, Any]) -> None:
 @pytest.mark.parametrize("columns", [40, 80])
 def test_no_word_is_folded_in_a_narrow_terminal(status: dict[str, Any], columns: int) -> None:
     console = Console(file=io.StringIO(), width=columns, highlight=False, markup=False, emoji=False)
-    _status_table(status, console)
-    _witnesses_table(status["witnesses"], console)
-    _services_table(status["services"], console)
+    _print_status(status, console)
+    _print_witnesses(status["witnesses"], console)
+    _print_services(status["services"], console)
     assert isinstance(console.file, io.StringIO)
     text = console.file.getvalue()
     assert max(len(line.rstrip()) for line in text.splitlines()) <= columns

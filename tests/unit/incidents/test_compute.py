@@ -11,7 +11,7 @@ from rich.console import Console
 
 from gtm.api.views.fleet import cluster_views
 from gtm.cli.commands.documents import describe_dry_run
-from gtm.cli.commands.status import _clusters_table, _print_incidents
+from gtm.cli.commands.status import _print_clusters, _print_incidents
 from gtm.drill.manager_api import ManagerStatus
 from gtm.drill.manager_api import incidents as unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
@@ -86,7 +86,7 @@ def test_a_failover_is_named_until_the_traffic_is_back():
     assert (incident.id, incident.services) == ("cluster-out/eu", ("shop/web",))
     assert incident.reaction == "Traffic for shop/web goes to us 100 %."
     assert incident.started_s == fleet.world.service_ledgers[WEB].out["eu/public"].at
-    assert "0/4 healthy for shop/web" in printed(_clusters_table, cluster_views(fleet.world, fleet.plan))
+    assert "0/4 healthy for shop/web" in printed(_print_clusters, cluster_views(fleet.world, fleet.plan))
     status = {"alarms": [alert_text(incident)], "incidents": msgspec.to_builtins([incident])}
     assert f"gtm did {incident.reaction} Next Repair eu." in printed(_print_incidents, status)
     assert printed(_print_incidents, {"alarms": ["eu: silent"]}) == "! eu: silent"
@@ -153,7 +153,7 @@ def test_a_lost_cluster_is_one_incident_and_its_numbers_are_old():
     assert (incident.id, incident.severity, len(incident.services)) == ("cluster-lost/eu", "critical", 51)
     rows = cluster_views(fleet.world, fleet.plan)
     assert (rows[0]["data_age_s"] > 0, rows[1]["data_age_s"]) == (True, None)
-    assert "LOST 0/2 in rotation was 4/4, " in printed(_clusters_table, rows)
+    assert "LOST 0/2 in rotation was 4/4, " in printed(_print_clusters, rows)
 
 
 @pytest.mark.parametrize(

@@ -110,14 +110,16 @@ async def bench(
             subnets=subnets,
         )
         result = await asyncio.to_thread(run_bench, plan)
-    value = {"server": f"{address[0]}:{address[1]}", **msgspec.to_builtins(result)}
-    show(value, output, lambda console: _print(value["server"], result, console))
+    summary = {"server": f"{address[0]}:{address[1]}", **msgspec.to_builtins(result)}
+    show(summary, output, lambda console: _print_result(summary["server"], result, console))
     if result.lost:
         raise typer.Exit(EXIT_FAILED)
 
 
 @asynccontextmanager
-async def _target(server: str | None, zones: Sequence[str], workers: int) -> AsyncIterator[tuple[str, int]]:
+async def _target(
+    server: str | None, zones: Sequence[str], worker_count: int
+) -> AsyncIterator[tuple[str, int]]:
     if zones and server:
         raise ConfigError(["--zone: starts its own server and cannot be combined with --server"])
     if not zones:
@@ -129,8 +131,8 @@ async def _target(server: str | None, zones: Sequence[str], workers: int) -> Asy
         return
     table = load_zones(zone_files(zones))
     address = ("127.0.0.1", _free_port())
-    with tempfile.TemporaryDirectory(prefix="gtm-dns-bench-") as folder:
-        async with WorkerPool([address], workers, Path(folder), CollectorRegistry()) as pool:
+    with tempfile.TemporaryDirectory(prefix="gtm-dns-bench-") as directory:
+        async with WorkerPool([address], worker_count, Path(directory), CollectorRegistry()) as pool:
             await pool.publish(table)
             yield address
 
@@ -149,9 +151,9 @@ def _is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def _print(server: str, result: BenchResult, console: Console) -> None:
-    def ms(value: float | None) -> str:
-        return "-" if value is None else f"{value * 1000:.2f} ms"
+def _print_result(server: str, result: BenchResult, console: Console) -> None:
+    def format_ms(seconds: float | None) -> str:
+        return "-" if seconds is None else f"{seconds * 1000:.2f} ms"
 
     codes = ", ".join(f"{name} {count}" for name, count in result.rcodes.items()) or "-"
     console.print(
@@ -161,7 +163,7 @@ def _print(server: str, result: BenchResult, console: Console) -> None:
             ("sent, answered, lost", f"{result.sent:,}, {result.answered:,}, {result.lost:,}"),
             (
                 "latency p50, p90, p99, max",
-                ", ".join(map(ms, (result.p50_s, result.p90_s, result.p99_s, result.max_s))),
+                ", ".join(map(format_ms, (result.p50_s, result.p90_s, result.p99_s, result.max_s))),
             ),
             ("responses", codes + (f"; truncated {result.truncated:,}" if result.truncated else "")),
         )

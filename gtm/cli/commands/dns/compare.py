@@ -27,7 +27,7 @@ from gtm.dns.tools.compare import Agreement, HostComparison, compare_host, plann
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 
-_AT_ONCE = 20
+_MAX_CONCURRENT_QUERIES = 20
 _RESOLV_CONF = Path("/etc/resolv.conf")
 
 
@@ -59,38 +59,40 @@ async def compare(
 
     gtm dns compare shop/web --resolver 192.0.2.53:53 -o json
     """
-    servers = [dial_address("--resolver", text).pair for text in resolver or ()] or _own_resolvers()
+    servers = [dial_address("--resolver", text).pair for text in resolver or ()] or _system_resolvers()
     async with access.connect() as client:
         plan = msgspec.convert(await client.get("plan"), RoutingPlan)
         names = [str(await resolve_service(client, text, namespace)) for text in service or ()]
     unknown = [name for name in names if name not in plan.services]
     if unknown:
         raise ConfigError([f"{name}: there is no such service; see `gtm services`" for name in unknown])
-    slots = asyncio.Semaphore(_AT_ONCE)
+    semaphore = asyncio.Semaphore(_MAX_CONCURRENT_QUERIES)
 
-    async def one(name: str, host: str) -> HostComparison:
-        async with slots:
-            live = await _addresses(servers, host)
-        return compare_host(name, host, planned_addresses(plan, name), live)
+    async def compare_with_live(name: str, host: str) -> HostComparison:
+        async with semaphore:
+            live_addresses = await _resolve_addresses(servers, host)
+        return compare_host(name, host, planned_addresses(plan, name), live_addresses)
 
     names = names or [name for name in sorted(plan.services) if namespace in ("", name.partition("/")[0])]
-    found = await asyncio.gather(*(one(name, host) for name in names for host in plan.services[name].hosts))
+    comparisons = await asyncio.gather(
+        *(compare_with_live(name, host) for name in names for host in plan.services[name].hosts)
+    )
 
-    def table(console: Console) -> None:
-        rows = make_table("host", "service", "live DNS", "result", "gtm would answer")
-        for row in found:
+    def print_table(console: Console) -> None:
+        table = make_table("host", "service", "live DNS", "result", "gtm would answer")
+        for row in comparisons:
             planned = " ".join(f"{address} ({cluster})" for address, cluster in row.planned.items())
-            rows.add_row(row.host, row.service, " ".join(row.live) or "-", row.agreement, planned or "-")
-        console.print(rows if found else "no service has a public host")
+            table.add_row(row.host, row.service, " ".join(row.live) or "-", row.agreement, planned or "-")
+        console.print(table if comparisons else "no service has a public host")
 
-    show(found, output, table)
-    if any(row.agreement in (Agreement.DIFFERENT, Agreement.ABSENT) for row in found):
+    show(comparisons, output, print_table)
+    if any(row.agreement in (Agreement.DIFFERENT, Agreement.ABSENT) for row in comparisons):
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _addresses(servers: Sequence[tuple[str, int]], host: str) -> set[str]:
+async def _resolve_addresses(servers: Sequence[tuple[str, int]], host: str) -> set[str]:
     """Resolve a host's IPv4 and IPv6 addresses. Raises QueryFailed if no resolver responds."""
-    found: set[str] = set()
+    addresses: set[str] = set()
     for rtype in ("A", "AAAA"):
         for server in servers:
             try:
@@ -99,17 +101,19 @@ async def _addresses(servers: Sequence[tuple[str, int]], host: str) -> set[str]:
             except QueryFailed:
                 if server == servers[-1]:
                     raise
-        found |= {record.data for record in reply.answer if record.type == rtype}
-    return found
+        addresses |= {record.data for record in reply.answer if record.type == rtype}
+    return addresses
 
 
-def _own_resolvers() -> list[tuple[str, int]]:
+def _system_resolvers() -> list[tuple[str, int]]:
     """Return the name servers in resolv.conf(5)."""
     try:
         lines = [line.split() for line in _RESOLV_CONF.read_text().splitlines()]
-        found = [(str(ip_address(line[1])), 53) for line in lines if line[:1] == ["nameserver"] and line[1:]]
+        resolvers = [
+            (str(ip_address(line[1])), 53) for line in lines if line[:1] == ["nameserver"] and line[1:]
+        ]
     except (OSError, ValueError) as error:
         raise ConfigError([f"--resolver: is required because {_RESOLV_CONF} is unusable: {error}"]) from error
-    if not found:
+    if not resolvers:
         raise ConfigError([f"--resolver: is required because {_RESOLV_CONF} lists no name server"])
-    return found
+    return resolvers

@@ -42,33 +42,37 @@ async def fetch_fleet(
     `place` stands for the GeoIP database: every client that matches no prefix is located there.
     """
     plan = msgspec.convert(await manager.get("plan"), RoutingPlan)
-    zones, missing, faults = list[Zone](), list[str](), list[ZoneFinding]()
+    zones, invalid_origins, errors = list[Zone](), list[str](), list[ZoneFinding]()
     for body in await manager.get("documents", kind="DnsZone"):
         document = DnsZone.model_validate(body)
         try:
             zones.append(zone_from_document(document))
         except ZoneError as error:
-            faults += faults_as_findings(f"DnsZone {document.metadata.name}", error.faults)
-            missing.append(document.spec.origin)
-    maps = [ClientMap.model_validate(one) for one in await manager.get("documents", kind="ClientMap")]
-    written = await manager.get("documents", kind="GlobalService", implied="true")
-    services = [GlobalService.model_validate(one) for one in written]
-    spec = maps[0].spec if maps else None
-    known = {zone.key for zone in zones}
+            errors += faults_as_findings(f"DnsZone {document.metadata.name}", error.faults)
+            invalid_origins.append(document.spec.origin)
+    client_maps = [
+        ClientMap.model_validate(body) for body in await manager.get("documents", kind="ClientMap")
+    ]
+    service_bodies = await manager.get("documents", kind="GlobalService", implied="true")
+    services = [GlobalService.model_validate(body) for body in service_bodies]
+    spec = client_maps[0].spec if client_maps else None
+    valid_origins = {zone.key for zone in zones}
     table = compile_table(
         SignedZones().sign(zones, [pair.key for pair in pairs], time.time()),
         plan,
         spec,
         services=service_dns(services),
         geography=geography_of_place(spec, place) if spec and spec.maxmind and place else None,
-        missing=[origin for origin in missing if name_from_text(origin + ".").lower() not in known],
+        missing=[
+            origin for origin in invalid_origins if name_from_text(origin + ".").lower() not in valid_origins
+        ],
     )
     ttls = {str(document.service): document.spec.dns.ttl for document in services}
     return FleetDns(
         table=table,
         zones=tuple(zones),
         background=TraceInputs(plan=plan, client_map=spec, ttls=ttls, place=place),
-        faults=tuple(faults),
+        faults=tuple(errors),
     )
 
 

@@ -82,23 +82,27 @@ def generate(
 
     gtm dns keys generate shop.example.com --keys keys --algorithm ed25519 --split
     """
-    scheme = _algorithm(algorithm)
-    if _pairs(keys, zone, needed=False):
+    key_algorithm = _parse_algorithm(algorithm)
+    if _read_key_pairs(keys, zone, needed=False):
         raise ConfigError(
-            [f"{zone}: already has keys in {keys}; to replace them, run: {_hint('keys roll', zone, keys)}"]
+            [
+                f"{zone}: already has keys in {keys}; to replace them, run: {_command_hint('keys roll', zone, keys)}"
+            ]
         )
-    now, waits = int(time.time()), RolloverDelays(longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
-    made = [
-        generate_key_pair(zone, scheme, initial_key_times(now, waits, entry=entry), entry=entry)
-        for entry in ((True, False) if split else (True,))
+    now, delays = int(time.time()), RolloverDelays(longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
+    new_pairs = [
+        generate_key_pair(
+            zone, key_algorithm, initial_key_times(now, delays, entry=is_key_signing), entry=is_key_signing
+        )
+        for is_key_signing in ((True, False) if split else (True,))
     ]
-    write_keys(keys, made, waits.key_ttl)
-    for pair in made:
+    write_keys(keys, new_pairs, delays.key_ttl)
+    for pair in new_pairs:
         emit(f"created {pair.stem}\n")
-    offer = made[0].key.times.offer or now
+    submit_ds_at = new_pairs[0].key.times.offer or now
     emit(
-        f"give the parent the DS after {_day(offer)}, when no unsigned answer is cached: "
-        f"{_hint('ds', zone, keys)}\n"
+        f"give the parent the DS after {_format_time(submit_ds_at)}, when no unsigned answer is cached: "
+        f"{_command_hint('ds', zone, keys)}\n"
     )
 
 
@@ -112,28 +116,31 @@ def list_keys(
 
     Example: gtm dns keys list --keys /etc/gtm/dnssec
     """
-    read, now = KeyDirectory(keys).read(), time.time()
-    if read.faults:
-        raise ConfigError(read.faults)
-    pairs = [pair for pair in read.pairs if zone is None or pair.key.zone == parse_origin(zone)]
+    contents, now = KeyDirectory(keys).read(), time.time()
+    if contents.faults:
+        raise ConfigError(contents.faults)
+    pairs = [pair for pair in contents.pairs if zone is None or pair.key.zone == parse_origin(zone)]
     rows = [
-        _row(pair, now) for pair in sorted(pairs, key=lambda pair: (pair.key.zone, pair.key.times.created))
+        _key_row(pair, now)
+        for pair in sorted(pairs, key=lambda pair: (pair.key.zone, pair.key.times.created))
     ]
-    waiting = {
-        name_to_text(origin): _waits([pair.key for pair in pairs if pair.key.zone == origin], now)
+    rollovers = {
+        name_to_text(origin): _describe_rollovers(
+            [pair.key for pair in pairs if pair.key.zone == origin], now
+        )
         for origin in sorted({pair.key.zone for pair in pairs})
     }
 
-    def table(console: Console) -> None:
-        grid = make_table("zone", "key", "role", "algorithm", "state", "created", "next change")
+    def print_table(console: Console) -> None:
+        table = make_table("zone", "key", "role", "algorithm", "state", "created", "next change")
         for row in rows:
-            grid.add_row(*row.values())
-        console.print(grid)
-        for origin, texts in waiting.items():
+            table.add_row(*row.values())
+        console.print(table)
+        for origin, texts in rollovers.items():
             for text in texts:
                 console.print(f"{origin} {text}")
 
-    show({"keys": rows, "rollovers": waiting}, output, table)
+    show({"keys": rows, "rollovers": rollovers}, output, print_table)
 
 
 @sync_command
@@ -160,22 +167,24 @@ def roll(
 
     gtm dns keys roll shop.example.com --keys /etc/gtm/dnssec --zone-key
     """
-    pairs, now = _pairs(keys, zone), int(time.time())
-    waits = RolloverDelays(
+    pairs, now = _read_key_pairs(keys, zone), int(time.time())
+    delays = RolloverDelays(
         lead=int(duration_s("--lead", lead)), longest_ttl=int(duration_s("--longest-ttl", longest_ttl))
     )
-    times, changes = start_rollover([pair.key for pair in pairs], now, waits, entry=not zone_key)
+    times, changes = start_rollover([pair.key for pair in pairs], now, delays, entry=not zone_key)
     replaced = list(changes) or [pair.key for pair in pairs]
-    before = Algorithm(max(replaced, key=lambda key: key.times.created).algorithm)
-    scheme = _algorithm(algorithm) if algorithm else before
-    if scheme is not before and any(not pair.key.entry for pair in pairs):
+    current_algorithm = Algorithm(max(replaced, key=lambda key: key.times.created).algorithm)
+    key_algorithm = _parse_algorithm(algorithm) if algorithm else current_algorithm
+    if key_algorithm is not current_algorithm and any(not pair.key.entry for pair in pairs):
         raise ConfigError([f"--algorithm: {zone} has separate keys, whose algorithm must change together"])
-    made = generate_key_pair(zone, scheme, times, entry=not zone_key)
+    new_pair = generate_key_pair(zone, key_algorithm, times, entry=not zone_key)
     changed = [with_times(pair, changes[pair.key]) for pair in pairs if pair.key in changes]
-    write_keys(keys, [made, *changed], waits.key_ttl)
-    emit(f"created {made.stem}, in use from {_day(times.publish or now)}\n")
-    told = _waits_for(rollover_state([made.key, *(pair.key for pair in changed)], now, entry=not zone_key))
-    emit(f"{zone} {told or f'is signed by it from {_day(times.activate or now)} on'}\n")
+    write_keys(keys, [new_pair, *changed], delays.key_ttl)
+    emit(f"created {new_pair.stem}, in use from {_format_time(times.publish or now)}\n")
+    next_step = _describe_rollover(
+        rollover_state([new_pair.key, *(pair.key for pair in changed)], now, entry=not zone_key)
+    )
+    emit(f"{zone} {next_step or f'is signed by it from {_format_time(times.activate or now)} on'}\n")
 
 
 @command
@@ -196,19 +205,20 @@ async def advance(
 
     gtm dns keys advance shop.example.com --keys /etc/gtm/dnssec --parent 192.0.2.1:53 --parent 192.0.2.2:53
     """
-    pairs, now = _pairs(keys, zone), int(time.time())
-    known = [pair.key for pair in pairs]
-    if rollover_state(known, now, entry=True).stage is RolloverStage.OFFERED:
+    pairs, now = _read_key_pairs(keys, zone), int(time.time())
+    zone_keys = [pair.key for pair in pairs]
+    if rollover_state(zone_keys, now, entry=True).stage is RolloverStage.OFFERED:
         view = await parent_view(zone, parent, resolver)
-        waits = RolloverDelays(ds_ttl=view.ttl_s, longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
-        changes = confirm_parent_ds(known, now, waits, list(view.records.values()))
+        delays = RolloverDelays(ds_ttl=view.ttl_s, longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
+        changes = confirm_parent_ds(zone_keys, now, delays, list(view.records.values()))
         pairs = [with_times(pair, changes.get(pair.key, pair.key.times)) for pair in pairs]
-        write_keys(keys, [pair for pair in pairs if pair.key not in known], waits.key_ttl)
-    known = [pair.key for pair in pairs]
+        write_keys(keys, [pair for pair in pairs if pair.key not in zone_keys], delays.key_ttl)
+    zone_keys = [pair.key for pair in pairs]
     emit(
-        "".join(f"{zone} {text}\n" for text in _waits(known, now)) or f"{zone}: no rollover is in progress\n"
+        "".join(f"{zone} {text}\n" for text in _describe_rollovers(zone_keys, now))
+        or f"{zone}: no rollover is in progress\n"
     )
-    if rollover_state(known, now, entry=True).stage is RolloverStage.OFFERED:
+    if rollover_state(zone_keys, now, entry=True).stage is RolloverStage.OFFERED:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -219,9 +229,13 @@ def ds(zone: ZoneArgument, keys: FolderOption, output: OutputOption = Output.TAB
     Example: gtm dns ds shop.example.com --keys /etc/gtm/dnssec
     """
     now = time.time()
-    entries = [pair.key for pair in _pairs(keys, zone) if pair.key.entry]
-    there = [key for key in entries if phase_of(key, now) in (KeyPhase.PUBLISHED, KeyPhase.ACTIVE)]
-    offered = [key for key in there if key.times.offer is not None and key.times.offer <= now] or there
+    key_signing_keys = [pair.key for pair in _read_key_pairs(keys, zone) if pair.key.entry]
+    published = [
+        key for key in key_signing_keys if phase_of(key, now) in (KeyPhase.PUBLISHED, KeyPhase.ACTIVE)
+    ]
+    offered = [
+        key for key in published if key.times.offer is not None and key.times.offer <= now
+    ] or published
     rows = [
         {"name": name_to_text(key.zone), "key": key.tag, "algorithm": key.algorithm, "digest_type": key.ds[3],
          "digest": key.ds[4:].hex().upper()}
@@ -232,7 +246,9 @@ def ds(zone: ZoneArgument, keys: FolderOption, output: OutputOption = Output.TAB
         return
     for key in offered:
         if key.times.offer is not None and key.times.offer > now:
-            emit(f"; not before {_day(key.times.offer)}: unsigned answers may be in caches until then\n")
+            emit(
+                f"; not before {_format_time(key.times.offer)}: unsigned answers may be in caches until then\n"
+            )
     for row in rows:
         emit("{name} IN DS {key} {algorithm} {digest_type} {digest}\n".format(**row))
 
@@ -246,27 +262,29 @@ async def parent_view(zone: str, servers: Sequence[str] | None, resolver: str | 
     )
 
 
-def _pairs(folder: Path, zone: str, *, needed: bool = True) -> list[KeyPair]:
+def _read_key_pairs(directory: Path, zone: str, *, needed: bool = True) -> list[KeyPair]:
     """Return the zone's keys. Raises ConfigError if a file is unreadable or `needed` keys are missing."""
-    if not needed and not folder.exists():
+    if not needed and not directory.exists():
         return []
-    read = KeyDirectory(folder).read()
-    if read.faults:
-        raise ConfigError(read.faults)
-    found = [pair for pair in read.pairs if pair.key.zone == parse_origin(zone)]
-    if needed and not found:
+    contents = KeyDirectory(directory).read()
+    if contents.faults:
+        raise ConfigError(contents.faults)
+    pairs = [pair for pair in contents.pairs if pair.key.zone == parse_origin(zone)]
+    if needed and not pairs:
         raise ConfigError(
-            [f"{zone}: has no key in {folder}; create one with: {_hint('keys generate', zone, folder)}"]
+            [
+                f"{zone}: has no key in {directory}; create one with: {_command_hint('keys generate', zone, directory)}"
+            ]
         )
-    return found
+    return pairs
 
 
-def _hint(subcommand: str, zone: str, directory: Path) -> str:
+def _command_hint(subcommand: str, zone: str, directory: Path) -> str:
     """Return a command that the user can paste."""
     return f"gtm dns {subcommand} {zone} --keys {shlex.quote(str(directory))}"
 
 
-def _algorithm(text: str) -> Algorithm:
+def _parse_algorithm(text: str) -> Algorithm:
     if text.upper() not in Algorithm.__members__:
         raise ConfigError([f"--algorithm: {text!r} is not one of ecdsap256sha256, ed25519"])
     return Algorithm[text.upper()]
@@ -276,35 +294,39 @@ def parse_origin(zone: str) -> bytes:
     """Parse the ZONE argument into a lower-case name in wire format."""
     try:
         return name_from_text(zone.rstrip(".") + ".").lower()
-    except InvalidNameError as fault:
-        raise ConfigError([f"ZONE: {fault}"]) from None
+    except InvalidNameError as error:
+        raise ConfigError([f"ZONE: {error}"]) from None
 
 
-def _day(at: float) -> str:
-    return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%d %H:%M UTC")
+def _format_time(unix_s: float) -> str:
+    return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
-def _waits(keys: Sequence[ZoneKey], now: float) -> list[str]:
-    return [text for entry in (True, False) if (text := _waits_for(rollover_state(keys, now, entry=entry)))]
+def _describe_rollovers(keys: Sequence[ZoneKey], now: float) -> list[str]:
+    return [
+        text
+        for is_key_signing in (True, False)
+        if (text := _describe_rollover(rollover_state(keys, now, entry=is_key_signing)))
+    ]
 
 
-def _waits_for(standing: RolloverState) -> str:
+def _describe_rollover(state: RolloverState) -> str:
     """Describe what a rollover is waiting for, or return '' if none is in progress."""
-    if standing.row is None:
+    if state.row is None:
         return ""
-    until = f" until {_day(standing.until)}" if standing.until is not None else ""
-    return f"waits{until} for {standing.row.waits_for}; then {standing.row.then}"
+    until = f" until {_format_time(state.until)}" if state.until is not None else ""
+    return f"waits{until} for {state.row.waits_for}; then {state.row.then}"
 
 
-def _row(pair: KeyPair, now: float) -> dict[str, str]:
+def _key_row(pair: KeyPair, now: float) -> dict[str, str]:
     key = pair.key
-    following = [at for at in key.times.all() if at > now]
+    future_times = [at for at in key.times.all() if at > now]
     return {
         "zone": name_to_text(key.zone),
         "key": str(key.tag),
         "role": "entry" if key.entry else "zone",
         "algorithm": Algorithm(key.algorithm).name,
         "now": phase_of(key, now).value,
-        "made": _day(key.times.created),
-        "next": _day(min(following)) if following else "-",
+        "made": _format_time(key.times.created),
+        "next": _format_time(min(future_times)) if future_times else "-",
     }

@@ -27,7 +27,7 @@ from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.errors import ConfigError
 
 Row = dict[str, Any]
-_NEEDS_A_PERSON = ("failing", "held", "refused")
+_ALERT_STATES = ("failing", "held", "refused")
 
 
 @api_command
@@ -62,22 +62,22 @@ async def publish(
 
     gtm dns publish corporate --once --force --reason "shop moved to another zone"
     """
-    _check(name, dry_run=dry_run, once=once, force=force, reason=reason)
+    _check_options(name, dry_run=dry_run, once=once, force=force, reason=reason)
     async with access.connect() as client:
         if dry_run or once:
             body = {"dry_run": dry_run, "force": force, "reason": reason}
-            value = await client.post(f"publications/{name}", body)
+            proposal = await client.post(f"publications/{name}", body)
         else:
             rows: list[Row] = [row for row in await client.get("publications") if name in ("", row["name"])]
     if dry_run or once:
-        show(value, output, lambda console: _proposal(value, console))
-        unfinished = value["held"] or (dry_run and value["changes"])
+        show(proposal, output, lambda console: _print_proposal(proposal, console))
+        needs_attention = proposal["held"] or (dry_run and proposal["changes"])
     else:
         if name and not rows:
             raise ConfigError([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
-        show(rows, output, lambda console: _publications(rows, console))
-        unfinished = any(row["state"] in _NEEDS_A_PERSON for row in rows)
-    if unfinished:
+        show(rows, output, lambda console: _print_publications(rows, console))
+        needs_attention = any(row["state"] in _ALERT_STATES for row in rows)
+    if needs_attention:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -87,93 +87,98 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
         fleet = await fetch_fleet(manager)
     if fleet.background.plan is None:
         raise ConfigError(["the manager has no plan yet; see `gtm status`"])
-    part = DnsEndpointPart(folder="/")
+    target = DnsEndpointPart(folder="/")
     try:
         spec = DnsPublicationSpec(
-            zone=zone.rstrip(".").lower(), owner="export", client_locality=locality, dns_endpoint=part
+            zone=zone.rstrip(".").lower(), owner="export", client_locality=locality, dns_endpoint=target
         )
     except ValueError as error:
         raise ConfigError([f"ZONE: {zone} or --locality: {locality} is not a valid name"]) from error
     inputs = PublicationInputs(
         plan=fleet.background.plan,
-        zones={found.key: found for found in fleet.zones},
+        zones={fleet_zone.key: fleet_zone for fleet_zone in fleet.zones},
         client_map=fleet.background.client_map,
     )
-    found, findings = endpoint_objects("export", spec, part, inputs)
+    endpoints, findings = endpoint_objects("export", spec, target, inputs)
     if findings:
         raise ConfigError(list(findings))
-    if not found:
+    if not endpoints:
         raise ConfigError([f"ZONE: no service has a host in or below {zone}"])
     if output is Output.TABLE:
-        emit("".join(f"---\n{each.text}" for _, each in sorted(found.items())))
+        emit("".join(f"---\n{endpoint.text}" for _, endpoint in sorted(endpoints.items())))
     else:
-        bodies = [yaml.safe_load(each.text) for _, each in sorted(found.items())]
+        bodies = [yaml.safe_load(endpoint.text) for _, endpoint in sorted(endpoints.items())]
         show(bodies, output, lambda console: None)
 
 
-def _check(name: str, *, dry_run: bool, once: bool, force: bool, reason: str) -> None:
-    faults = []
+def _check_options(name: str, *, dry_run: bool, once: bool, force: bool, reason: str) -> None:
+    errors = []
     if dry_run and once:
-        faults.append("--dry-run: cannot be combined with --once")
+        errors.append("--dry-run: cannot be combined with --once")
     if (dry_run or once) and not name:
-        faults.append("NAME: is required with --dry-run and --once")
+        errors.append("NAME: is required with --dry-run and --once")
     if force and not (once or dry_run):
-        faults.append("--force: requires --once or --dry-run")
+        errors.append("--force: requires --once or --dry-run")
     if force and once and not reason.strip():
-        faults.append("--reason: is required with --force")
-    if faults:
-        raise ConfigError(faults)
+        errors.append("--reason: is required with --force")
+    if errors:
+        raise ConfigError(errors)
 
 
-def _publications(rows: list[Row], console: Console) -> None:
+def _print_publications(rows: list[Row], console: Console) -> None:
     table = make_table(
         "publication", "zone", "target", "owner", "state", "manager", "names", "pending", "foreign"
     )
-    told: list[tuple[Text, str]] = []
+    warnings: list[tuple[Text, str]] = []
     for row in rows:
         proposal = row["proposal"]
-        known = row["age_s"] is not None
-        counts = [str(count) if known else "-" for count in (
-            _names(proposal), len(proposal["held"]), len(proposal["foreign"])
+        has_status = row["age_s"] is not None
+        counts = [str(count) if has_status else "-" for count in (
+            _count_owned_names(proposal), len(proposal["held"]), len(proposal["foreign"])
         )]  # fmt: skip
         table.add_row(
             row["name"], row["zone"], row["target"], row["owner"], row["state"], row["leader"] or "-", *counts
         )
         lines = [row["fault"]] if row["fault"] else []
-        lines += [f"pending deletion: {_line(line)}" for line in proposal["held"]]
+        lines += [f"pending deletion: {_describe_deletion(change)}" for change in proposal["held"]]
         lines += [*proposal["foreign"], *proposal["findings"]]
-        told += [(Text("!", style="yellow"), f"{row['name']}: {line}") for line in lines]
+        warnings += [(Text("!", style="yellow"), f"{row['name']}: {line}") for line in lines]
     console.print(table)
-    if told:
-        console.print(make_grid(*told))
+    if warnings:
+        console.print(make_grid(*warnings))
 
 
-def _names(proposal: Row) -> int:
+def _count_owned_names(proposal: Row) -> int:
     """Return how many names the publication owns after the changes."""
-    actions = [line["action"] for line in proposal["changes"]]
+    actions = [change["action"] for change in proposal["changes"]]
     return int(proposal["owned"]) + actions.count("claim") - actions.count("withdraw")
 
 
-def _proposal(value: Row, console: Console) -> None:
-    if value["changes"]:
+def _print_proposal(proposal: Row, console: Console) -> None:
+    if proposal["changes"]:
         table = make_table("name", "action", "before", "after")
-        for line in value["changes"]:
-            table.add_row(line["name"], line["action"], _records(line["before"]), _records(line["after"]))
+        for change in proposal["changes"]:
+            table.add_row(
+                change["name"],
+                change["action"],
+                _format_records(change["before"]),
+                _format_records(change["after"]),
+            )
         console.print(table)
     else:
-        console.print("the records are up to date" if not value["held"] else "nothing else changes")
-    told = [f"pending deletion: {_line(line)}" for line in value["held"]]
-    told += [*value["foreign"], *value["findings"]]
-    if told:
-        console.print(make_grid(*((Text("!", style="yellow"), line) for line in told)))
-    if value["changes"]:
-        done = "changed" if value["written"] else "would be changed"
-        console.print(f"{len(value['changes'])} names {done}")
+        console.print("the records are up to date" if not proposal["held"] else "nothing else changes")
+    warnings = [f"pending deletion: {_describe_deletion(change)}" for change in proposal["held"]]
+    warnings += [*proposal["foreign"], *proposal["findings"]]
+    if warnings:
+        console.print(make_grid(*((Text("!", style="yellow"), line) for line in warnings)))
+    if proposal["changes"]:
+        outcome = "changed" if proposal["written"] else "would be changed"
+        console.print(f"{len(proposal['changes'])} names {outcome}")
 
 
-def _records(texts: list[str]) -> str:
+def _format_records(texts: list[str]) -> str:
     return "\n".join(texts) or "-"
 
 
-def _line(line: Row) -> str:
-    return f"{line['name']} would lose {', '.join(line['before'])}"
+def _describe_deletion(change: Row) -> str:
+    return f"{change['name']} would lose {', '.join(change['before'])}"

@@ -80,57 +80,61 @@ async def query(
 
     gtm dns query none.shop.example.com --dnssec
     """
-    servers = _servers(server)
-    subnet = _subnet(client)
-    asked, reply = await _first_reply(servers, name, rtype, subnet, tcp=tcp, dnssec=dnssec, timeout_s=timeout)
-    told = None
+    servers = _dns_servers(server)
+    subnet = _parse_client_subnet(client)
+    responder, reply = await _first_reply(
+        servers, name, rtype, subnet, tcp=tcp, dnssec=dnssec, timeout_s=timeout
+    )
+    answer_trace = None
     if explain or (explain is None and subnet is not None):
         try:
             async with access.connect() as manager:
-                told = await _trace(manager, name, rtype, reply, _address(subnet), _own_address(asked))
+                answer_trace = await _trace(
+                    manager, name, rtype, reply, _subnet_address(subnet), _source_address(responder)
+                )
         except GtmError as error:
             if explain:
                 raise
             remark(f"no trace: {error}")
-    value = {"server": str(asked), **msgspec.to_builtins(reply)}
-    if told:
-        value["trace"] = msgspec.to_builtins(told)
+    result = {"server": str(responder), **msgspec.to_builtins(reply)}
+    if answer_trace:
+        result["trace"] = msgspec.to_builtins(answer_trace)
 
-    def table(console: Console) -> None:
-        _reply_table(asked, reply, console)
-        if told:
-            _trace_table(told, reply, console)
+    def print_table(console: Console) -> None:
+        _print_reply(responder, reply, console)
+        if answer_trace:
+            _print_trace(answer_trace, reply, console)
 
-    show(value, output, table)
+    show(result, output, print_table)
     if reply.rcode != "NOERROR":
         raise typer.Exit(EXIT_FAILED)
 
 
-def _servers(flags: Sequence[str] | None) -> list[DialAddress]:
-    named = [part.strip() for text in flags or () for part in text.split(",") if part.strip()]
-    if not named:
-        named = list(local_dns_servers())
-    if not named:
+def _dns_servers(flags: Sequence[str] | None) -> list[DialAddress]:
+    addresses = [address.strip() for text in flags or () for address in text.split(",") if address.strip()]
+    if not addresses:
+        addresses = list(local_dns_servers())
+    if not addresses:
         raise ConfigError(["--server: no server is set, and no `gtm up` or lab is running; pass HOST:PORT"])
-    return [dial_address("--server", text if _has_port(text) else f"{text}:53") for text in named]
+    return [dial_address("--server", text if _has_port(text) else f"{text}:53") for text in addresses]
 
 
 def _has_port(text: str) -> bool:
     return ":" in text.rpartition("]")[2]
 
 
-def _subnet(text: str | None) -> IPv4Network | IPv6Network | None:
+def _parse_client_subnet(text: str | None) -> IPv4Network | IPv6Network | None:
     """Return the client subnet to send. An address is cut to a /24 or /56, as resolvers do."""
     if text is None:
         return None
     try:
-        length = "" if "/" in text else "/24" if ip_address(text).version == 4 else "/56"
-        return ip_network(text + length, strict=False)
+        prefix_suffix = "" if "/" in text else "/24" if ip_address(text).version == 4 else "/56"
+        return ip_network(text + prefix_suffix, strict=False)
     except ValueError as error:
         raise ConfigError([f"--client: {error}; expected an address or a subnet"]) from error
 
 
-def _address(subnet: IPv4Network | IPv6Network | None) -> IPv4Address | IPv6Address | None:
+def _subnet_address(subnet: IPv4Network | IPv6Network | None) -> IPv4Address | IPv6Address | None:
     """Return the address that the server locates, or None if the query has no usable client subnet."""
     return subnet.network_address if subnet is not None and subnet.prefixlen else None
 
@@ -164,7 +168,7 @@ async def _first_reply(
     return fail(EXIT_UNREACHABLE, *reasons)
 
 
-def _own_address(server: DialAddress) -> IPv4Address | IPv6Address:
+def _source_address(server: DialAddress) -> IPv4Address | IPv6Address:
     """Return the source address that this machine uses to reach the server. No packet is sent."""
     with socket(AF_INET6 if ":" in server.host else AF_INET, SOCK_DGRAM) as probe:
         probe.connect(server.pair)
@@ -179,20 +183,24 @@ async def _trace(
 
     try:
         client = subnet or source
-        fleet, problem = await _fleet_for(manager, client)
+        fleet, geoip_error = await _fleet_for(manager, client)
         if client != source and not fleet.table.hears(name_from_text(name.removesuffix(".") + ".").lower()):
             client = source
-            fleet, problem = await _fleet_for(manager, client)
-        told = trace(fleet.table, name, rtype, client, fleet.background)
+            fleet, geoip_error = await _fleet_for(manager, client)
+        answer_trace = trace(fleet.table, name, rtype, client, fleet.background)
     except (InvalidNameError, RdataError) as error:
         raise ConfigError([f"{name} {rtype}: {error}"]) from error
     client_map = fleet.background.client_map
     if client_map is None or client_map.maxmind is None:
-        return told
-    warning = f"warning: the GeoIP lookup failed, so the DNS node may have used another locality: {problem}"
+        return answer_trace
+    warning = (
+        f"warning: the GeoIP lookup failed, so the DNS node may have used another locality: {geoip_error}"
+    )
     # One database entry does not tell how far its locality extends.
-    scope = told.scope if reply.scope is None else reply.scope
-    return replace(told, scope=scope, steps=(warning, *told.steps) if problem else told.steps)
+    scope = answer_trace.scope if reply.scope is None else reply.scope
+    return replace(
+        answer_trace, scope=scope, steps=(warning, *answer_trace.steps) if geoip_error else answer_trace.steps
+    )
 
 
 async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple["FleetDns", str]:
@@ -200,16 +208,16 @@ async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple["FleetDns",
     from gtm.cli.commands.dns.fetch import fetch_fleet
 
     try:
-        found = await manager.get("client-location", address=str(client))
+        location = await manager.get("client-location", address=str(client))
     except ApiUnreachable:
         raise
     except GtmError as error:
         return await fetch_fleet(manager), str(error)
-    place = Place(found["continent"], found["country"], tuple(found["subdivisions"]))
+    place = Place(location["continent"], location["country"], tuple(location["subdivisions"]))
     return await fetch_fleet(manager, place=place), ""
 
 
-def _reply_table(server: DialAddress, reply: Reply, console: Console) -> None:
+def _print_reply(server: DialAddress, reply: Reply, console: Console) -> None:
     scope = "" if reply.scope is None else f"  client subnet scope /{reply.scope}"
     errors = "".join(f"  extended error {number}" for number in reply.extended_errors)
     console.print(
@@ -219,46 +227,46 @@ def _reply_table(server: DialAddress, reply: Reply, console: Console) -> None:
     sections = (("answer", reply.answer), ("authority", reply.authority), ("additional", reply.additional))
     for title, records in sections:
         if records:
-            rows = make_table(title, "ttl", "type", "data")
+            table = make_table(title, "ttl", "type", "data")
             for record in records:
-                rows.add_row(record.name, str(record.ttl_s), record.type, record.data)
-            console.print(rows)
+                table.add_row(record.name, str(record.ttl_s), record.type, record.data)
+            console.print(table)
 
 
-def _trace_table(told: "Trace", reply: Reply, console: Console) -> None:
+def _print_trace(answer_trace: "Trace", reply: Reply, console: Console) -> None:
     console.print()
-    console.print(make_grid(*(("-", step) for step in told.steps)))
-    facts = [("zone", told.zone or "-"), ("client subnet scope", f"/{told.scope}")]
-    if told.ttl_s is not None:
-        facts.append(("TTL", f"{told.ttl_s} s, {told.ttl_reason}"))
-    if told.caveat:
-        facts.append(("note", told.caveat))
+    console.print(make_grid(*(("-", step) for step in answer_trace.steps)))
+    facts = [("zone", answer_trace.zone or "-"), ("client subnet scope", f"/{answer_trace.scope}")]
+    if answer_trace.ttl_s is not None:
+        facts.append(("TTL", f"{answer_trace.ttl_s} s, {answer_trace.ttl_reason}"))
+    if answer_trace.caveat:
+        facts.append(("note", answer_trace.caveat))
     console.print(make_grid(*facts))
-    if told.shares:
-        _share_table(told, reply, console)
+    if answer_trace.shares:
+        _print_shares(answer_trace, reply, console)
 
 
-def _share_table(told: "Trace", reply: Reply, console: Console) -> None:
+def _print_shares(answer_trace: "Trace", reply: Reply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
-    answered = {one.data for one in reply.answer if one.type in ("A", "AAAA")}
+    answered = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
     if reply.answer and not answered:
-        answered = set([one.data for one in reply.answer if one.type == "CNAME"][-1:])
-    chance = "yes, always" if told.variants == 1 else f"yes, one of {told.variants} variants"
-    total = sum(share.weight for share in told.shares)
-    rows = make_table("cluster", "weight", "addresses", "reason", "in this answer")
-    for share in told.shares:
-        drawn = not answered.isdisjoint(share.addresses)
-        rows.add_row(
+        answered = set([record.data for record in reply.answer if record.type == "CNAME"][-1:])
+    chance = "yes, always" if answer_trace.variants == 1 else f"yes, one of {answer_trace.variants} variants"
+    total = sum(share.weight for share in answer_trace.shares)
+    table = make_table("cluster", "weight", "addresses", "reason", "in this answer")
+    for share in answer_trace.shares:
+        is_in_answer = not answered.isdisjoint(share.addresses)
+        table.add_row(
             share.cluster,
             f"{share.weight} of {total}",
             ", ".join(share.addresses) or "-",
             share.because or "-",
-            chance if drawn else "",
+            chance if is_in_answer else "",
         )
-    console.print(rows)
-    source = f"clients:{told.locality}" if told.locality else ""
-    console.print(f"why: gtm explain {told.service}" + (f" --from {source}" if source else ""))
-    known = {address for share in told.shares for address in share.addresses}
-    if answered - known:
-        strangers = ", ".join(sorted(answered - known))
-        console.print(f"{strangers}: not in the manager's current plan; the DNS node has a different plan")
+    console.print(table)
+    source = f"clients:{answer_trace.locality}" if answer_trace.locality else ""
+    console.print(f"why: gtm explain {answer_trace.service}" + (f" --from {source}" if source else ""))
+    planned = {address for share in answer_trace.shares for address in share.addresses}
+    if answered - planned:
+        unplanned = ", ".join(sorted(answered - planned))
+        console.print(f"{unplanned}: not in the manager's current plan; the DNS node has a different plan")

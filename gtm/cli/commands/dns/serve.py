@@ -21,7 +21,7 @@ from gtm.settings.yaml_parser import Raw
 from gtm.telemetry.log import configure_logging
 
 _MAX_WORKERS = 64
-_LISTEN = "127.0.0.1:5300"
+_DEFAULT_LISTEN = "127.0.0.1:5300"
 ZoneOption = Annotated[
     list[str], typer.Option("--zone", metavar="ORIGIN=FILE", help="A zone file (RFC 1035). Repeatable.")
 ]
@@ -47,7 +47,7 @@ ListenOption = Annotated[
     typer.Option(
         "--listen",
         metavar="ADDRESS:PORT",
-        help=f"Listen on UDP and TCP. Repeatable. The default is {_LISTEN}.",
+        help=f"Listen on UDP and TCP. Repeatable. The default is {_DEFAULT_LISTEN}.",
     ),
 ]
 StateDirOption = Annotated[
@@ -106,9 +106,9 @@ async def serve(
     gtm dns serve --zone a.test=a.zone --allow-transfer 192.0.2.7 --notify 192.0.2.7
     """
     zones = zone_files(zone)
-    settings = dns_settings(config, _listen(listen or ()), workers, nsid)
+    settings = dns_settings(config, _parse_listen_addresses(listen or ()), workers, nsid)
 
-    def ready(table: AnswerTable) -> None:
+    def on_ready(table: AnswerTable) -> None:
         emit(f"serving {', '.join(zones)} on {', '.join(settings.listen)} (table {table.digest})\n")
 
     configure_logging()
@@ -121,7 +121,7 @@ async def serve(
         [address.pair for address in settings.listen],
         settings.workers,
         state_dir=state_dir,
-        on_ready=ready,
+        on_ready=on_ready,
         options=options,
         resolvers=[address.pair for address in settings.resolvers],
         transfer=transfer_part(allow_transfer or (), notify or ()),
@@ -136,16 +136,18 @@ def transfer_part(allow: Sequence[str], notify: Sequence[str]) -> TransferPart |
         raise ConfigError(
             ["--notify: a notified secondary must be allowed to transfer the zone; add --allow-transfer"]
         )
-    clients = [dict(zip(("address", "key"), _with_key(text), strict=True)) for text in allow]
-    servers = [dict(zip(("server", "key"), _with_key(text), strict=True)) for text in notify]
+    clients = [dict(zip(("address", "key"), _split_address_and_key(text), strict=True)) for text in allow]
+    servers = [dict(zip(("server", "key"), _split_address_and_key(text), strict=True)) for text in notify]
     try:
         return TransferPart.model_validate({"allow": clients, "notify": servers})
     except ValidationError as error:
         flags = {"allow": "--allow-transfer", "notify": "--notify"}
-        raise ConfigError([f"{flags[str(one['loc'][0])]}: {one['msg']}" for one in error.errors()]) from error
+        raise ConfigError(
+            [f"{flags[str(detail['loc'][0])]}: {detail['msg']}" for detail in error.errors()]
+        ) from error
 
 
-def _with_key(text: str) -> tuple[str, str]:
+def _split_address_and_key(text: str) -> tuple[str, str]:
     """Split `ADDRESS,key:NAME` into address and key. Either may be missing."""
     address, comma, key = text.partition(",")
     if not comma and address.startswith("key:"):
@@ -156,18 +158,18 @@ def _with_key(text: str) -> tuple[str, str]:
 def zone_files(flags: Sequence[str]) -> dict[str, Path]:
     """Return the zone files by origin. Raises ConfigError with every error."""
     zones: dict[str, Path] = {}
-    faults = []
+    errors = []
     for text in flags:
         origin, equals, path = text.partition("=")
         origin = origin.strip().rstrip(".") or origin.strip()[:1]  # the root is a dot
         if not (equals and origin and path):
-            faults.append(f"--zone: {text!r}: write ORIGIN=FILE, such as example.com=example.com.zone")
+            errors.append(f"--zone: {text!r}: write ORIGIN=FILE, such as example.com=example.com.zone")
         elif origin.lower() in map(str.lower, zones):
-            faults.append(f"--zone: {origin} is named twice; keep one")
+            errors.append(f"--zone: {origin} is named twice; keep one")
         else:
             zones[origin] = Path(path)
-    if faults:
-        raise ConfigError(faults)
+    if errors:
+        raise ConfigError(errors)
     return zones
 
 
@@ -176,7 +178,7 @@ def dns_settings(
 ) -> DnsSettings:
     """Load DNS settings as in `manager.yaml`. Flags override the file. Raises ConfigError."""
     if config is None and not listen:
-        listen = [ListenAddress.check(_LISTEN)]
+        listen = [ListenAddress.check(_DEFAULT_LISTEN)]
     changes: dict[str, Raw] = {
         "listen": [str(address) for address in listen] or None,
         "workers": workers,
@@ -184,20 +186,20 @@ def dns_settings(
     }
     if config is not None:
         return load_settings(DnsSettings, config, {}, flags=changes)
-    given = {name: value for name, value in changes.items() if value is not None}
+    overrides = {name: value for name, value in changes.items() if value is not None}
     try:
-        return DnsSettings.model_validate({"workers": 1, **given})
+        return DnsSettings.model_validate({"workers": 1, **overrides})
     except ValidationError as error:
-        raise ConfigError([f"--{fault['loc'][0]}: {fault['msg']}" for fault in error.errors()]) from error
+        raise ConfigError([f"--{detail['loc'][0]}: {detail['msg']}" for detail in error.errors()]) from error
 
 
-def _listen(flags: Sequence[str]) -> list[ListenAddress]:
-    found, faults = [], []
+def _parse_listen_addresses(flags: Sequence[str]) -> list[ListenAddress]:
+    addresses, errors = [], []
     for text in flags:
         try:
-            found.append(ListenAddress.check(text))
+            addresses.append(ListenAddress.check(text))
         except ValueError as error:
-            faults.append(f"--listen: {error}")
-    if faults:
-        raise ConfigError(faults)
-    return found
+            errors.append(f"--listen: {error}")
+    if errors:
+        raise ConfigError(errors)
+    return addresses

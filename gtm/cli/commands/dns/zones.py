@@ -104,58 +104,58 @@ async def check(
 
     gtm dns check
     """
-    found: list[ZoneFinding] = []
+    findings: list[ZoneFinding] = []
     zones: list[Zone] = []
     for name, path in zone_files(zone or ()).items():
-        read = read_zone(name, path)
-        if isinstance(read, Zone):
-            zones.append(read)
+        parsed = read_zone(name, path)
+        if isinstance(parsed, Zone):
+            zones.append(parsed)
         else:
-            found += read
+            findings += parsed
     if zone:
-        found += check_table(compile_table(zones))
+        findings += check_table(compile_table(zones))
     if server:
-        found += await _servers(server, origin or (), parent, resolver)
+        findings += await _check_servers(server, origin or (), parent, resolver)
     elif origin:
         raise ConfigError(["--origin: requires --server HOST:PORT"])
     if not zone and not server:
         async with access.connect() as manager:
             fleet = await fetch_fleet(manager)
         zones += fleet.zones
-        found += [*fleet.faults, *check_table(fleet.table)]
-    found += [finding for each in zones for finding in check_zone(each)]
-    _tell(found, output)
+        findings += [*fleet.faults, *check_table(fleet.table)]
+    findings += [finding for parsed_zone in zones for finding in check_zone(parsed_zone)]
+    _report_findings(findings, output)
 
 
-async def _servers(
+async def _check_servers(
     flags: Sequence[str], origins: Sequence[str], parent: Sequence[str] | None, resolver: str | None
 ) -> list[ZoneFinding]:
     if not origins:
         raise ConfigError(["--origin: is required with --server"])
     addresses = [dial_address("--server", text).pair for text in flags]
-    found: list[ZoneFinding] = []
+    findings: list[ZoneFinding] = []
     for origin in origins:
         view = await parent_view(origin, parent, resolver) if parent or resolver else None
-        seen = [(address, await check_server(address, origin, parent=view)) for address in addresses]
-        found += [finding for _, view in seen for finding in view.findings]
-        found += check_servers_agree(origin, [view for _, view in seen])
-    return found
+        server_views = [(address, await check_server(address, origin, parent=view)) for address in addresses]
+        findings += [finding for _, view in server_views for finding in view.findings]
+        findings += check_servers_agree(origin, [view for _, view in server_views])
+    return findings
 
 
-def _tell(found: Sequence[ZoneFinding], output: Output) -> None:
+def _report_findings(findings: Sequence[ZoneFinding], output: Output) -> None:
     ranks = list(Level)
-    ordered = sorted(found, key=lambda finding: (ranks.index(finding.level), finding.where))
+    ordered = sorted(findings, key=lambda finding: (ranks.index(finding.level), finding.where))
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         if not ordered:
             console.print("nothing found")
             return
-        rows = make_table("level", "where", "finding")
+        table = make_table("level", "where", "finding")
         for finding in ordered:
-            rows.add_row(finding.level.value, finding.where, finding.message)
-        console.print(rows)
+            table.add_row(finding.level.value, finding.where, finding.message)
+        console.print(table)
 
-    show(ordered, output, table)
+    show(ordered, output, print_table)
     levels = {finding.level for finding in ordered}
     if Level.FAULT in levels:
         raise typer.Exit(EXIT_USAGE)
@@ -200,51 +200,51 @@ async def export(
             )
         await export_endpoints(name, locality, output, access.connect())
         return
-    default = ""
+    default_locality = ""
     pairs = KeyDirectory(dnssec_keys).read().pairs if dnssec_keys else ()
     if zone:
-        table = _compiled(zone, pairs)
+        table = _compile_zone_files(zone, pairs)
     else:
         async with access.connect() as manager:
             fleet = await fetch_fleet(manager, pairs)
         table = fleet.table
-        default = fleet.background.client_map.default if fleet.background.client_map else ""
-    origin = _origin(table, name)
-    names = table.localities.names
-    wanted = locality or default
-    if wanted not in names:
-        raise ConfigError([f"--locality: {wanted!r} is not one of {', '.join(names)}"])
+        default_locality = fleet.background.client_map.default if fleet.background.client_map else ""
+    origin = _served_origin(table, name)
+    localities = table.localities.names
+    selected_locality = locality or default_locality
+    if selected_locality not in localities:
+        raise ConfigError([f"--locality: {selected_locality!r} is not one of {', '.join(localities)}"])
     if pairs and table.zones[origin].signing is None:
         raise ConfigError(
             [f"--dnssec-keys: {dnssec_keys} has no key for {name}, or its DnsZone has no `dnssec`"]
         )
     signer = Signer(signing_functions(pairs), time.time()) if pairs else None
-    found = zone_text(table, table.zones[origin], names.index(wanted), signer)
+    exported = zone_text(table, table.zones[origin], localities.index(selected_locality), signer)
     if output is Output.TABLE:
-        emit(found.text())
+        emit(exported.text())
     else:
-        show(found, output, lambda console: None)
+        show(exported, output, lambda console: None)
 
 
-def _compiled(flags: Sequence[str], pairs: Sequence[KeyPair]) -> AnswerTable:
-    zones, faults = list[Zone](), list[str]()
+def _compile_zone_files(flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
+    zones, errors = list[Zone](), list[str]()
     for name, path in zone_files(flags).items():
-        read = read_zone(name, path)
-        if isinstance(read, Zone):
-            zones.append(read)
+        parsed = read_zone(name, path)
+        if isinstance(parsed, Zone):
+            zones.append(parsed)
         else:
-            faults += [f"{finding.where}: {finding.message}" for finding in read]
-    if faults:
-        raise ConfigError(faults)
-    if pairs:
-        wanted = [replace(zone, validity_s=VALIDITY_S) for zone in zones]
-        zones = SignedZones().sign(wanted, [pair.key for pair in pairs], time.time())
+            errors += [f"{finding.where}: {finding.message}" for finding in parsed]
+    if errors:
+        raise ConfigError(errors)
+    if key_pairs:
+        unsigned = [replace(zone, validity_s=VALIDITY_S) for zone in zones]
+        zones = SignedZones().sign(unsigned, [pair.key for pair in key_pairs], time.time())
     return compile_table(zones)
 
 
-def _origin(table: AnswerTable, name: str) -> bytes:
+def _served_origin(table: AnswerTable, name: str) -> bytes:
     key = parse_origin(name)
     if key not in table.zones:
-        known = ", ".join(name_to_text(found).rstrip(".") or "." for found in table.zones) or "none"
+        known = ", ".join(name_to_text(origin).rstrip(".") or "." for origin in table.zones) or "none"
         raise ConfigError([f"ZONE: {name} isn't served; zones: {known}"])
     return key

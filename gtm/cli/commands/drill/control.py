@@ -22,8 +22,8 @@ async def abort(access: ApiAccess, reason: ReasonOption = "", output: OutputOpti
         running = (await client.get("drills"))["running"]
         if not running:
             raise ConfigError(["no drill is running; see `gtm drill history`"])
-        value = await client.post(f"drills/{running}/abort", {"reason": reason})
-    show_line(value, output, f"{running} is being aborted")
+        response = await client.post(f"drills/{running}/abort", {"reason": reason})
+    show_line(response, output, f"{running} is being aborted")
 
 
 @api_command
@@ -37,8 +37,8 @@ async def approve(
     Example: gtm drill approve drill-20261201-100000-1a2b
     """
     async with access.connect() as client:
-        value = await client.post(f"drills/{quote(drill, safe='')}/approve", {})
-    show_line(value, output, f"{drill} may begin")
+        response = await client.post(f"drills/{quote(drill, safe='')}/approve", {})
+    show_line(response, output, f"{drill} may begin")
 
 
 @break_glass_command
@@ -53,9 +53,9 @@ async def panic_stop(
     Example: gtm drill panic-stop --reason "real outage"
     """
     async with access.connect() as client:
-        value = await client.post("drills/stop", {"reason": reason})
-    ended = ", ".join(value["removed"]) or "none"
-    show_line(value, output, f"drills are stopped; overrides ended: {ended}")
+        response = await client.post("drills/stop", {"reason": reason})
+    ended = ", ".join(response["removed"]) or "none"
+    show_line(response, output, f"drills are stopped; overrides ended: {ended}")
 
 
 @break_glass_command
@@ -65,5 +65,5 @@ async def allow(access: ApiAccess, reason: ReasonOption = "", output: OutputOpti
     Example: gtm drill allow
     """
     async with access.connect() as client:
-        value = await client.delete("drills/stop", {"reason": reason})
-    show_line(value, output, "drills are allowed again")
+        response = await client.delete("drills/stop", {"reason": reason})
+    show_line(response, output, "drills are allowed again")

@@ -48,7 +48,7 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
         overview = await client.get("drills")
         running = await client.get(f"drills/{overview['running']}") if overview["running"] else None
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         if overview["stopped"]:
             console.print(overview["stopped"])
         if running is None:
@@ -59,7 +59,7 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
         for event in state["events"]:
             console.print(f"{event['at_s']:6.1f} s  {event['what']}")
 
-    show({"stopped": overview["stopped"], "running": running and running["state"]}, output, table)
+    show({"stopped": overview["stopped"], "running": running and running["state"]}, output, print_table)
 
 
 @api_command
@@ -71,19 +71,19 @@ async def history(access: ApiAccess, output: OutputOption = Output.TABLE) -> Non
     Example: gtm drill history
     """
     async with access.connect() as client:
-        value = await client.get("drills")
+        overview = await client.get("drills")
 
-    def table(console: Console) -> None:
-        rows = make_table("drill", "title", "owner", "outcome", "moved", "restored")
-        for row in value["drills"]:
+    def print_table(console: Console) -> None:
+        table = make_table("drill", "title", "owner", "outcome", "moved", "restored")
+        for row in overview["drills"]:
             times = ("-" if row[key] is None else f"{row[key]:.1f} s" for key in ("moved_s", "restored_s"))
-            rows.add_row(row["id"], row["title"], row["owner"], row["outcome"], *times)
-        console.print(rows if value["drills"] else "no drill has run yet")
-        for fault in value["faults"]:
-            console.print(f"! {fault}")
+            table.add_row(row["id"], row["title"], row["owner"], row["outcome"], *times)
+        console.print(table if overview["drills"] else "no drill has run yet")
+        for error in overview["faults"]:
+            console.print(f"! {error}")
 
-    show(value, output, table)
-    if value["faults"]:
+    show(overview, output, print_table)
+    if overview["faults"]:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -102,30 +102,32 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
         plans = map(DrillPlan.model_validate, await client.get("documents", kind="DrillPlan"))
     rows = [_scheduled(plan, plan.spec.schedule, drills) for plan in plans if plan.spec.schedule]
 
-    def table(console: Console) -> None:
-        found = make_table("plan", "title", "next", "last")
+    def print_table(console: Console) -> None:
+        table = make_table("plan", "title", "next", "last")
         for row in rows:
             last = f"{row['last']}, {row['last_day']}" if row["last"] else "-"
-            found.add_row(row["plan"], row["title"], row["next"] or "never", last)
-        console.print(found if rows else "no DrillPlan has a schedule")
+            table.add_row(row["plan"], row["title"], row["next"] or "never", last)
+        console.print(table if rows else "no DrillPlan has a schedule")
 
-    show(rows, output, table)
+    show(rows, output, print_table)
 
 
 def _scheduled(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[Row]) -> Row:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
     from gtm.drill.schedule import next_run
 
-    last = next((row for row in drills if row["plan"] == plan.metadata.name), None)
-    tried = dt.datetime.fromtimestamp(last["wall_time_s"], dt.UTC).date() if last else None
+    last_drill = next((row for row in drills if row["plan"] == plan.metadata.name), None)
+    last_day = dt.datetime.fromtimestamp(last_drill["wall_time_s"], dt.UTC).date() if last_drill else None
     # A rejected drill is retried on the same day.
-    due = next_run(schedule, dt.datetime.now(dt.UTC), tried if last and last["phase"] else None)
+    due = next_run(
+        schedule, dt.datetime.now(dt.UTC), last_day if last_drill and last_drill["phase"] else None
+    )
     return {
         "plan": plan.metadata.name,
         "title": plan.spec.title,
         "next": due.strftime("%Y-%m-%d %H:%M UTC") if due else "",
-        "last": last["outcome"] if last else "",
-        "last_day": tried.isoformat() if tried else "",
+        "last": last_drill["outcome"] if last_drill else "",
+        "last_day": last_day.isoformat() if last_day else "",
     }
 
 
@@ -151,13 +153,13 @@ async def report(
     if file is not None and file.suffix not in WRITERS:
         raise ConfigError([f"--file {file}: the extension must be one of {', '.join(WRITERS)}"])
     async with access.connect() as client:
-        found = await _fetch(client, drill)
+        drill_report = await _fetch_report(client, drill)
     if file is not None:
-        write_report(found, file)
+        write_report(drill_report, file)
     elif output is Output.TABLE:
-        emit(markdown(found))
+        emit(markdown(drill_report))
     else:
-        show(found, output, lambda _console: None)
+        show(drill_report, output, lambda _console: None)
 
 
 @api_command
@@ -172,33 +174,44 @@ async def compare(
     Example: gtm drill compare drill-20261201-100000-1a2b latest
     """
     async with access.connect() as client:
-        found = report_compare.compare(await _fetch(client, before), await _fetch(client, after))
-    worse = [f"{each.what}: {each.after}, was {each.before}" for each in found if each.worse]
+        comparisons = report_compare.compare(
+            await _fetch_report(client, before), await _fetch_report(client, after)
+        )
+    regressions = [
+        f"{comparison.what}: {comparison.after}, was {comparison.before}"
+        for comparison in comparisons
+        if comparison.worse
+    ]
 
-    def table(console: Console) -> None:
-        rows = make_table("", "before", "after", "")
-        for each in found:
-            rows.add_row(each.what, each.before, each.after, Text("worse" if each.worse else "", style="red"))
-        console.print(rows)
-        console.print(f"{len(worse)} worse" if worse else "no regressions")
+    def print_table(console: Console) -> None:
+        table = make_table("", "before", "after", "")
+        for comparison in comparisons:
+            table.add_row(
+                comparison.what,
+                comparison.before,
+                comparison.after,
+                Text("worse" if comparison.worse else "", style="red"),
+            )
+        console.print(table)
+        console.print(f"{len(regressions)} worse" if regressions else "no regressions")
 
-    show({"regressions": worse, "compared": found}, output, table)
-    if worse:
+    show({"regressions": regressions, "compared": comparisons}, output, print_table)
+    if regressions:
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _fetch(client: ApiClient, drill: str) -> Report:
+async def _fetch_report(client: ApiClient, drill: str) -> Report:
     """Fetch a drill's report. Raises ConfigError if it has none."""
     if drill == "latest":
         rows: list[Row] = (await client.get("drills"))["drills"]
-        over = [row["id"] for row in rows if row["phase"] == "over"]
-        if not over:
+        finished = [row["id"] for row in rows if row["phase"] == "over"]
+        if not finished:
             raise ConfigError(["latest: no drill has finished yet; see `gtm drill history`"])
-        drill = over[0]
-    found = await client.get(f"drills/{quote(drill, safe='')}")
-    value, state = found["report"], found["state"]
-    if value is None and not state["phase"]:
+        drill = finished[0]
+    response = await client.get(f"drills/{quote(drill, safe='')}")
+    report_json, state = response["report"], response["state"]
+    if report_json is None and not state["phase"]:
         raise ConfigError([f"{drill}: never began: {state['events'][0]['what']}"])
-    if value is None:
+    if report_json is None:
         raise ConfigError([f"{drill}: has no report; see `gtm drill history`"])
-    return msgspec.convert(value, type=Report)
+    return msgspec.convert(report_json, type=Report)

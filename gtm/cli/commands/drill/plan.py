@@ -45,11 +45,11 @@ def read_file(path: Path) -> tuple[str, "ParsedScenario"]:
         text = sys.stdin.read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"{path}: can't be read: {error}"]) from error
-    read = read_scenario(text, str(path))
-    faults = check_dates(read.spec, dt.datetime.now(dt.UTC).date())
-    if faults:
-        raise ConfigError([f"{path}: {fault}" for fault in faults])
-    return text, read
+    parsed = read_scenario(text, str(path))
+    date_errors = check_dates(parsed.spec, dt.datetime.now(dt.UTC).date())
+    if date_errors:
+        raise ConfigError([f"{path}: {message}" for message in date_errors])
+    return text, parsed
 
 
 def wanted(scenario: str) -> Row:
@@ -62,8 +62,8 @@ def wanted(scenario: str) -> Row:
 
 def lab_of(identity: Path | None) -> Context | None:
     """Return the running lab that an identity directory belongs to, or None."""
-    found = read_context(identity.parent.parent) if identity is not None else None
-    return found if found is not None and found.faults else None
+    context = read_context(identity.parent.parent) if identity is not None else None
+    return context if context is not None and context.faults else None
 
 
 @sync_command
@@ -79,25 +79,25 @@ def validate(
 
     Example: gtm drill validate multicluster-kind/scenarios/*.yaml
     """
-    faults: list[str] = []
+    errors: list[str] = []
     rows = []
     for path in files:
         try:
-            _, read = read_file(path)
+            _, parsed = read_file(path)
         except ConfigError as error:
-            faults += error.faults
+            errors += error.faults
             continue
-        rows.append({"file": str(path), "title": read.spec.title, "left_out": list(read.left_out)})
-    if faults:
-        raise ConfigError(faults)
+        rows.append({"file": str(path), "title": parsed.spec.title, "left_out": list(parsed.left_out)})
+    if errors:
+        raise ConfigError(errors)
 
-    def table(console: Console) -> None:
+    def print_table(console: Console) -> None:
         for row in rows:
             console.print(f"{row['file']}: {row['title']}: ok")
-            for each in row["left_out"]:
-                console.print(f"  ignored: {each}")
+            for ignored in row["left_out"]:
+                console.print(f"  ignored: {ignored}")
 
-    show(rows, output, table)
+    show(rows, output, print_table)
 
 
 @api_command
@@ -109,25 +109,25 @@ async def plan(access: ApiAccess, scenario: ScenarioArgument, output: OutputOpti
     Example: gtm drill plan multicluster-kind/scenarios/drain-a-cluster.yaml
     """
     async with access.connect() as client:
-        lab = lab_of(identity_folder(access.identity)) is not None
-        value = await client.post("drills/forecast", {**wanted(scenario), "lab": lab})
-    show(value, output, lambda console: show_forecast(value, console))
-    if value["refusals"]:
+        is_lab = lab_of(identity_folder(access.identity)) is not None
+        response = await client.post("drills/forecast", {**wanted(scenario), "lab": is_lab})
+    show(response, output, lambda console: show_forecast(response, console))
+    if response["refusals"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
 def show_forecast(value: Row, console: Console) -> None:
     """Print a drill's forecast in 80 columns."""
-    found = value["forecast"]
+    forecast = value["forecast"]
     console.print(Text(value["scenario"]["title"], style="bold"))
-    show_impact(found, console)
-    show_loads(found["changes"], console)
-    show_shares(found["changes"], console)
-    told = faults_of(found["changes"], found)
-    told += [("ignored", each) for each in value["left_out"]]
-    told += [("rejected", each) for each in value["refusals"]]
-    show_faults(told, console)
-    if not told:
+    show_impact(forecast, console)
+    show_loads(forecast["changes"], console)
+    show_shares(forecast["changes"], console)
+    warnings = faults_of(forecast["changes"], forecast)
+    warnings += [("ignored", ignored) for ignored in value["left_out"]]
+    warnings += [("rejected", rejection) for rejection in value["refusals"]]
+    show_faults(warnings, console)
+    if not warnings:
         console.print(Text("All safety checks passed.", style="green"))
 
 
@@ -139,11 +139,11 @@ def import_file(file: FileArgument) -> None:
     """
     import yaml
 
-    _, read = read_file(file)
-    value = read.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
-    for each in read.left_out:
-        remark(f"ignored: {each}")
-    emit(yaml.safe_dump(value, sort_keys=False, allow_unicode=True))
+    _, parsed = read_file(file)
+    scenario = parsed.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    for ignored in parsed.left_out:
+        remark(f"ignored: {ignored}")
+    emit(yaml.safe_dump(scenario, sort_keys=False, allow_unicode=True))
 
 
 @sync_command
@@ -154,5 +154,5 @@ def export_file(file: FileArgument) -> None:
     """
     from gtm.drill.scenarios.chaos_toolkit import write_experiment
 
-    _, read = read_file(file)
-    show(write_experiment(read.spec), Output.JSON, lambda _console: None)
+    _, parsed = read_file(file)
+    show(write_experiment(parsed.spec), Output.JSON, lambda _console: None)

@@ -82,123 +82,134 @@ async def run(
     gtm drill run drain-us --reason nightly --yes --report drill.xml --report drill.html
     """
     _check_reports(report or ())
-    folder = identity_folder(access.identity)
-    body = {**wanted(scenario), "lab": lab_of(folder) is not None}
+    identity_dir = identity_folder(access.identity)
+    body = {**wanted(scenario), "lab": lab_of(identity_dir) is not None}
     async with access.connect() as client:
-        judged = await client.post("drills/forecast", body)
+        forecast = await client.post("drills/forecast", body)
         if output is Output.TABLE:
-            show(judged, output, lambda console: show_forecast(judged, console))
-        _enforce_safety_checks(judged, force=force)
+            show(forecast, output, lambda console: show_forecast(forecast, console))
+        _enforce_safety_checks(forecast, force=force)
         if not yes:
-            _confirm(judged)
-        faults, traffic = await _lab_faults_and_traffic(client, folder)
+            _confirm(forecast)
+        faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
         control = ApiControl(client, {**body, "reason": reason, "force": force, "approval": approval})
-        with _display(quiet=output is not Output.TABLE) as (tell, stand):
-            runner = Runner(control, faults, traffic, tell, stand, approval=approval)
+        with _display(quiet=output is not Output.TABLE) as (on_event, on_progress):
+            runner = Runner(control, faults, traffic, on_event, on_progress, approval=approval)
             with _until_terminated():
-                found = await runner.run(DrillPlanSpec.model_validate(judged["scenario"]))
+                drill_report = await runner.run(DrillPlanSpec.model_validate(forecast["scenario"]))
     for path in report or ():
         try:
-            write_report(found, path)
+            write_report(drill_report, path)
         except OSError as error:  # keep the drill's exit code; the report is also in etcd
-            typer.echo(f"gtm: --report {path}: {error.strerror}; see `gtm drill report {found.id}`", err=True)
-    show(found, output, lambda console: _conclude(console, found))
-    raise typer.Exit(EXIT_CODES[found.outcome])
+            typer.echo(
+                f"gtm: --report {path}: {error.strerror}; see `gtm drill report {drill_report.id}`", err=True
+            )
+    show(drill_report, output, lambda console: _print_conclusion(console, drill_report))
+    raise typer.Exit(EXIT_CODES[drill_report.outcome])
 
 
 def _check_reports(paths: Sequence[Path]) -> None:
-    faults = [
+    errors = [
         f"--report {path}: the extension must be .json, .md, .xml or .html"
         if path.suffix not in WRITERS
         else f"--report {path}: is not writable"
         for path in paths
         if path.suffix not in WRITERS or not may_write(path)
     ]
-    if faults:
-        raise ConfigError(faults)
+    if errors:
+        raise ConfigError(errors)
 
 
-def _enforce_safety_checks(judged: Row, *, force: bool) -> None:
+def _enforce_safety_checks(forecast: Row, *, force: bool) -> None:
     """Raise GuardRefused with every failed safety check, unless `force` overrides them."""
-    if judged["final"]:
-        raise GuardRefused("\n".join(judged["refusals"]))
-    if judged["refusals"] and not force:
+    if forecast["final"]:
+        raise GuardRefused("\n".join(forecast["refusals"]))
+    if forecast["refusals"] and not force:
         raise GuardRefused(
-            "\n".join([*judged["refusals"], "Use --force with a reason to override the safety checks"])
+            "\n".join([*forecast["refusals"], "Use --force with a reason to override the safety checks"])
         )
 
 
-def _confirm(judged: Row) -> None:
+def _confirm(forecast: Row) -> None:
     """Ask the user to type the cluster names, since `y` is typed too easily. Requires a terminal."""
     if not sys.stdin.isatty():
         raise ConfigError(["--yes: is required when standard input is not a terminal"])
-    name = ", ".join(judged["clusters"]) or "yes"
+    expected_text = ", ".join(forecast["clusters"]) or "yes"
     # asyncio would handle Ctrl-C only after the prompt is answered.
-    heeded = signal.signal(signal.SIGINT, signal.default_int_handler)
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        if typer.prompt(f"Type {name} to begin", err=True).strip() != name:
+        if typer.prompt(f"Type {expected_text} to begin", err=True).strip() != expected_text:
             fail(EXIT_REFUSED, "the drill was not started")
     except typer.Abort:
         fail(EXIT_INTERRUPTED, "the drill was not started")
     finally:
-        signal.signal(signal.SIGINT, heeded)
+        signal.signal(signal.SIGINT, previous_handler)
 
 
-async def _lab_faults_and_traffic(client: ApiClient, identity: Path | None) -> tuple[Faults, Traffic | None]:
+async def _lab_faults_and_traffic(
+    client: ApiClient, identity_dir: Path | None
+) -> tuple[Faults, Traffic | None]:
     """Return the fault injector and load generator of the identity's lab, if it belongs to one."""
-    context = lab_of(identity)
-    if identity is None or context is None:
+    context = lab_of(identity_dir)
+    if identity_dir is None or context is None:
         return NoLab(), None
     from gtm.lab.faults.drill_traffic import LabTraffic
     from gtm.lab.faults.injector import LabFaults
     from gtm.lab.setup.config_files import LabFolder
 
-    root = identity.parent.parent
+    root = identity_dir.parent.parent
     plan = await client.get("plan")
-    owners = {
+    cluster_by_address = {
         address: name
         for name, verdict in plan["clusters"].items()
         for gateway in verdict.get("gateways", ())
         for address in gateway["addresses"]
     }
-    services = {host: key for key, found in plan["services"].items() for host in found["hosts"]}
+    service_by_host = {
+        host: key for key, service_plan in plan["services"].items() for host in service_plan["hosts"]
+    }
     for key in plan["services"]:
         namespace, _, name = key.partition("/")
-        services[f"{name}.{namespace}.global"] = key
+        service_by_host[f"{name}.{namespace}.global"] = key
     config = LabFolder(root=root, data=root).load_config
-    traffic = LabTraffic(config, services, owners)
+    traffic = LabTraffic(config, service_by_host, cluster_by_address)
     return LabFaults(Path(context.faults), traffic), traffic
 
 
 @contextmanager
 def _display(*, quiet: bool) -> Iterator[tuple[Callable[[str], None], Callable[[str, Row], None]]]:
     """Yield two callbacks: one prints an event, and the other updates the status line."""
-    began = time.monotonic()
+    started_at = time.monotonic()
     if quiet or not sys.stdout.isatty():
 
-        def tell(text: str) -> None:
+        def print_event(text: str) -> None:
             if not quiet:
-                emit(f"{time.monotonic() - began:6.1f} s  {text}\n")
+                emit(f"{time.monotonic() - started_at:6.1f} s  {text}\n")
 
-        yield tell, lambda _phase, _progress: None
+        yield print_event, lambda _phase, _progress: None
         return
     console = TextConsole()
     with Live(console=console, refresh_per_second=4, transient=True) as live:
 
         def print_above(text: str) -> None:
-            console.print(f"{time.monotonic() - began:6.1f} s  {text}")
+            console.print(f"{time.monotonic() - started_at:6.1f} s  {text}")
 
-        def stand(phase: str, progress: Row) -> None:
-            served: dict[str, list[float]] = {}
+        def update_status_line(phase: str, progress: Row) -> None:
+            percents_by_cluster: dict[str, list[float]] = {}
             for shares in progress["shares"].values():
                 for name, percent in shares.items():
-                    served.setdefault(name, []).append(percent)
-            sums = {name: sum(found) / len(progress["shares"]) for name, found in sorted(served.items())}
+                    percents_by_cluster.setdefault(name, []).append(percent)
+            averages = {
+                name: sum(percents) / len(progress["shares"])
+                for name, percents in sorted(percents_by_cluster.items())
+            }
             text = f"phase {phase}" if phase.isdigit() else phase
             text += f"   {progress['requests']} requests, {progress['failed']} failed   "
-            live.update(Text(text + "  ".join(f"{name} {percent:.0f} %" for name, percent in sums.items())))
+            live.update(
+                Text(text + "  ".join(f"{name} {percent:.0f} %" for name, percent in averages.items()))
+            )
 
-        yield print_above, stand
+        yield print_above, update_status_line
 
 
 @contextmanager
@@ -211,32 +222,32 @@ def _until_terminated() -> Iterator[None]:
     assert task is not None
 
     def hang_up() -> None:
-        nowhere = os.open(os.devnull, os.O_WRONLY)
+        devnull_fd = os.open(os.devnull, os.O_WRONLY)
         for stream in (sys.stdout, sys.stderr):
-            os.dup2(nowhere, stream.fileno())  # writing to a closed terminal would fail
+            os.dup2(devnull_fd, stream.fileno())  # writing to a closed terminal would fail
         task.cancel()
 
-    heeded: dict[signal.Signals, Callable[[], object]] = dict.fromkeys(
+    handlers: dict[signal.Signals, Callable[[], object]] = dict.fromkeys(
         (signal.SIGINT, signal.SIGTERM), task.cancel
     )
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
-        heeded[signal.SIGHUP] = hang_up
-    for number, do in heeded.items():
-        loop.add_signal_handler(number, do)
+        handlers[signal.SIGHUP] = hang_up
+    for signal_number, handler in handlers.items():
+        loop.add_signal_handler(signal_number, handler)
     try:
         yield
     except asyncio.CancelledError:  # the drill had not started
         task.uncancel()
         fail(EXIT_INTERRUPTED, "interrupted")
     finally:
-        for number in heeded:
-            loop.remove_signal_handler(number)
+        for signal_number in handlers:
+            loop.remove_signal_handler(signal_number)
 
 
-def _conclude(console: Console, report: Report) -> None:
-    for each in report.expectations:
-        mark = Text("ok  " if each.holds else "NOT ", style="green" if each.holds else "red")
-        console.print(mark, f"{each.what}: {each.measured} (expected {each.wanted})")
+def _print_conclusion(console: Console, report: Report) -> None:
+    for expectation in report.expectations:
+        mark = Text("ok  " if expectation.holds else "NOT ", style="green" if expectation.holds else "red")
+        console.print(mark, f"{expectation.what}: {expectation.measured} (expected {expectation.wanted})")
     counts = report.requests
     console.print(f"{counts.total} requests, {counts.lost} lost, {counts.failed} failed, {counts.slow} slow")
     style = "green" if EXIT_CODES[report.outcome] == 0 else "bold red"

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.cli.commands.documents import _targets
+from gtm.cli.commands.documents import _parse_targets
 from gtm.model.errors import ConfigError
 
 EU, WEB = ("Cluster", "", "eu"), ("GlobalService", "shop", "web")
@@ -20,7 +20,7 @@ EU, WEB = ("Cluster", "", "eu"), ("GlobalService", "shop", "web")
 )
 def test_both_forms_name_the_same_resources(arguments, expected):
     first, *rest = arguments.split()
-    assert _targets(first, rest) == expected
+    assert _parse_targets(first, rest) == expected
 
 
 @pytest.mark.parametrize(
@@ -29,4 +29,4 @@ def test_both_forms_name_the_same_resources(arguments, expected):
 def test_an_incomplete_name_is_an_error(arguments):
     first, *rest = arguments.split()
     with pytest.raises(ConfigError):
-        _targets(first, rest)
+        _parse_targets(first, rest)

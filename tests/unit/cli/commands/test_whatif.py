@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from gtm.cli.commands.whatif import _losses, _parse_time, _read_demand
+from gtm.cli.commands.whatif import _parse_time, _print_losses, _read_demand
 from gtm.cli.render.forecasts import show_shares
 from gtm.model.errors import ConfigError
 
@@ -43,7 +43,7 @@ def test_losses_in_eighty_columns() -> None:
     out = io.StringIO()
     console = Console(file=out, width=80, color_system=None)
     nowhere = "shop/web from cluster:eu: no cluster is in rotation; DNS answers with no data"
-    _losses({"eu": changes(150), "eu+us": changes(200, unserved=80, outcome=nowhere)}, console)
+    _print_losses({"eu": changes(150), "eu+us": changes(200, unserved=80, outcome=nowhere)}, console)
     lines = [line.rstrip() for line in out.getvalue().splitlines()]
     assert max(map(len, lines)) <= 80
     assert any(line.split() == ["eu", "12.5", "%", "us", "300/s", "320/s", "-"] for line in lines)

@@ -100,7 +100,7 @@ async def test_a_phase_is_marked_before_it_takes_effect():
     runner = Runner(managers, NoLab(), None, print)
     found = await runner.run(seen.spec)
     mark = next(each.at_s for each in found.events if each.what.startswith("phase 1"))
-    assert mark <= managers.applied_at - runner._began + 0.001
+    assert mark <= managers.applied_at - runner._started_at + 0.001
 
 
 @pytest.mark.parametrize("hours", [0.5, 5])

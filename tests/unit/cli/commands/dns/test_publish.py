@@ -8,7 +8,7 @@ from rich.console import Console
 from typer.testing import CliRunner
 
 from gtm.cli.app import app
-from gtm.cli.commands.dns.publish import _proposal, _publications
+from gtm.cli.commands.dns.publish import _print_proposal, _print_publications
 
 LINE = {"name": "web.e.test.", "action": "claim", "before": [], "after": ["A 60 192.0.2.1"]}
 HELD = {"name": "old.e.test.", "action": "withdraw", "before": ["A 60 192.0.2.9"], "after": []}
@@ -45,12 +45,12 @@ def shown(draw: Any, value: object) -> str:
 
 
 def test_a_proposal_lists_every_change_and_conflict() -> None:
-    text = shown(_proposal, PROPOSAL)
+    text = shown(_print_proposal, PROPOSAL)
     for part in ("claim", "A 60 192.0.2.1", "old.e.test. would lose A 60 192.0.2.9", "owner test"):
         assert part in text
     assert "1 names would be changed" in text
-    assert "the records are up to date" in shown(_proposal, PROPOSAL | {"changes": [], "held": []})
-    assert "nothing else changes" in shown(_proposal, PROPOSAL | {"changes": []})
+    assert "the records are up to date" in shown(_print_proposal, PROPOSAL | {"changes": [], "held": []})
+    assert "nothing else changes" in shown(_print_proposal, PROPOSAL | {"changes": []})
 
 
 def test_the_list_shows_the_leader_the_name_count_and_errors() -> None:
@@ -58,5 +58,5 @@ def test_the_list_shows_the_leader_the_name_count_and_errors() -> None:
         "name": "corp", "zone": "e.test", "target": "server 192.0.2.53:53", "owner": "prod", "leader": "m1",
         "state": "failing", "fault": "can't be reached", "age_s": 1.5, "proposal": PROPOSAL,
     }  # fmt: skip
-    text = shown(_publications, [row, row | {"name": "other", "age_s": None, "fault": ""}])
+    text = shown(_print_publications, [row, row | {"name": "other", "age_s": None, "fault": ""}])
     assert [word in text for word in ("m1", "failing", "!  corp: can't be reached", " 5 ")] == [True] * 4
