@@ -56,14 +56,19 @@ class FileListCommand(TyperCommand):
         ]
         if not any(option.multiple and "--file" in option.opts for option in options):
             return super().parse_args(ctx, args)
-        takes_value = {name for option in options if not option.is_flag for name in option.opts}
-        words, expanded, after_file = iter(args), list[str](), False
+        value_options = [option for option in options if not option.is_flag]
+        takes_value = {name for option in value_options for name in option.opts}
+        words = iter(args)
+        expanded = list[str]()
+        after_file = False
         for word in words:
             if word == "-" or not word.startswith("-"):
                 expanded += ["--file", word] if after_file else [word]
                 continue
             after_file = word.startswith(("-f", "--file"))
-            expanded += [word, *islice(words, int(word in takes_value))]
+            expanded.append(word)
+            if word in takes_value:
+                expanded += islice(words, 1)
         return super().parse_args(ctx, expanded)
 
 
@@ -71,7 +76,7 @@ def group_of(verbs: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[
     """Return a group class with these commands, in this order. Its help lists them under `sections`."""
 
     class Group(TyperGroup):
-        """A group that takes its commands from `verbs` instead of its constructor."""
+        """A group that takes its commands from the command table instead of its constructor."""
 
         context_class = _Context
 
@@ -136,7 +141,8 @@ def _load(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
     target = getattr(import_module(f"gtm.cli.{module}"), attribute)
     if isinstance(target, typer.Typer):
         group = get_group(target)
-        group.name, group.help = name, summary
+        group.name = name
+        group.help = summary
         return _apply_help_layout(group)
     single_command_app = typer.Typer(add_completion=False)
     single_command_app.command(name, cls=FileListCommand)(target)
@@ -145,9 +151,12 @@ def _load(name: str, module: str, attribute: str, summary: str) -> _TyperObject:
 
 def _apply_help_layout(command: _TyperObject) -> _TyperObject:
     """Apply gtm's help layout to a command, and list its subcommands with their whole first paragraph."""
-    command.rich_markup_mode, command.context_class = None, _Context
+    command.rich_markup_mode = None
+    command.context_class = _Context
     subcommands = getattr(command, "commands", {})
-    for subcommand in () if isinstance(subcommands, _Commands) else subcommands.values():
+    if isinstance(subcommands, _Commands):
+        return command  # Lazy subcommands get the layout when they load.
+    for subcommand in subcommands.values():
         subcommand.short_help = " ".join((subcommand.help or "").partition("\n\n")[0].split())
         _apply_help_layout(subcommand)
     return command

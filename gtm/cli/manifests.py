@@ -64,10 +64,15 @@ def read_file(path: Path, limit: int = MAX_BYTES) -> str:
 
 def read_manifests(paths: Path | Sequence[Path], namespace: str = "") -> tuple[list[Path], list[str]]:
     """Return the files that `paths` name and the text of each. Raises ConfigError."""
-    files, texts, size = [], [], 0
-    for path in [paths] if isinstance(paths, Path) else paths:
+    files = []
+    texts = []
+    size = 0
+    if isinstance(paths, Path):
+        paths = [paths]
+    for path in paths:
         is_directory = str(path) != "-" and path.is_dir()
-        for file, text in _read_directory(path) if is_directory else [(path, read_file(path))]:
+        manifests = _read_directory(path) if is_directory else [(path, read_file(path))]
+        for file, text in manifests:
             size += len(text)
             if size > MAX_BYTES:
                 raise ConfigError([f"the files together are larger than {MAX_BYTES} bytes; pass fewer"])
@@ -113,17 +118,16 @@ def _set_namespace(file: Path, resource: Raw, namespace: str) -> bool:
     """Set the namespace of a resource, or of the items of a List. Return whether anything changed."""
     if not isinstance(resource, dict):
         return False
-    kind, metadata, items = str(resource.get("kind")), resource.get("metadata"), resource.get("items")
+    kind = str(resource.get("kind"))
+    metadata = resource.get("metadata")
+    items = resource.get("items")
     if kind.endswith("List") and isinstance(items, list):
         return sum(_set_namespace(file, item, namespace) for item in items) > 0
     if not is_namespaced(kind) or not isinstance(metadata, dict):
         return False
     declared_namespace = metadata.get("namespace")
     if declared_namespace and declared_namespace != namespace:
-        raise ConfigError(
-            [
-                f"{file}: {kind}/{declared_namespace}/{metadata.get('name')}: conflicts with --namespace {namespace}"
-            ]
-        )
+        key = f"{kind}/{declared_namespace}/{metadata.get('name')}"
+        raise ConfigError([f"{file}: {key}: conflicts with --namespace {namespace}"])
     resource["metadata"] = {**metadata, "namespace": namespace}
     return not declared_namespace

@@ -32,7 +32,11 @@ from gtm.standalone.orphans import describe_orphans
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
 
-EXIT_FAILED, EXIT_USAGE, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 6, 130
+EXIT_FAILED = 1
+EXIT_USAGE = 2
+EXIT_REFUSED = 3
+EXIT_UNREACHABLE = 6
+EXIT_INTERRUPTED = 130
 P = ParamSpec("P")
 R = TypeVar("R")
 E = TypeVar("E", bound=BaseException)
@@ -112,8 +116,7 @@ def api_client(
 
     if break_glass:
         return _break_glass_client(identity)
-    entries = [entry.strip() for text in api or () for entry in text.split(",") if entry.strip()]
-    addresses: list[str] = [dial_address("--api", text) for text in entries]
+    addresses: list[str] = [dial_address("--api", text) for text in split_addresses(api)]
     if identity is None and (instance := local_instance(addresses)):
         return ApiClient([instance.api], None, token_file, token=instance.token)
     context = read_context(default_folder())
@@ -169,7 +172,8 @@ def local_dns_servers() -> tuple[str, ...]:
 def _break_glass_client(identity: Path | None) -> "ApiClient":
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
-    text, directory = os.environ.get("GTM_ETCD", ""), identity_folder(identity)
+    text = os.environ.get("GTM_ETCD", "")
+    directory = identity_folder(identity)
     if not text or directory is None:
         raise ConfigError(
             [
@@ -194,6 +198,12 @@ def identity_folder(identity: Path | None) -> Path | None:
     if identity is None and context and local_instance():
         return None
     return identity or (Path(context.identity) if context else None)
+
+
+def split_addresses(values: Sequence[str] | None) -> list[str]:
+    """Return the addresses of a repeatable option whose values may be comma-separated lists."""
+    entries = ",".join(values or ()).split(",")
+    return [entry.strip() for entry in entries if entry.strip()]
 
 
 def dial_address(flag: str, text: str) -> DialAddress:

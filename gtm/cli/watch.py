@@ -50,7 +50,9 @@ async def watch(
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
     """
-    changed, previous_lines, last_error = asyncio.Event(), dict[str, str](), ""
+    changed = asyncio.Event()
+    previous_lines = dict[str, str]()
+    last_error = ""
     listener_task = asyncio.create_task(_listen(client, changed))
     try:
         while True:
@@ -58,11 +60,9 @@ async def watch(
             text = ""
             try:
                 value = select(await client.get(path))
-                text, previous_lines, last_error = (
-                    _frame(value, table, lines(value), previous_lines, output),
-                    lines(value),
-                    "",
-                )
+                text = _frame(value, table, lines(value), previous_lines, output)
+                previous_lines = lines(value)
+                last_error = ""
             except ApiUnreachable as error:
                 if str(error) != last_error:
                     remark(str(error))
@@ -183,9 +183,11 @@ def describe_absences(cluster: Row) -> list[str]:
     if cluster["liveness"] == "LOST":
         return ["all services"]
     services = cluster.get("services_out", [])
-    service_notes = (
-        [f"for {services[0]}" if len(services) == 1 else f"for {len(services)} services"] if services else []
-    )
+    service_notes = []
+    if len(services) == 1:
+        service_notes.append(f"for {services[0]}")
+    elif services:
+        service_notes.append(f"for {len(services)} services")
     return [*cluster["sides_out"], *(f"from {link}" for link in cluster["links_down"]), *service_notes]
 
 

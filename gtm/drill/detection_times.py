@@ -50,7 +50,8 @@ class Watch:
 
     def _record_status(self, status: ManagerStatus) -> None:
         now = time.monotonic()
-        self.status, self.seen_at = status, now
+        self.status = status
+        self.seen_at = now
         if self._fault_start is None:
             return
         fault_at, before = self._fault_start

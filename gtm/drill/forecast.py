@@ -225,7 +225,8 @@ def _cut_link_clusters(spec: DrillPlanSpec) -> frozenset[str]:
     cluster receives no new plan.
     """
     faults = [action.provider for action in spec.method if isinstance(action.provider, CutFault)]
-    return frozenset(name for fault in faults for name in (fault.cluster, fault.peer) if name)
+    names = [name for fault in faults for name in (fault.cluster, fault.peer)]
+    return frozenset(name for name in names if name)
 
 
 def _without_callers(all_shares: Shares, clusters: frozenset[str]) -> Shares:

@@ -47,16 +47,20 @@ class Visits:
 
 async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> tuple[Sample, str]:
     """Send one probe request. Return the sample and the failure reason, which is empty on success."""
-    provider, started = probe.provider, time.monotonic()
+    provider = probe.provider
+    started = time.monotonic()
     assert isinstance(provider, HttpProvider)
-    status, failure, cluster = 0, "", ""
+    status = 0
+    failure = ""
+    cluster = ""
     timeout = aiohttp.ClientTimeout(total=provider.timeout)
     try:
         async with session.get(
             provider.url, headers=provider.headers, timeout=timeout, allow_redirects=False
         ) as response:
             await response.read()
-            status, cluster = response.status, response.headers.get(CLUSTER_HEADER, "")
+            status = response.status
+            cluster = response.headers.get(CLUSTER_HEADER, "")
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
         failure = f"{type(error).__name__}: {error}"[:200]
     expected_statuses = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
@@ -70,4 +74,6 @@ async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> 
         took_ms=round(1000 * (time.monotonic() - started), 1),
         clusters=(cluster,) if cluster else (),
     )
-    return sample, "" if is_expected else failure or f"HTTP {status}"
+    if is_expected:
+        return sample, ""
+    return sample, failure or f"HTTP {status}"

@@ -36,6 +36,7 @@ class GatewaySeen(msgspec.Struct, frozen=True, kw_only=True):
     gateway: str
     state: str
     applied: str
+    """Identifies the configuration that the gateway has accepted."""
 
 
 class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,7 +125,8 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
     """Return the sources whose routes have no target, or only last-resort targets."""
     sources = []
     for route in routes:
-        targets, source = route.get("targets", ()), route["source"]
+        targets = route.get("targets", ())
+        source = route["source"]
         assert isinstance(targets, Sequence)
         assert isinstance(source, Mapping)
         if not targets or all(
@@ -197,7 +199,8 @@ def unrestored_shares(before: Targets, now: Targets, clusters: Iterable[str]) ->
     descriptions = []
     for label, shares in before.items():
         for name in clusters:
-            percent_before, percent_now = shares.get(name, 0), now.get(label, {}).get(name, 0)
+            percent_before = shares.get(name, 0)
+            percent_now = now.get(label, {}).get(name, 0)
             if abs(percent_before - percent_now) > MOVED_POINTS:
                 descriptions.append(f"{label} sends {percent_now} % to {name}, was {percent_before} %")
     return descriptions

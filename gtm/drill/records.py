@@ -12,7 +12,9 @@ import msgspec
 
 from gtm.store import keys
 
-LOCK, STOP, HEAD = keys.drill("_lock"), keys.DRILLS_STOPPED, keys.drill("_head")
+LOCK = keys.drill("_lock")
+STOP = keys.DRILLS_STOPPED
+HEAD = keys.drill("_head")
 LASTS_S = 30.0
 """A drill expires this long after its runner's last heartbeat."""
 
@@ -112,6 +114,7 @@ class ReportChainLink(msgspec.Struct, frozen=True):
 
     sequence: int
     previous: str
+    """The SHA-256 of the previous report."""
     digest: str = ""
 
 
@@ -155,13 +158,15 @@ def check_links(
     if stored_head is None and (reports or checkpoint.count):
         last = reports[max(reports)][0] if reports else report_key(checkpoint.drill)
         errors.append(f"{HEAD}: is missing, so that reports may be missing after {last}")
-    last_sequence, digest = checkpoint.count, checkpoint.digest
+    last_sequence = checkpoint.count
+    digest = checkpoint.digest
     for sequence, (key, link) in sorted(reports.items()):
         if sequence > last_sequence + 1:
             errors.append(_describe_missing(last_sequence + 1, sequence - 1))
         elif sequence <= last_sequence or (digest and link.previous != digest):
             errors.append(f"{key}: doesn't follow the report before it; one of them was altered")
-        last_sequence, digest = sequence, link.digest
+        last_sequence = sequence
+        digest = link.digest
     if head.count > last_sequence:
         errors.append(_describe_missing(last_sequence + 1, head.count))
     elif head.count in reports and digest != head.digest:

@@ -53,7 +53,7 @@ class Ended(Exception):
 
 
 class Runner:
-    """Runs one drill. `tell` receives each event, and `stand` the phase and progress once a second.
+    """Runs one drill. Its callbacks receive each event, and the phase and progress once a second.
 
     Without a lab's `traffic`, the scenario's `http` probes generate the traffic.
     """
@@ -68,8 +68,12 @@ class Runner:
         *,
         approval: bool = False,
     ) -> None:
-        self._control, self._faults, self._traffic, self._on_event = control, faults, traffic, tell
-        self._needs_approval, self._on_progress = approval, stand
+        self._control = control
+        self._faults = faults
+        self._traffic = traffic
+        self._on_event = tell
+        self._needs_approval = approval
+        self._on_progress = stand
         self._watch = Watch(control)
         self._traffic_task: asyncio.Task[None] | None = None
         self._events: list[Event] = []
@@ -96,7 +100,8 @@ class Runner:
             probes = Probes(spec.steady_state_hypothesis.probes, session, self._service_probe(spec))
             tasks = [asyncio.create_task(self._watch.run())]
             self._traffic_task = asyncio.create_task(self._traffic.run()) if self._traffic else None
-            tasks += [self._traffic_task] if self._traffic_task else []
+            if self._traffic_task:
+                tasks.append(self._traffic_task)
             try:
                 return await self._run_to_report(_Drill(state, spec, probes, session))
             finally:
@@ -130,16 +135,13 @@ class Runner:
         undo_error, was_cancelled = await _run_uncancellable(self._undo(drill, counts_before))
         restored_s = None
         if undo_error:
-            outcome, reason = (
-                Outcome.ROLLBACK_FAILED,
-                "; ".join(message for message in (reason, undo_error) if message),
-            )
+            outcome = Outcome.ROLLBACK_FAILED
+            reason = "; ".join(message for message in (reason, undo_error) if message)
         elif outcome is Outcome.PASSED:
-            restored_s, was_cancelled = (
-                (None, was_cancelled)
-                if was_cancelled
-                else await _run_until_cancelled(self._wait_until_restored(drill, shares_before))
-            )
+            if not was_cancelled:
+                restored_s, was_cancelled = await _run_until_cancelled(
+                    self._wait_until_restored(drill, shares_before)
+                )
             if was_cancelled:
                 outcome, reason = Outcome.INTERRUPTED, "interrupted before the restore was confirmed"
         if outcome is Outcome.PASSED and self._traffic_task is not None:
@@ -205,8 +207,9 @@ class Runner:
                 self._fault_at = entered_at
             descriptions = await self._enter_phase(drill, number)
             share = f"{phase.share:.0%} of " if _has_overrides(spec) and phase.share < 1 else ""
+            action_names = ", ".join(action.name for action in spec.method)
             self._record_event(
-                f"phase {number} of {len(spec.phases)}: {share}{', '.join(action.name for action in spec.method)}",
+                f"phase {number} of {len(spec.phases)}: {share}{action_names}",
                 at=entered_at,  # Traffic can move before the managers have confirmed the phase.
             )
             for description in descriptions:
@@ -238,7 +241,8 @@ class Runner:
             broken, _ = await asyncio.gather(drill.probes.broken(), self._send_heartbeat(drill))
             if broken:
                 raise Ended(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
-            status, is_lab = self._watch.status, self._faults.lab
+            status = self._watch.status
+            is_lab = self._faults.lab
             alerts = (
                 incidents(status, drill.spec, lab=is_lab, accepted=self._accepted_incidents) if status else []
             )
@@ -304,7 +308,8 @@ class Runner:
             await self._faults.lift()
         except (GtmError, OSError) as error:
             errors.append(f"a fault could not be removed: {error}")
-        deadline, last_error = time.monotonic() + _UNDO_TIMEOUT_S, ""
+        deadline = time.monotonic() + _UNDO_TIMEOUT_S
+        last_error = ""
         while time.monotonic() < deadline:
             try:
                 await self._control.restore(drill.state.id)
@@ -327,10 +332,8 @@ class Runner:
                 reasons = await self._steady_state_violations(drill)
                 reasons += unrestored_shares(before, await self._control.targets(), drill.spec.clusters)
                 if reasons:
-                    stable_since_s, self._restore_error = (
-                        None,
-                        f"not fully restored: {'; '.join(reasons[:SHOWN])}",
-                    )
+                    stable_since_s = None
+                    self._restore_error = f"not fully restored: {'; '.join(reasons[:SHOWN])}"
                 elif stable_since_s is None:
                     stable_since_s = elapsed_s
                 elif elapsed_s - stable_since_s >= STAYS_S:
@@ -411,7 +414,10 @@ class _Drill:
     def __init__(
         self, state: State, spec: DrillPlanSpec, probes: Probes, session: aiohttp.ClientSession
     ) -> None:
-        self.state, self.spec, self.probes, self.session = state, spec, probes, session
+        self.state = state
+        self.spec = spec
+        self.probes = probes
+        self.session = session
         self.envoy: dict[str, measurements.GatewayCounts] = {}
 
 
@@ -424,7 +430,8 @@ def _clear_cancellation() -> None:
 
 async def _run_uncancellable(work: Coroutine[object, object, T]) -> tuple[T, bool]:
     """Finish `work` despite cancellation. Return its result and whether cancellation was requested."""
-    task, was_cancelled = asyncio.ensure_future(work), False
+    task = asyncio.ensure_future(work)
+    was_cancelled = False
     while not task.done():
         try:
             await asyncio.wait({task})

@@ -143,7 +143,8 @@ def _check_overrides(world: World, spec: DrillPlanSpec) -> list[str]:
     overrides = world.overrides
     for key in world.overrides:
         overrides = overrides if key in unrelated else overrides.delete(key)
-    world, rejections = world.evolve(overrides=overrides), []
+    world = world.evolve(overrides=overrides)
+    rejections = []
     drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, lasts_s=1e9)
     for number, override in enumerate(drill_overrides):
         rejections += check_override(world, override)

@@ -64,6 +64,7 @@ class Counters(msgspec.Struct):
     """Requests since the backend started, without health checks."""
 
     seen: int = 0
+    """Requests received."""
     completed: int = 0
     """Includes failed requests, and requests whose caller had left."""
     failed: int = 0
@@ -75,8 +76,8 @@ class Counters(msgspec.Struct):
 class WorkQueue:
     """A first-in, first-out queue in front of a fixed number of workers.
 
-    A request books its worker on arrival. Its work therefore costs capacity even if the caller leaves, and a
-    busy machine does not lower the capacity.
+    A request reserves its worker on arrival. Its work therefore costs capacity even if the caller leaves,
+    and a busy machine does not lower the capacity.
     """
 
     def __init__(self, behavior: Behavior) -> None:
@@ -108,7 +109,7 @@ class Backend:
     def configure(self, *behaviors: Behavior) -> None:
         """Replace all behaviors; the last one for a selector wins.
 
-        An unchanged behavior keeps its queue. Requests that are already queued complete as booked.
+        An unchanged behavior keeps its queue. Requests that are already queued complete as scheduled.
         """
         existing_queues = {queue.behavior: queue for queue in self._queues}
         queues = {
@@ -147,7 +148,8 @@ class Backend:
 
     async def stop(self) -> None:
         """Close all endpoints and drop queued requests."""
-        runners, self._runners = self._runners, []
+        runners = self._runners
+        self._runners = []
         await asyncio.gather(*(runner.cleanup() for runner in runners))
 
     async def _run(self, application: web.Application) -> web.AppRunner:
@@ -165,7 +167,9 @@ class Backend:
 
     async def _work(self, request: web.Request, endpoint: str) -> int:
         """Count the request, wait for its completion and return its status."""
-        counters, path, host = self.counters, request.path, request.headers.get("Host", "")
+        counters = self.counters
+        path = request.path
+        host = request.headers.get("Host", "")
         counters.seen += 1
         counters.by_method[request.method] += 1
         if path in counters.by_path or len(counters.by_path) < MAX_COUNTED_PATHS:

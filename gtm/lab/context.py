@@ -60,7 +60,7 @@ def read_exits(folder: Path) -> list[ExitRecord]:
 
 
 def read_context(folder: Path) -> Context | None:
-    """The context of the lab in `folder`, or None where none runs (any more)."""
+    """Return the context of the lab in `folder`, or None if no lab is running there."""
     try:
         context = msgspec.json.decode((folder / "context.json").read_bytes(), type=Context)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):

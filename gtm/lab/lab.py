@@ -2,7 +2,6 @@
 """Starts, controls and stops the processes of a lab topology."""
 
 import asyncio
-import importlib.util
 import os
 import secrets
 import shutil
@@ -16,13 +15,12 @@ from typing import Self
 import aiohttp
 import msgspec
 
-from gtm import bundled
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.schemas.fleet import Status
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.lab.binaries import check_binaries, envoy_path
+from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
 from gtm.lab.context import Context, ExitRecord, record_exit, started
 from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import Links
@@ -182,7 +180,7 @@ class Lab:
         self._write_context()
 
     async def _shut_down(self) -> None:
-        """Kill what is left and remove the folders; the reaper does the same if this process dies first."""
+        """Stop all processes and remove the directories. The reaper does so if this process dies first."""
         await self._faults.close()
         members = self.names(role="etcd")
         await self.processes.stop(*(name for name in self.processes.specs if name not in members))
@@ -196,7 +194,7 @@ class Lab:
     # One process each.
 
     async def start_etcd(self, name: str) -> None:
-        """Start a member (again, on the data it has)."""
+        """Start an etcd member, with its existing data if it has run before."""
         member = {candidate.name: candidate for candidate in self.topology.etcd}[name]
         command = etcd_command(self.folder, self.topology, member)
         await self._launch(name, member.site, "etcd", command)
@@ -220,7 +218,7 @@ class Lab:
     async def start_agent(self, cluster: ClusterSite) -> None:
         name = f"agent-{cluster.name}"
         command = [sys.executable, "-m", "gtm_agent.app", "--config", str(self.folder.config(name))]
-        await self._launch(name, cluster.name, "agent", command, _agent_environment())
+        await self._launch(name, cluster.name, "agent", command, agent_environment())
 
     async def start_gateway(self, cluster: ClusterSite, gateway: GatewaySite) -> None:
         """Start an Envoy; its configuration comes from the cluster's agent."""
@@ -289,7 +287,8 @@ class Lab:
         command: Sequence[str],
         environment: Mapping[str, str] | None = None,
     ) -> None:
-        log, group = self.folder.log(name), self.links.group(site)
+        log = self.folder.log(name)
+        group = self.links.group(site)
         await self.processes.start(
             ProcessSpec(
                 name=name,
@@ -321,8 +320,9 @@ class Lab:
         return names
 
     async def replace_backends(self, cluster: ClusterSite, *, replaced: bool) -> None:
-        """Start the other set of backends and tell the agent; the caller ends the old set."""
-        for backend in cluster.replacements if replaced else cluster.backends:
+        """Start the other set of backends and update the agent's services. The caller stops the old set."""
+        backends = cluster.replacements if replaced else cluster.backends
+        for backend in backends:
             await self.start_backend(cluster, backend)
         await asyncio.to_thread(replace_services, self.folder, cluster, replaced=replaced)
 
@@ -382,14 +382,17 @@ class Lab:
 
     async def _all_served(self) -> bool:
         async with self.client() as api:
-            status_json, plan = await api.get("status"), await api.get("plan")
+            status_json = await api.get("status")
+            plan = await api.get("plan")
         status = msgspec.convert(status_json, type=Status)
-        problems = [
-            f"{name} has no gateway for {service}"
-            for service, service_plan in plan["services"].items()
-            for name in (cluster.name for cluster in self.topology.clusters)
-            if service in {WEB, CHECKOUT} and not _serves(service_plan["clusters"].get(name))
-        ]
+        problems = []
+        for service, service_plan in plan["services"].items():
+            if service in {WEB, CHECKOUT}:
+                problems += [
+                    f"{cluster.name} has no gateway for {service}"
+                    for cluster in self.topology.clusters
+                    if not _serves(service_plan["clusters"].get(cluster.name))
+                ]
         problems += unsteady(status)
         if problems:
             raise LabError("; ".join(problems[:3]))
@@ -489,11 +492,3 @@ def _create_lab_dir(directory: Path) -> None:
     if is_in_use:
         fix = "stop the lab in it with `gtm lab down`, or choose another directory with --dir"
         raise ConfigError([f"{directory}: isn't empty; {fix}"])
-
-
-def _agent_environment() -> dict[str, str]:
-    """Return the environment that selects the bundled agent, unless `gtm-cluster-agent` is installed."""
-    if importlib.util.find_spec("gtm_agent"):
-        return {}
-    paths = (str(bundled.locate(bundled.AGENT).parent), os.environ.get("PYTHONPATH"))
-    return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}

@@ -33,10 +33,12 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
     """An in-cluster caller that uses its gateways' egress listeners. It pauses while `paused` exists."""
 
     source: str
+    """The caller's cluster."""
     gateways: tuple[str, ...]
     authorities: tuple[str, ...]
     per_second: float
     paused: str
+    """The path of a marker file."""
     path: str = "/"
     timeout_s: float | None = None
     """If set, the caller makes one attempt and waits this long. Otherwise it tries each of its gateways."""
@@ -44,21 +46,21 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Client(msgspec.Struct, frozen=True, kw_only=True):
-    """An external client: queries DNS from `address`, then connects to the answer on `port`.
-
-    A `pinned` client resolves once and keeps that address.
-    """
+    """An external client: queries DNS from `address`, then connects to an address in the answer."""
 
     source: str
+    """The client's locality."""
     address: str
     host: str
     ports: dict[str, int]
+    """The public port of each gateway, by the gateway's address."""
     per_second: float
     pinned: str = ""
+    """The gateway address that the client always uses, or an empty string."""
 
 
 class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """What the load process does and where it writes."""
+    """The traffic sources and the request log of the load process."""
 
     callers: tuple[EgressCaller, ...]
     clients: tuple[Client, ...]
@@ -67,6 +69,7 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
     dns_per_second: float
     ca_file: str
     records: str
+    """The path of the request log."""
     max_pending: int = MAX_PENDING
 
 
@@ -77,6 +80,7 @@ class Request(msgspec.Struct, kw_only=True, omit_defaults=True):
     kind: str
     source: str
     target: str
+    """The requested host name."""
     ok: bool = False
     took_ms: float = 0.0
     status: int = 0
@@ -84,6 +88,7 @@ class Request(msgspec.Struct, kw_only=True, omit_defaults=True):
     zone: str = ""
     endpoint: str = ""
     hops: list[str] = []
+    """The URLs or name servers that were tried, in order."""
     answers: list[str] = []
     error: str = ""
 
@@ -114,7 +119,7 @@ class Load:
             session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
             group.create_task(self._pace(caller.per_second, self._make_caller(caller, session)))
         for client in self._config.clients:
-            # Gateways count clients by where they come from.
+            # Gateways count clients by source address.
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls, local_addr=(client.address, 0))
             session = await sessions.enter_async_context(aiohttp.ClientSession(connector=connector))
             group.create_task(self._pace(client.per_second, self._make_client(client, session)))
@@ -123,7 +128,8 @@ class Load:
 
     async def _pace(self, per_second: float, send: Callable[[int], Coroutine[Any, Any, None]]) -> None:
         """Open loop: the next request starts on time whether or not the last one is answered."""
-        started_at, number = time.monotonic(), 0
+        started_at = time.monotonic()
+        number = 0
         while True:
             number += 1
             await asyncio.sleep(max(0.0, started_at + number / per_second - time.monotonic()))
@@ -168,7 +174,7 @@ class Load:
         async def visit(_number: int) -> None:
             kind = "pinned" if client.pinned else "public"
             request = Request(at=time.monotonic(), kind=kind, source=client.source, target=client.host)
-            for attempt in range(2):  # a second look at DNS, as a browser's reload would
+            for attempt in range(2):  # resolve again after a failure, as a browser's reload would
                 addresses = [client.pinned] if client.pinned else await resolver.addresses(client.host)
                 hops = [
                     f"https://{address}:{client.ports[address]}/"
@@ -192,8 +198,11 @@ class Load:
             request = Request(at=time.monotonic(), kind="dns", source=source, target=host)
             resolver = self._resolver(address)
             reply = await resolver.query(host, first=number % len(self._config.nameservers))
-            request.hops, request.answers = reply.asked, sorted(reply.addresses)
-            request.ok, request.status, request.error = reply.ok, reply.rcode, reply.error
+            request.hops = reply.asked
+            request.answers = sorted(reply.addresses)
+            request.ok = reply.ok
+            request.status = reply.rcode
+            request.error = reply.error
             self._write(request)
 
         return look_up
@@ -249,12 +258,13 @@ class Load:
 
     @staticmethod
     def note_backend(request: Request, body: bytes) -> bool:
-        """Record who responded, and return whether it was a backend."""
+        """Record the responding cluster, zone and endpoint. Return whether a backend responded."""
         try:
             backend = msgspec.json.decode(body, type=dict[str, str])
         except msgspec.DecodeError:
             return False
-        request.cluster, request.zone = backend.get("cluster", ""), backend.get("zone", "")
+        request.cluster = backend.get("cluster", "")
+        request.zone = backend.get("zone", "")
         request.endpoint = backend.get("endpoint", "")
         return bool(request.cluster)
 

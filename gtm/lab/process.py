@@ -16,22 +16,20 @@ from pathlib import Path
 from gtm.lab.core_files import allow_core, keep_core
 from gtm.model.errors import GtmError
 
-MARK, NAME_MARK = "GTM_LAB", "LAB_PROCESS"
+MARK = "GTM_LAB"
+NAME_MARK = "LAB_PROCESS"
 STOP_GRACE_S = 10.0
 _CRASH_LINES = 60
 """Enough lines of a log for Envoy's backtrace."""
 
 
 class LabError(GtmError):
-    """A process of the lab could not be started or didn't become ready; names its log."""
+    """A lab process could not be started or did not become ready. The message names its log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessSpec:
-    """How to start one process. `site` is where it stands; `log` gets its output.
-
-    `group` None = the lab's own.
-    """
+    """How to start one process. `log` receives its output. Without a group ID, it keeps the lab's group."""
 
     name: str
     site: str
@@ -96,13 +94,13 @@ class ProcessTable:
         return process.pid if process and process.returncode is None else None
 
     async def start(self, spec: ProcessSpec) -> None:
-        """Start it; raises LabError when the program is missing."""
+        """Start a process. Raise LabError if the program is missing."""
         self.specs[spec.name] = spec
         _working_directory(spec).mkdir(parents=True, exist_ok=True)
         environment = {**os.environ, **spec.environment, MARK: self._token, NAME_MARK: spec.name}
         command = spec.command
         if spec.group is not None:
-            # Not by subprocess's own `group`: it would fork this process, and gRPC doesn't survive that.
+            # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
             command = ("setpriv", f"--regid={spec.group}", "--keep-groups", "--", *command)
         with spec.log.open("ab") as log:
             try:
@@ -155,13 +153,17 @@ class ProcessTable:
         pid = self.pid(name)
         if pid is not None and number in {signal.SIGKILL, signal.SIGTERM}:
             self._expected_exits.add(self._running[name])
-        main_pids = [pid] if pid is not None else []
-        for target_pid in marked_pids(self._token, name) if whole else main_pids:
+        pids = []
+        if whole:
+            pids = marked_pids(self._token, name)
+        elif pid is not None:
+            pids = [pid]
+        for target_pid in pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(target_pid, number)
 
     async def kill(self, *names: str, whole: bool = False) -> None:
-        """SIGKILL them all at once, then wait for each; `whole` as for `signal`."""
+        """Send SIGKILL to all at once, then wait for each. See `signal` for `whole`."""
         for name in names:
             self.signal(name, signal.SIGKILL, whole=whole)
         for name in names:
@@ -208,9 +210,9 @@ def _working_directory(spec: ProcessSpec) -> Path:
 
 
 def marked_pids(token: str, name: str = "") -> list[int]:
-    """PIDs of all processes that carry the lab's mark, found in /proc; never this process itself.
+    """Return the PIDs of all other processes that have the lab's token in their environment.
 
-    With `name` only of what was started under this name, children of children included.
+    With `name`, return only the process that was started under that name and its descendants.
     """
     required_variables = {f"{MARK}={token}".encode(), *([f"{NAME_MARK}={name}".encode()] if name else [])}
     pids = []
@@ -221,13 +223,13 @@ def marked_pids(token: str, name: str = "") -> list[int]:
             if required_variables <= set((entry / "environ").read_bytes().split(b"\0")):
                 pids.append(int(entry.name))
         except OSError:
-            continue  # gone meanwhile, or another user's
+            continue  # it has exited, or belongs to another user
     return pids
 
 
 def kill_marked(token: str) -> None:
     """Kill every process that carries the lab's token, including descendants."""
-    for _ in range(50):  # a process may fork while we look; each round sees fewer
+    for _ in range(50):  # a process may fork during the scan, so repeat it
         pids = marked_pids(token)
         alive = [pid for pid in pids if not _is_zombie(pid)]
         if not alive:

@@ -18,8 +18,9 @@ from pathlib import Path
 
 from gtm.lab.process import kill_marked
 
-_TOKEN_FILE = "mark"
-_CLEANUP_ATTEMPTS, _PAUSE_S = 5, 0.25
+_MARKER_FILE = "mark"
+_CLEANUP_ATTEMPTS = 5
+_PAUSE_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +45,7 @@ def data_folder(token: str) -> Path:
 
 def start_reaper(token: str, folder: Path) -> Reaper:
     """Start the reaper and write the lab's token to its directory."""
-    (folder / _TOKEN_FILE).write_text(token)
+    (folder / _MARKER_FILE).write_text(token)
     read_end, write_end = os.pipe()
     os.set_inheritable(write_end, False)
     process = subprocess.Popen(
@@ -61,7 +62,7 @@ def start_reaper(token: str, folder: Path) -> Reaper:
 def end_remains(folder: Path) -> bool:
     """Clean up a lab that is still starting or has lost its owner and reaper. Return False if none exists."""
     try:
-        token = (folder / _TOKEN_FILE).read_text()
+        token = (folder / _MARKER_FILE).read_text()
     except (OSError, UnicodeDecodeError):
         return False
     if not re.fullmatch("[0-9a-f]{16}", token):

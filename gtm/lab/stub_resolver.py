@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small stub resolver for the lab's clients: asks from a given source address, honours TTLs, tries the next
-nameserver after 250 ms. If none answers, it gives those that timed out 2 s more. Never follows referrals; the
-lab's servers are authoritative for all it asks.
+"""A small stub resolver for the lab's clients. It queries from a given source address and honours TTLs.
+
+It tries the next name server after 250 ms. If none responds, it retries those that timed out for 2 s. It does
+not follow referrals, because the lab's servers are authoritative for every name that it queries.
 """
 
 import random
@@ -56,7 +57,7 @@ class StubResolver:
         self._cache.pop(host, None)
 
     async def query(self, host: str, *, first: int = 0) -> StubReply:
-        """Ask for A records, the nameserver numbered `first` first."""
+        """Query for A records, starting with the name server at index `first`."""
         reply = StubReply()
         order = self._nameservers[first:] + self._nameservers[:first]
         attempts = deque((server, QUERY_S) for server in order)
@@ -75,7 +76,8 @@ class StubResolver:
             if reply.rcode not in (0, 3):
                 reply.error = f"rcode {reply.rcode}"
                 continue
-            reply.ok, reply.error = True, ""
+            reply.ok = True
+            reply.error = ""
             reply.addresses = [record.data for record in response.answer if record.type == "A"]
             reply.ttl_s = min((record.ttl_s for record in response.answer), default=0)
             break

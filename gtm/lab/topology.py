@@ -13,8 +13,11 @@ from gtm.model.locality import Coordinates
 
 CONTROL_DOMAIN = "control.gtm.internal"
 DNS_ORIGIN = "shop.example.com"
-LEASE_S, HEARTBEAT_S, PROBE_INTERVAL_S = 6, 1.5, 1.0
-RAMP_STEP, RAMP_EVERY_S = 0.25, 2.0
+LEASE_S = 6
+HEARTBEAT_S = 1.5
+PROBE_INTERVAL_S = 1.0
+RAMP_STEP = 0.25
+RAMP_EVERY_S = 2.0
 VERSIONS = ("v1", "v2")
 PickPort = Callable[[str], int]
 
@@ -101,7 +104,7 @@ class EtcdSite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManagerSite:
-    """A manager (`xds` set) or a DNS node (`dns` set). `browser` is where its dashboard speaks plain HTTP."""
+    """A manager (`xds` set) or a DNS node (`dns` set). Its dashboard uses plain HTTP."""
 
     name: str
     site: str
@@ -142,7 +145,7 @@ _SITES = (
 
 
 def make_topology(pick: PickPort) -> Topology:
-    """The lab's layout with ports that `pick(address)` says are free."""
+    """Return the lab's layout. `pick` returns a free port on an address."""
 
     def listen_address(net: int, host: int) -> str:
         address = f"127.0.{net}.{host}"

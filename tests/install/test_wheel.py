@@ -131,8 +131,8 @@ def test_examples_are_bundled_and_overwrite_nothing(installed):
 def test_lab_finds_the_bundled_agent_and_names_a_missing_etcd(installed):
     start_agent = """
 import subprocess, sys
-from gtm.lab.lab import _agent_environment
-subprocess.run([sys.executable, "-m", "gtm_agent.app", "--help"], env=_agent_environment(), check=True)
+from gtm.lab.binaries import agent_environment
+subprocess.run([sys.executable, "-m", "gtm_agent.app", "--help"], env=agent_environment(), check=True)
 """
     assert "--config" in installed.run("python", "-c", start_agent)
     assert "apt-get install etcd-server" in installed.run("gtm", "lab", "up", "--dir", "lab", status=2)

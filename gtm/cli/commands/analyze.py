@@ -110,9 +110,10 @@ def _analyze_offline(text: str) -> _Analysis:
 
 def _report(analysis: _Analysis, files: list[Path], texts: list[str], output: FindingsFormat) -> None:
     findings = analysis.findings
-    located = [
-        (name, replace(f, line=line)) for f in findings for name, line in [_locate_line(files, texts, f.line)]
-    ]
+    located = []
+    for finding in findings:
+        filename, line = _locate_line(files, texts, finding.line)
+        located.append((filename, replace(finding, line=line)))
     rows = [
         {
             "file": filename,

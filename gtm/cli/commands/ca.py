@@ -39,21 +39,21 @@ FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The CA dire
 @app.command()
 @sync_command
 def init(
-    folder: FolderArgument,
+    directory: FolderArgument,
     trust_domain: Annotated[str, typer.Argument(metavar="TRUST-DOMAIN", help="Such as control.example.com.")],
 ) -> None:
     """Create a trust domain with a root CA and an intermediate CA. Only this user can read the keys.
 
     Example: gtm ca init /etc/gtm/ca control.example.com
     """
-    init_trust_domain(folder, trust_domain)
-    emit(f"{folder}: created the CA for {trust_domain}\n")
+    init_trust_domain(directory, trust_domain)
+    emit(f"{directory}: created the CA for {trust_domain}\n")
 
 
 @app.command()
 @command
 async def issue(
-    folder: FolderArgument,
+    directory: FolderArgument,
     kind: Annotated[str, typer.Argument(help=f"{', '.join(KINDS)}.")],
     name: Annotated[
         str,
@@ -84,7 +84,9 @@ async def issue(
     gtm ca issue /etc/gtm/ca-eu workload default/order-service --out /run/identity --keep
     """
     ttl_s = duration_s("--ttl", ttl)
-    issued = issue_identity(folder, kind, name, out, dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s)
+    issued = issue_identity(
+        directory, kind, name, out, dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
+    )
     emit(f"{out}: {issued.spiffe_id} until {issued.not_after:%Y-%m-%d %H:%M:%S} UTC\n")
     if keep:
         configure_logging()
@@ -92,20 +94,20 @@ async def issue(
         request = identity_request(
             domain, kind, name, out, dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
         )
-        await renew_identities(folder, [request])
+        await renew_identities(directory, [request])
 
 
 @app.command("show")
 @sync_command
 def show_identity(
-    folder: Annotated[Path, typer.Argument(metavar="DIR", help="The identity directory.")],
+    directory: Annotated[Path, typer.Argument(metavar="DIR", help="The identity directory.")],
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Show an identity's SPIFFE ID and expiry. Exits with 2 if the identity is unusable.
 
     Example: gtm ca show ~/.gtm
     """
-    identity = IdentityFiles(folder).load()
+    identity = IdentityFiles(directory).load()
     fields = {"spiffe_id": str(identity.spiffe_id), "not_after": identity.not_after.isoformat()}
 
     def print_table(console: Console) -> None:
@@ -119,18 +121,18 @@ def show_identity(
 
 @app.command()
 @sync_command
-def bundle(folder: FolderArgument) -> None:
+def bundle(directory: FolderArgument) -> None:
     """Print the trust domain's bundle in SPIFFE format.
 
     Example: gtm ca bundle /etc/gtm/ca > bundle.json
     """
-    emit(f"{bundle_json(folder)}\n")
+    emit(f"{bundle_json(directory)}\n")
 
 
 @app.command()
 @sync_command
 def rotate(
-    folder: FolderArgument,
+    directory: FolderArgument,
     root: Annotated[bool, typer.Option("--root", help="Also replace the root CA, gradually.")] = False,
     wait: Annotated[
         str | None,
@@ -148,11 +150,11 @@ def rotate(
     """
     if wait is not None and not root:
         raise ConfigError(["--wait: requires --root"])
-    ca = Authority.open(folder)
+    ca = Authority.open(directory)
     if not root:
         ca.renew_intermediate()
-        emit(f"{folder}: replaced the intermediate CA\n")
+        emit(f"{directory}: replaced the intermediate CA\n")
         return
     with invalid_value("--wait"):
         signs_at = ca.change_root(None if wait is None else parse_duration(wait))
-    emit(f"{folder}: a new root is published; it signs from {signs_at:%Y-%m-%d %H:%M} UTC\n")
+    emit(f"{directory}: a new root is published; it signs from {signs_at:%Y-%m-%d %H:%M} UTC\n")

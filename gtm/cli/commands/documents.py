@@ -45,7 +45,8 @@ LONGEST_APPLY_S = 900.0
 """How long the CLI waits for a large change."""
 _NO_CHANGE = "apiVersion: v1\nkind: Namespace\nmetadata: {name: default}\n"
 """A manifest that managers skip, so its dry run returns the findings of the stored resources."""
-_LARGE_CHARACTERS, _LARGE_RESOURCES = 1_000_000, 126
+_LARGE_CHARACTERS = 1_000_000
+_LARGE_RESOURCES = 126
 _DIFF_STYLES = {"-": "red", "+": "green"}
 _NOT_FORCEABLE = ("edit that file instead", "`gtm up` is its own only witness")
 """The endings of the rejections by `gtm up`, which --force does not override."""
@@ -65,7 +66,8 @@ def _validate(files: list[Path], texts: list[str]) -> set[str]:
     """Return the resources' keys. Raises ConfigError with every error, prefixed by its file."""
     from gtm.policy.load import load_documents
 
-    keys, errors = [], []
+    keys = []
+    errors = []
     for path, text in zip(files, texts, strict=True):
         documents, findings = load_documents(text)
         keys += [document.key for document in documents]
@@ -212,7 +214,8 @@ async def _post_large(client: ApiClient, body: dict[str, object], resource_count
 @contextmanager
 def _progress(resource_count: int) -> Iterator[Callable[[int], None]]:
     """Show progress on standard error: a bar on a terminal, or else a line for each quarter."""
-    console, percent_done = Console(stderr=True, highlight=False), 0
+    console = Console(stderr=True, highlight=False)
+    percent_done = 0
     columns = (TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), TimeElapsedColumn())
     title = f"validating {resource_count} resource{'s' * (resource_count != 1)}"
     if not console.is_terminal:
@@ -222,7 +225,8 @@ def _progress(resource_count: int) -> Iterator[Callable[[int], None]]:
 
         def advance(added_percent: int) -> None:
             nonlocal percent_done
-            percent_before, percent_done = percent_done, percent_done + added_percent
+            percent_before = percent_done
+            percent_done = percent_done + added_percent
             if added_percent:
                 bar.update(task, description="writing", total=PERCENT, completed=percent_done)
             if not console.is_terminal and 4 * percent_done // PERCENT > 4 * percent_before // PERCENT:
@@ -331,12 +335,11 @@ async def get(
 
 def refusals_of(document: str, gateways: list[Row]) -> list[str]:
     """Return the gateways that NACKed a resource, each with Envoy's message."""
-    return [
-        f"{row['gateway']} of {row['cluster']}: {nack['message']}"
-        for row in gateways
-        for nack in row["nacks"]
-        if document in nack["documents"]
-    ]
+    rejections = []
+    for row in gateways:
+        nacks = [nack for nack in row["nacks"] if document in nack["documents"]]
+        rejections += [f"{row['gateway']} of {row['cluster']}: {nack['message']}" for nack in nacks]
+    return rejections
 
 
 def _canonical_kind(text: str) -> str:
@@ -413,13 +416,15 @@ async def delete(
             response = await client.delete("documents", body)
 
     def print_table(console: Console) -> None:
-        for change in response["changes"] if dry_run else ():
-            console.print(change)
+        if dry_run:
+            for change in response["changes"]:
+                console.print(change)
         show_findings(response.get("findings", ()), console)
-        show_refusals(response["refused"] if dry_run else (), console)
-        console.print(
-            describe_dry_run(response, "deleted") if dry_run else f"deleted: {', '.join(response['deleted'])}"
-        )
+        if dry_run:
+            show_refusals(response["refused"], console)
+            console.print(describe_dry_run(response, "deleted"))
+        else:
+            console.print(f"deleted: {', '.join(response['deleted'])}")
 
     show(response, output, print_table)
     if dry_run and response["refused"]:

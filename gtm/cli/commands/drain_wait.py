@@ -136,7 +136,8 @@ class DrainProgress:
 
     async def _wait_until_gateways_idle(self) -> None:
         """Wait until the cluster's gateways are idle, or give up if they report nothing."""
-        report_deadline, idle_since = time.monotonic() + _REPORT_TIMEOUT_S, time.monotonic()
+        report_deadline = time.monotonic() + _REPORT_TIMEOUT_S
+        idle_since = time.monotonic()
         while time.monotonic() - idle_since < _IDLE_S:
             gateways: list[_Row] = await self._client.get("gateways")
             cluster_gateways = [
@@ -168,7 +169,8 @@ class AddressDrainProgress(DrainProgress):
         """Return the number of services that still answer with the address, and note when answers expire."""
         with invalid_value("ADDRESS"):
             address = canonical_address(self._cluster)
-        polled_at, addresses = time.monotonic(), dict[str, set[str]]()
+        polled_at = time.monotonic()
+        addresses = dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):
             if row["service"] and address in (row["address"], target_name(row["target"])):
                 addresses.setdefault(row["service"], set()).add(row["address"])

@@ -113,7 +113,7 @@ async def bundle(
 @command
 async def check(
     file: Annotated[list[Path], FILE_OPTION],
-    proof: Annotated[
+    endpoint_bundle: Annotated[
         Path | None,
         typer.Option(
             "--proof",
@@ -131,14 +131,15 @@ async def check(
     from gtm.policy.load import load_documents
 
     files, texts = read_manifests(file)
-    federations, errors = list[Federation](), list[str]()
+    federations = list[Federation]()
+    errors = list[str]()
     for path, text in zip(files, texts, strict=True):
         documents, findings = load_documents(text)
         errors += [f"{path}: {finding}" for finding in findings if finding.severity == "error"]
         federations += [document for document in documents if isinstance(document, Federation)]
     if errors or not federations:
         raise ConfigError(errors or [f"{', '.join(map(str, files))}: no Federation resource found"])
-    endpoint_bundle_text = proof.read_text(encoding="utf-8") if proof else None
+    endpoint_bundle_text = endpoint_bundle.read_text(encoding="utf-8") if endpoint_bundle else None
     rows = await asyncio.gather(
         *(_check_federation(document, endpoint_bundle_text) for document in federations)
     )
@@ -148,8 +149,10 @@ async def check(
 async def _check_federation(document: "Federation", endpoint_bundle_text: str | None) -> Row:
     from gtm.federation.bundles.status import trust_bundle_status
 
-    spec, name = document.spec, document.metadata.name
-    endpoint_spec, domain = spec.bundle_endpoint, spec.trust_domain
+    spec = document.spec
+    name = document.metadata.name
+    endpoint_spec = spec.bundle_endpoint
+    domain = spec.trust_domain
     row: Row = {
         "trust_domain": domain,
         "federation": name,

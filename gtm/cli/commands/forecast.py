@@ -21,7 +21,7 @@ _SHOWN_STEPS = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *ra
 async def forecast(
     access: ApiAccess,
     service: ServiceArgument,
-    lasting: Annotated[
+    horizon: Annotated[
         str, typer.Option("--for", metavar="DURATION", help="How far to look ahead, up to 7d.")
     ] = "24h",
     output: OutputOption = Output.TABLE,
@@ -38,19 +38,20 @@ async def forecast(
     gtm forecast shop/web --for 7d --output json
     """
     with invalid_value("--for"):
-        for_s = parse_duration(lasting)
+        for_s = parse_duration(horizon)
     async with access.connect() as client:
         key = await resolve_service(client, service, namespace)
         response = await client.get(f"services/{key}/forecast", for_s=str(for_s))
     show(
         response,
         output,
-        lambda console: _print_forecast(msgspec.convert(response, DemandForecast), lasting, console),
+        lambda console: _print_forecast(msgspec.convert(response, DemandForecast), horizon, console),
     )
 
 
 def _print_forecast(demand: DemandForecast, horizon: str, console: Console) -> None:
-    points, now_s = demand.points, demand.points[0].at
+    points = demand.points
+    now_s = demand.points[0].at
     history_length = _format_duration(demand.history_until + STEP_S - demand.history_from)
     console.print(f"{demand.service}: {history_length} of history, until {utc(demand.history_until)}")
     peak = max(range(len(points)), key=lambda index: points[index].expected)

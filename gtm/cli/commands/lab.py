@@ -64,7 +64,7 @@ async def demo(
 @app.command()
 @sync_command
 def up(
-    folder: FolderOption = None,
+    directory: FolderOption = None,
     sidecars: Annotated[
         bool, typer.Option("--sidecars", help="Also run two callers and a service with sidecars.")
     ] = False,
@@ -73,7 +73,7 @@ def up(
 
     Example: gtm lab up && gtm status
     """
-    lab_dir = folder or default_folder()
+    lab_dir = directory or default_folder()
     if read_context(lab_dir):
         fail(2, f"{lab_dir}: a lab is already running; see `gtm lab status`, or stop it with `gtm lab down`")
     check_binaries()
@@ -111,21 +111,21 @@ def up(
         fail(EXIT_USAGE if is_usage_error else EXIT_FAILED, "the lab didn't start (see above)")
     context = read_context(lab_dir)
     assert context is not None
-    if folder:
+    if directory:
         typer.echo(f"export GTM_API={','.join(context.managers)} GTM_IDENTITY={context.identity}")
     typer.echo(f"Dashboard: {context.dashboard}")
     typer.echo("Try: gtm status; gtm explain shop/web --from eu; gtm dns query web.shop.example.com")
-    typer.echo(f"Stop it: gtm lab down{f' --dir {folder}' if folder else ''}")
+    typer.echo(f"Stop it: gtm lab down{f' --dir {directory}' if directory else ''}")
 
 
 @app.command()
 @sync_command
-def status(output: OutputOption = Output.TABLE, folder: FolderOption = None) -> None:
+def status(output: OutputOption = Output.TABLE, directory: FolderOption = None) -> None:
     """Show the lab's directory, its addresses and any process that died. Exits with 1 if no lab is running.
 
     Example: gtm lab status
     """
-    lab_dir = folder or default_folder()
+    lab_dir = directory or default_folder()
     context = read_context(lab_dir)
     if context is None:
         fail(EXIT_FAILED, f"{lab_dir}: no lab is running; start one with `gtm lab up`")
@@ -146,12 +146,12 @@ def status(output: OutputOption = Output.TABLE, folder: FolderOption = None) -> 
 
 @app.command()
 @sync_command
-def down(folder: FolderOption = None) -> None:
+def down(directory: FolderOption = None) -> None:
     """Stop the lab and remove its files.
 
     Example: gtm lab down
     """
-    lab_dir = folder or default_folder()
+    lab_dir = directory or default_folder()
     context = read_context(lab_dir)
     if context is None:
         had_leftovers = end_remains(lab_dir)

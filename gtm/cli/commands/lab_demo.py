@@ -112,7 +112,8 @@ async def _play_all(
     observer = Observer(lab.folder, lab.topology)
     observer_task = asyncio.create_task(observer.run())
     stage = Stage(lab, observer.seen, on_progress, slack=slack)
-    steps, starts = [], []
+    steps = []
+    starts = []
     try:
         for number, chapter in enumerate(chapters, start=1):
             _print(partial(_print_heading, f"Step {number} of {len(chapters)}: {chapter.name}"))

@@ -80,7 +80,7 @@ async def drain(
     cluster: DrainedArgument,
     reason: NeededOption = "",
     dry_run: DryRunOption = False,
-    lasting: ForOption = None,
+    duration: ForOption = None,
     service: ServiceOption = "",
     step: Annotated[str, typer.Option("--step", help="Traffic to move per step. 100% is all.")] = "10%",
     every: Annotated[str, typer.Option("--every", help="Time between steps.")] = "5s",
@@ -126,7 +126,7 @@ async def drain(
     options = _ramp_fields(step, every)
     timeout_s = _optional_duration_s("--timeout", timeout)
     body = {"cluster": cluster, "action": Action.DRAIN, "reason": reason, "force": force}
-    options |= {"for_s": _optional_duration_s("--for", lasting), "dry_run": dry_run}
+    options |= {"for_s": _optional_duration_s("--for", duration), "dry_run": dry_run}
     async with access.connect() as client:
         body["service"] = service = await _service_scope(client, service, namespace)
         if dry_run:
@@ -209,14 +209,14 @@ async def set_override(
     reason: NeededOption = "",
     dry_run: DryRunOption = False,
     weight: Annotated[int | None, typer.Option("--weight", min=0, help="For the weight action.")] = None,
-    side: Annotated[
+    listener: Annotated[
         Side | None,
         typer.Option(
             "--side",
             help=("With force-down, affect only DNS clients (public) or only other clusters (ingress)."),
         ),
     ] = None,
-    lasting: ForOption = None,
+    duration: ForOption = None,
     service: ServiceOption = "",
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
@@ -234,15 +234,15 @@ async def set_override(
     """
     if (action is Action.WEIGHT) != (weight is not None):
         raise ConfigError(["--weight: is required with the weight action, and not allowed with others"])
-    if side is not None and action is not Action.FORCE_DOWN:
+    if listener is not None and action is not Action.FORCE_DOWN:
         raise ConfigError(["--side: requires the force-down action"])
     body = {"cluster": cluster, "action": action, "reason": reason, "force": force}
     async with access.connect() as client:
         body["service"] = await _service_scope(client, service, namespace)
         options = {
             "weight": weight,
-            "for_s": _optional_duration_s("--for", lasting),
-            "side": side,
+            "for_s": _optional_duration_s("--for", duration),
+            "side": listener,
             "dry_run": dry_run,
         }
         response = await client.post("overrides", {**body, **options})

@@ -167,7 +167,8 @@ async def resume(
     Example: gtm rollout resume shop/web-v2
     """
     async with access.connect() as client:
-        path, body = await _rollout_path(client, name, namespace), {"reason": reason, "force": force}
+        path = await _rollout_path(client, name, namespace)
+        body = {"reason": reason, "force": force}
         _show_result(await _post_idempotent(client, f"{path}/resume", body), output)
 
 
@@ -193,10 +194,8 @@ async def promote(
     gtm rollout promote shop/web-v2 --full --force --reason "v1 corrupts orders"
     """
     async with access.connect() as client:
-        path, body = (
-            await _rollout_path(client, name, namespace),
-            {"reason": reason, "force": force, "full": full},
-        )
+        path = await _rollout_path(client, name, namespace)
+        body = {"reason": reason, "force": force, "full": full}
         try:
             _show_result(await client.post(f"{path}/promote", body), output)
         except ResponseLost as error:
@@ -356,7 +355,8 @@ def _print_details(row: Row, console: Console) -> None:
         "version", "compared requests", "success rate", f"p{row['checks']['latency_percentile']} latency"
     )
     for version in (row["old"], row["new"]):
-        rate, latency_ms = version["success_rate"], version["latency_ms"]
+        rate = version["success_rate"]
+        latency_ms = version["latency_ms"]
         versions.add_row(
             version["name"],
             str(version["requests"]),

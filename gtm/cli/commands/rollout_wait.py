@@ -12,7 +12,9 @@ from gtm.model.rollout import PauseCause, RolloutPhase
 
 Row = dict[str, Any]
 """A `gtm.api.views.rollouts.RolloutRow`."""
-EXIT_ROLLED_BACK, EXIT_PAUSED, EXIT_TIMED_OUT = 4, 7, 8
+EXIT_ROLLED_BACK = 4
+EXIT_PAUSED = 7
+EXIT_TIMED_OUT = 8
 EXIT_CODES: dict[str, int] = {
     RolloutPhase.SUCCEEDED: 0,
     RolloutPhase.ROLLED_BACK: EXIT_ROLLED_BACK,
@@ -37,7 +39,7 @@ class WaitResult:
 
 
 class RolloutWaiter:
-    """Polls with `fetch` and passes each event and outage to `report`."""
+    """Polls with `fetch` and passes each event and outage to a callback."""
 
     def __init__(
         self,
@@ -47,8 +49,10 @@ class RolloutWaiter:
         timeout_s: float | None = None,
         max_pause_s: float | None = None,
     ) -> None:
-        self._fetch, self._on_event = fetch, report
-        self._timeout_s, self._max_pause_s = timeout_s, max_pause_s
+        self._fetch = fetch
+        self._on_event = report
+        self._timeout_s = timeout_s
+        self._max_pause_s = max_pause_s
         self._row: Row | None = None
         self._outage = ""
         self._last_event_number = 0

@@ -168,7 +168,8 @@ def _seed_request(samples: _Samples, *, end_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
     from gtm.forecast.series import resample
 
-    now_s, last_s = time.time(), max(unix_s for unix_s, _ in samples)
+    now_s = time.time()
+    last_s = max(unix_s for unix_s, _ in samples)
     if end_now:
         shift_s = (step_at(now_s) - step_at(last_s)) * STEP_S
         samples = [(unix_s + shift_s, rate) for unix_s, rate in samples]

@@ -159,7 +159,8 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
         return
     table = make_table("cluster", "region", "state", "agent", "gateways", "endpoints", "out of rotation")
     for row in rows:
-        liveness, style = describe_agent(row), "dim" if is_outdated(row) else ""
+        liveness = describe_agent(row)
+        style = "dim" if is_outdated(row) else ""
         table.add_row(
             row["name"],
             row["region"],
@@ -248,6 +249,12 @@ async def witnesses(
     show(rows, output, lambda console: _print_witnesses(rows, console))
 
 
+def _describe_heartbeat(witness: Row) -> str:
+    if witness["silent"]:
+        return "silent"
+    return "yes" if witness["heartbeat"] else "no"
+
+
 def _print_witnesses(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, witness_lines(rows))
@@ -258,7 +265,7 @@ def _print_witnesses(rows: list[Row], console: Console) -> None:
             row["name"],
             row["site"],
             row["region"],
-            "silent" if row["silent"] else "yes" if row["heartbeat"] else "no",
+            _describe_heartbeat(row),
             "yes" if row["may_vote"] else "no",
             ", ".join(row["unreachable"]) or "-",
         )

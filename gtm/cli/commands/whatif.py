@@ -60,7 +60,7 @@ async def whatif(
     drain: DrainOption = None,
     cut: CutOption = None,
     demand: DemandOption = None,
-    each: Annotated[bool, typer.Option("--each", help="Simulate the loss of each cluster.")] = False,
+    each_cluster: Annotated[bool, typer.Option("--each", help="Simulate the loss of each cluster.")] = False,
     pairs: Annotated[bool, typer.Option("--pairs", help="Simulate the loss of each cluster pair.")] = False,
     within: Annotated[
         str, typer.Option("--within", metavar="DURATION", help="The time limit for simulations, up to 1h.")
@@ -91,16 +91,18 @@ async def whatif(
 
     gtm whatif --demand friday.yaml --each --pairs --within 30m
     """
-    body = _build_request(without or [], drain or [], cut or [], each=each, pairs=pairs, demand=demand, at=at)
+    body = _build_request(
+        without or [], drain or [], cut or [], each_cluster=each_cluster, pairs=pairs, demand=demand, at=at
+    )
     body["within_s"] = time_limit_s = duration_s("--within", within)
     async with access.connect() as client:
         if "demand" in body:
             body["demand"] = await _with_full_names(client, body["demand"])
-        cluster_count = len(await client.get("clusters")) if each or pairs else 0
-        total = cluster_count * each + cluster_count * (cluster_count - 1) // 2 * pairs
+        cluster_count = len(await client.get("clusters")) if each_cluster or pairs else 0
+        total = _count_losses(cluster_count, each_cluster=each_cluster, pairs=pairs)
         with _progress(total) as on_progress:
             response = await client.post("whatif", body, within_s=time_limit_s + SLACK_S, heard=on_progress)
-    is_sweep = each or pairs
+    is_sweep = each_cluster or pairs
 
     def print_table(console: Console) -> None:
         if at:
@@ -123,22 +125,30 @@ async def whatif(
         raise typer.Exit(EXIT_FAILED)
 
 
+def _count_losses(cluster_count: int, *, each_cluster: bool, pairs: bool) -> int:
+    """Return the number of losses that --each and --pairs simulate."""
+    total = cluster_count if each_cluster else 0
+    if pairs:
+        total += cluster_count * (cluster_count - 1) // 2
+    return total
+
+
 def _build_request(
     without: list[str],
     drain: list[str],
     cut: list[str],
     *,
-    each: bool,
+    each_cluster: bool,
     pairs: bool,
     demand: Path | None,
     at: str = "",
 ) -> Row:
     """Build the request body. Raises ConfigError for missing, invalid or conflicting options."""
-    if not (without or drain or cut or demand or at or each or pairs):
+    if not (without or drain or cut or demand or at or each_cluster or pairs):
         options = "--without CLUSTER, --drain CLUSTER, --cut CLUSTER/CLUSTER, --demand FILE, --at TIME"
         raise ConfigError([f"pass one of {options}, --each or --pairs"])
-    if (each or pairs) and (without or drain or cut):
-        sweep_option = "--each" if each else "--pairs"
+    if (each_cluster or pairs) and (without or drain or cut):
+        sweep_option = "--each" if each_cluster else "--pairs"
         raise ConfigError([f"{sweep_option}: cannot be combined with --without, --drain or --cut"])
     links = [link.split("/") for link in cut]
     errors = [
@@ -146,7 +156,7 @@ def _build_request(
     ]
     if errors:
         raise ConfigError(errors)
-    body: Row = {"without": without, "drain": drain, "cut": links, "each": each, "pairs": pairs}
+    body: Row = {"without": without, "drain": drain, "cut": links, "each": each_cluster, "pairs": pairs}
     if at:
         body["at"] = _parse_time(at, time.time())
     return body if demand is None else {**body, "demand": _read_demand(demand)}
@@ -154,7 +164,8 @@ def _build_request(
 
 def _parse_time(text: str, now_s: float) -> float:
     """Return the Unix time of a delay, of the next such time of day, or of a date."""
-    now, cleaned = datetime.fromtimestamp(now_s, UTC), text.strip().removesuffix("UTC").strip()
+    now = datetime.fromtimestamp(now_s, UTC)
+    cleaned = text.strip().removesuffix("UTC").strip()
     with suppress(ValueError):
         return now_s + (0.0 if cleaned == "now" else float(parse_duration(cleaned.removeprefix("+"))))
     is_daily = re.match(r"\d\d?:", cleaned)
@@ -205,7 +216,8 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     value = documents[0].value if len(documents) == 1 else None
     if not isinstance(value, dict):
         raise ConfigError([f"--demand {path}: isn't one mapping of services to sources to requests/s"])
-    errors, demand = [], {}
+    errors = []
+    demand = {}
     for service, rates in value.items():
         if not isinstance(rates, dict):
             errors.append(f"--demand {path}: {service}: isn't a mapping of sources to requests/s")
@@ -262,4 +274,6 @@ def _utilization(total: Row) -> float:
     """Return a cluster's load as a fraction of its limit."""
     limit: float = total["limit"]
     load: float = total["after"]
-    return load / limit if limit else load * float("inf") if load else 0.0
+    if limit:
+        return load / limit
+    return load * float("inf") if load else 0.0

@@ -281,11 +281,8 @@ def bootstrap(
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
         return
-    unused = {"--bundle": bundle, "--workload-token": workload_token}
-    xds_sidecar.reject_options(
-        "requires --sidecar", unused | {f"--{name}": value for name, value in metadata.items()}
-    )
-    source = _identity_source(identity, spire, filed=mounted or secrets is not None)
+    _reject_sidecar_options(bundle, workload_token, metadata)
+    source = _identity_source(identity, spire, uses_files=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
@@ -305,6 +302,12 @@ def bootstrap(
         )
     _write_secrets(secrets, source, cluster, trust_domain, mounted=mounted)
     emit(text)
+
+
+def _reject_sidecar_options(bundle: Path | None, token_file: Path | None, metadata: dict[str, str]) -> None:
+    options: dict[str, object] = {"--bundle": bundle, "--workload-token": token_file}
+    options |= {f"--{name}": value for name, value in metadata.items()}
+    xds_sidecar.reject_options("requires --sidecar", options)
 
 
 def _memory_limit_bytes(text: str) -> int:
@@ -349,11 +352,11 @@ def _trust_domain(source: Path | SpireAgent, cluster: str) -> str:
     return _assume("--trust-domain", f"{cluster}.example.com", note)
 
 
-def _identity_source(identity: Path | None, spire: Path | None, *, filed: bool) -> Path | SpireAgent:
-    """Return the source of the identity. `filed` is true if other options refer to identity files."""
+def _identity_source(identity: Path | None, spire: Path | None, *, uses_files: bool) -> Path | SpireAgent:
+    """Return the source of the identity. `uses_files` is true if other options refer to identity files."""
     if spire is None:
         note = "Envoy reloads a renewed identity only with --secrets"
         return identity or Path(_assume("--identity", _DEFAULT_IDENTITY, note))
-    if identity is not None or filed:
+    if identity is not None or uses_files:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgent(spire)

@@ -41,7 +41,7 @@ async def log(
             help=f"Set all loggers, or the named ones, to {', '.join(_LEVELS)}.",
         ),
     ] = None,
-    lasting: Annotated[
+    duration: Annotated[
         str | None,
         typer.Option(
             "--for", metavar="DURATION", help="Restore the levels after this long: 5m by default, 1h at most."
@@ -60,9 +60,9 @@ async def log(
     """
     if reset and level is not None:
         raise ConfigError(["--reset: cannot be combined with --level"])
-    if lasting is not None and level is None:
+    if duration is not None and level is None:
         raise ConfigError(["--for: needs --level"])
-    override = None if level is None else {"levels": _parse_levels(level), "for_s": _parse_for(lasting)}
+    override = None if level is None else {"levels": _parse_levels(level), "for_s": _parse_for(duration)}
     async with access.connect() as client:
         path = await _log_path(client, gateway)
         if override:

@@ -59,7 +59,8 @@ def _rule(name: str, text: str) -> dict[str, object]:
 
 
 def _result(located: LocatedFinding, rule_indexes: dict[str, int]) -> dict[str, object]:
-    finding, rule = located.finding, rule_of(located.finding)
+    finding = located.finding
+    rule = rule_of(located.finding)
     hint = f" ({finding.hint})" if finding.hint else ""
     location: dict[str, object] = {}
     if located.file and located.file != "-":

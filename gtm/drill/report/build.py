@@ -17,29 +17,33 @@ from gtm.model.impact import Impact
 
 
 class DrillObservations(msgspec.Struct, frozen=True, kw_only=True):
-    """A drill's observations. Times use one monotonic clock. `fault_at` is 0 if no fault was injected.
-
-    `before` holds the initial shares. `noticed` holds the detection and restore times, without those derived
-    from requests. `amiss` describes what was not restored.
-    """
+    """A drill's observations. Times use one monotonic clock. `fault_at` is 0 if no fault was injected."""
 
     state: State
     spec: DrillPlanSpec
     began: float
+    """When the drill started."""
     fault_at: float
     held_until: float
+    """When the fault ended."""
     ended: float
+    """When the drill ended."""
     before: Targets
+    """The shares before the fault."""
     noticed: Times
+    """The detection and restore times, without those derived from requests."""
     amiss: str
+    """A description of the state that was not restored."""
     samples: Sequence[Sample]
     events: Sequence[Event]
     envoy: Mapping[str, GatewayCounts]
+    """Each gateway's request counts over all phases."""
 
 
 def build_drill_report(course: DrillObservations, outcome: Outcome, why: str) -> Report:
     """Build the report. A passing drill fails here if it missed an expectation or was not restored."""
-    state, spec = course.state, course.spec
+    state = course.state
+    spec = course.spec
     mark_times_s = [mark.at_s for mark in phase_marks(course.events)]
     first_fault = min([course.fault_at, *(course.began + at_s for at_s in mark_times_s)])
     samples_since_fault = [sample for sample in course.samples if first_fault and sample.at >= first_fault]
@@ -92,7 +96,8 @@ def build_drill_report(course: DrillObservations, outcome: Outcome, why: str) ->
 
 def _measure_times(observations: DrillObservations) -> Times:
     """Return the detection times plus the times at which DNS changed and traffic moved."""
-    clusters, fault_at = observations.spec.clusters, observations.fault_at
+    clusters = observations.spec.clusters
+    fault_at = observations.fault_at
     samples = _affected_samples(observations)
     moves_by_plan = all(
         isinstance(action.provider, DrainFault | WithdrawFault) for action in observations.spec.method
@@ -149,5 +154,5 @@ def _settled_after(times: Times, before: Targets, forecast: Mapping[str, Mapping
 
 
 def _not_before(earliest_s: float | None, measured_s: float | None) -> float | None:
-    """Clamp `measured_s` to `earliest_s`. An effect that seems to precede its plan change is a sampling artefact."""
+    """Return the later time. An effect that seems to precede its plan change is a sampling artefact."""
     return measured_s if measured_s is None or earliest_s is None else max(measured_s, earliest_s)

@@ -14,9 +14,11 @@ class Compared(msgspec.Struct, frozen=True):
     """One row of the comparison, formatted for display."""
 
     what: str
+    """The name of the measurement."""
     before: str
     after: str
     worse: bool = False
+    """Whether the change is a regression."""
 
 
 def compare(before: Report, after: Report) -> list[Compared]:
@@ -32,13 +34,15 @@ def compare(before: Report, after: Report) -> list[Compared]:
         Compared("outcome", before.outcome.value, after.outcome.value, stopped_passing),
     ]
     for name, label in TIMES.items():
-        before_s, after_s = getattr(before.times, name), getattr(after.times, name)
+        before_s = getattr(before.times, name)
+        after_s = getattr(after.times, name)
         if before_s is not None or after_s is not None:
             is_slower = before_s is not None and (
                 after_s is None or after_s > before_s * (1 + _TOLERANCE) + _SLACK_S
             )
             rows.append(Compared(label, _format_seconds(before_s), _format_seconds(after_s), is_slower))
-    share_before, share_after = before.requests.failed_share, after.requests.failed_share
+    share_before = before.requests.failed_share
+    share_after = after.requests.failed_share
     rows.append(
         Compared(
             "failed requests",

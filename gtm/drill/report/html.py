@@ -33,7 +33,10 @@ figure { margin: 1rem 0 } svg text { fill: currentColor }
 svg { width: 100%; height: auto; font-size: 12px; overflow: visible }
 @media (max-width: 40rem) { svg { font-size: 24px } }
 """
-_WIDTH, _HEIGHT, _MARGIN_LEFT, _MARGIN_BOTTOM, _MARGIN_TOP = 800, 190, 60, 28, 26
+_MARGIN_LEFT = 60
+_MARGIN_BOTTOM = 28
+_MARGIN_TOP = 26
+_WIDTH, _HEIGHT = 800, 190
 """Chart dimensions in SVG units. Narrow pages scale the chart down and enlarge its text."""
 
 
@@ -98,7 +101,8 @@ def _charts(report: Report) -> str:
     seconds = report.seconds
     if len(seconds) < 2:
         return ""
-    marks, end = phase_marks(report.events), max(report.lasted_s, seconds[-1].begins + 1)
+    marks = phase_marks(report.events)
+    end = max(report.lasted_s, seconds[-1].begins + 1)
     charts = []
     if report.clusters:
         scope = f" for {', '.join(report.services)}" if report.services else ""

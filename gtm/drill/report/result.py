@@ -61,9 +61,12 @@ class Expectation(msgspec.Struct, frozen=True, kw_only=True):
     """An expectation and its measured result."""
 
     what: str
+    """The name of the measurement."""
     wanted: str
+    """The expected value, as text."""
     measured: str
     holds: bool
+    """Whether the measurement meets the expectation."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,6 +87,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     lasted_s: float
     outcome: Outcome
     why: str = ""
+    """The reason for an outcome other than `passed`."""
     approved_by: str = ""
     overruled: tuple[str, ...] = ()
     clusters: tuple[str, ...] = ()
@@ -100,6 +104,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     expectations: tuple[Expectation, ...] = ()
     events: tuple[Event, ...] = ()
     seconds: tuple[Second, ...] = ()
+    """The requests in intervals of about one second, for charts."""
     scenario: dict[str, object] = {}
 
 

@@ -142,9 +142,8 @@ def _convert_http_provider(activity: dict[str, Raw]) -> dict[str, Raw] | str:
     converted: dict[str, Raw] = {key: provider[key] for key in ("type", "url", "headers") if key in provider}
     timeout = provider.get("timeout")
     # The timeout is one number, or a pair for connecting and reading.
-    timeouts_s = [
-        seconds for seconds in (timeout if isinstance(timeout, list) else [timeout]) if _is_number(seconds)
-    ]
+    values = timeout if isinstance(timeout, list) else [timeout]
+    timeouts_s = [seconds for seconds in values if _is_number(seconds)]
     return converted | ({"timeout": render_duration(sum(timeouts_s))} if timeouts_s else {})
 
 

@@ -27,7 +27,7 @@ class ParsedScenario:
 
 
 def read_scenario(text: str, where: str = "scenario") -> ParsedScenario:
-    """Parse the single scenario in `text`. Raise ConfigError with every error, prefixed with `where`."""
+    """Parse the single scenario in `text`. Raise ConfigError with every error and its source."""
     documents, syntax_errors = read_text(text)
     if syntax_errors:
         raise ConfigError(

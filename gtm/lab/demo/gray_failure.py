@@ -135,7 +135,8 @@ async def measure_gray_failure(
 
 def evaluate_shift(result: StepResult, found: GrayFailureResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
-    during, shifted_s = found.during, found.shifted_s or 0.0
+    during = found.during
+    shifted_s = found.shifted_s or 0.0
     result.detect_ms = round(found.detected_s * 1000, 1)
     result.notes += [
         f"down to a trickle after {shifted_s:.1f} s",

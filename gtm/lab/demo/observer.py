@@ -34,7 +34,7 @@ _LAG_EVERY_S = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """Something that became visible at `at`."""
+    """An etcd change or a manager's event, observed at `at`. The key is the etcd key or manager name."""
 
     at: float
     what: str

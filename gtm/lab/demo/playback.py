@@ -35,7 +35,8 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Tas
 
     After a failure, `stage.lab.explanation` describes the moment of the failure, if a manager responded.
     """
-    lab, stage.current = stage.lab, None
+    lab = stage.lab
+    stage.current = None
     step_task = asyncio.create_task(play(stage, chapter))
     try:
         while not (step_task.done() or observing.done() or lab.processes.unexpected_exits):
@@ -63,7 +64,8 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Tas
 
 def _describe_stall(stage: Stage, chapter: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
-    lag_s, commit_s = stage.seen.worst_lag_s, stage.seen.worst_commit_s
+    lag_s = stage.seen.worst_lag_s
+    commit_s = stage.seen.worst_commit_s
     if lag_s > STALL_S or (chapter.etcd_well and commit_s > STALL_S):
         return f"this machine stalled (event loop {lag_s:.1f} s, etcd commit {commit_s:.1f} s)"
     return ""

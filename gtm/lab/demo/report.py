@@ -16,7 +16,8 @@ TABLE_LEGEND = (
     "Times are in ms after the fault. xDS: the first request served elsewhere.",
     "hop: requests whose first hop was the process being killed.",
 )
-BLOCKS, ASCII_BLOCKS = " ▁▂▃▄▅▆▇█", " ..::==##"
+BLOCKS = " ▁▂▃▄▅▆▇█"
+ASCII_BLOCKS = " ..::==##"
 _BAR_ROWS = 3
 _LABEL_WIDTH = 12
 _HTML_INTERVALS = 180
@@ -92,7 +93,8 @@ def _bars(values: Sequence[float], top: float, rows: int, blocks: str) -> list[s
 def html_report(result: DemoResult, timeline: Timeline) -> str:
     """Render the table, the charts and each step's notes in the style of a drill report."""
     title = f"gtm lab demo: {'passed' if result.ok else 'failed'}"
-    start, duration_s = timeline.step_starts[0], timeline.duration_s
+    start = timeline.step_starts[0]
+    duration_s = timeline.duration_s
     marks = [Event(at - start, str(number)) for number, at in enumerate(timeline.step_starts, start=1)]
     charts = []
     for name, rates in timeline.rates(_HTML_INTERVALS).items():

@@ -36,6 +36,7 @@ class StepResult(msgspec.Struct, kw_only=True):
     ok: bool = True
     stuck: bool = False
     faults: list[str] = []
+    """A message for each failed check."""
     notes: list[str] = []
 
     def expect(self, holds: bool, fault: str) -> None:
@@ -57,7 +58,8 @@ def count_requests(result: StepResult, requests: Sequence[Request], killed: Coll
     """Fill in the counters. `killed` are addresses (host) of processes killed in this step."""
     web = [request for request in requests if request.kind != "dns"]
     dns = [request for request in requests if request.kind == "dns"]
-    result.requests, result.failed = len(web), sum(not request.ok for request in web)
+    result.requests = len(web)
+    result.failed = sum(not request.ok for request in web)
     result.first_hop_failed = sum(
         1
         for request in web
@@ -65,7 +67,8 @@ def count_requests(result: StepResult, requests: Sequence[Request], killed: Coll
         and urlsplit(request.hops[0]).hostname in killed
         and (len(request.hops) > 1 or not request.ok)
     )
-    result.dns_queries, result.dns_failed = len(dns), sum(not _resolved(query) for query in dns)
+    result.dns_queries = len(dns)
+    result.dns_failed = sum(not _resolved(query) for query in dns)
 
 
 def check_requests(

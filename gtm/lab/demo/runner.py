@@ -116,7 +116,8 @@ class Stage:
 
     def strike(self, step: MeasuredStep, *killed_addresses: str) -> None:
         """Record the time of the fault and the addresses of the processes that it kills."""
-        step.fault, step.killed = time.monotonic(), (*step.killed, *killed_addresses)
+        step.fault = time.monotonic()
+        step.killed = (*step.killed, *killed_addresses)
 
     def finish(
         self,
@@ -147,13 +148,15 @@ class Stage:
         requests = self.seen.requests[step.first_request if step else self._checked_count :]
         self._checked_count = len(self.seen.requests)
         count_requests(result, requests, step.killed if step else ())
-        result.measured, result.stuck = measured_shares(requests), True
+        result.measured = measured_shares(requests)
+        result.stuck = True
         result.expect(False, reason)
         return result
 
     def _measure_times(self, step: MeasuredStep, moves: Moves) -> None:
         """Time the first etcd report, new plan, new DNS answer and rerouted request."""
-        observations, result = self.seen, step.result
+        observations = self.seen
+        result = step.result
         detected = first_after(
             observations.changes,
             step.fault,
@@ -198,7 +201,8 @@ class Stage:
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
         limit_ms = FOLLOW_S * self._slack_factor + (SAMPLING_MS if moves.partly else 0.0)
-        for name in ("dns_ms", "xds_ms") if moves.leaves is not None else ("dns_ms",):
+        timed_fields = ("dns_ms", "xds_ms") if moves.leaves is not None else ("dns_ms",)
+        for name in timed_fields:
             value = getattr(result, name)
             result.expect(value is not None, f"{name}: traffic never moved")
             if value is not None and result.detect_ms is not None:
@@ -345,12 +349,15 @@ class Stage:
         cluster_by_address = {
             gateway.address: cluster.name for cluster in topology.clusters for gateway in cluster.gateways
         }
-        worst, query_count, failed = 0.0, 0, 0
+        worst = 0.0
+        query_count = 0
+        failed = 0
         for node in topology.dns_nodes:
             for cluster in topology.clusters:
                 answers = await self._consecutive_answers(node.dns, cluster)
                 counts = Counter(cluster_by_address[addresses[0]] for addresses in answers if addresses)
-                query_count, failed = query_count + len(answers), failed + len(answers) - counts.total()
+                query_count = query_count + len(answers)
+                failed = failed + len(answers) - counts.total()
                 weights = weights_for(routes, f"clients:{cluster.name}")
                 for name in {*counts, *weights}:
                     worst = max(worst, abs(100 * counts[name] / len(answers) - weights.get(name, 0)))
@@ -360,7 +367,8 @@ class Stage:
 
     async def _consecutive_answers(self, server: str, cluster: ClusterSite) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
-        resolver, start = StubResolver(cluster.client_address, [server]), time.monotonic()
+        resolver = StubResolver(cluster.client_address, [server])
+        start = time.monotonic()
         answers = [(await resolver.query(CHECKOUT_HOST)).addresses for _ in range(DNS_CYCLE_QUERIES)]
         end = time.monotonic()
         await self.until_recorded("the load's records", bool)
@@ -371,11 +379,11 @@ class Stage:
         ]
 
     def freeze(self, name: str) -> None:
-        """SIGSTOP."""
+        """Pause a process with SIGSTOP."""
         self.lab.processes.signal(name, signal.SIGSTOP)
 
     def thaw(self, name: str) -> None:
-        """SIGCONT."""
+        """Resume a process with SIGCONT."""
         self.lab.processes.signal(name, signal.SIGCONT)
 
 

@@ -87,7 +87,7 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     )
     stage.strike(step)
     await stage.lab.processes.kill(*stage.lab.names(site="eu", role="backend"))
-    await stage.until("eu is out", lambda: _eu_share_matches(stage, lambda share: share == 0))
+    await stage.until("eu is out of rotation", lambda: _eu_share_matches(stage, lambda share: share == 0))
     await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
     await stage.hold(_DNS_CACHE_S)
     return stage.finish(
@@ -322,9 +322,11 @@ async def cluster_back(stage: Stage) -> StepResult:
     step = await stage.begin("eu restarts, passes its health checks and gets its traffic back.")
     if not stage.lost_processes:
         raise StepFailed("eu is running; run cluster-killed before this step")
-    eu, processes = _eu(stage), stage.lab.processes
+    eu = _eu(stage)
+    processes = stage.lab.processes
     stage.strike(step, *_gateway_addresses(stage, "eu"))
-    lost, stage.lost_processes = stage.lost_processes, []
+    lost = stage.lost_processes
+    stage.lost_processes = []
     backends = [name for name in lost if processes.specs[name].role == "backend"]
     for name in backends:
         await processes.restart(name)
@@ -345,7 +347,7 @@ async def cluster_back(stage: Stage) -> StepResult:
             request.cluster == "eu" and _is_successful_web_call(request, "eu") for request in records
         ),
     )
-    # Clients that were sent to eu before it was out may still be waiting when this step begins.
+    # Clients that were sent to eu before its removal may still be waiting when this step begins.
     result = stage.finish(step, may_fail=lambda request: request.at < step.start)
     result.notes.append(f"steady after {steady_s:.1f} s")
     return result

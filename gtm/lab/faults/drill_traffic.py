@@ -21,12 +21,13 @@ DNS_PER_SECOND = 20.0
 class LabTraffic:
     """Half of the lab's usual load. Implements gtm.drill.probes.Traffic.
 
-    `services`: host names by service; `owners`: clusters by their gateways' addresses.
+    The two mappings translate each record's host name to a service, and its DNS answers to clusters.
     """
 
     def __init__(self, config: Path, services: Mapping[str, str], owners: Mapping[str, str]) -> None:
         self.samples: list[Sample] = []
-        self._service_by_host, self._cluster_by_address = services, owners
+        self._service_by_host = services
+        self._cluster_by_address = owners
         self._extra_loads: list[ExtraLoad] = []
         lab_load = msgspec.json.decode(config.read_bytes(), type=LoadConfig)
         # Omit the pinned client: it always fails with its gateway, which says nothing about the drill.
@@ -86,6 +87,6 @@ class _RecordWriter(io.StringIO):
         self._traffic = traffic
 
     def write(self, text: str) -> int:
-        """Takes whole lines, as the load writes them."""
+        """Record one request. The load generator always writes whole lines."""
         self._traffic.take(msgspec.json.decode(text, type=Request))
         return len(text)

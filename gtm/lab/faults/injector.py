@@ -77,6 +77,7 @@ class LabFaultRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 class LabFaultResponse(msgspec.Struct):
     done: str = ""
+    """A description of the injected fault."""
     error: str = ""
     left: str = ""
     """The faults that could not be undone, sent when the connection closes."""
@@ -94,7 +95,7 @@ class FaultServer:
         self._is_closing = False
 
     async def start(self, path: Path) -> None:
-        """Listen at `path`, whose folder is private."""
+        """Listen at `path`, which must be in a private directory."""
         self._server = await asyncio.start_unix_server(self._accept, path)
 
     async def close(self) -> None:
@@ -152,7 +153,7 @@ class FaultServer:
                 )
             if isinstance(fault, LoadFault):
                 return LabFaultResponse(done=self._describe_load(fault))
-            return LabFaultResponse(error=f"{fault.fault}: isn't a fault of the lab")
+            return LabFaultResponse(error=f"{fault.fault}: the lab cannot inject this fault")
         except (GtmError, ValueError, OSError, aiohttp.ClientError, TimeoutError) as error:
             return LabFaultResponse(error=str(error) or type(error).__name__)
 
@@ -209,7 +210,7 @@ class FaultServer:
         """The drill sends the load itself, so the lab only validates the source."""
         sources = [site.name for site in self._host.topology.clusters if fault.source in {None, site.name}]
         if not sources:
-            raise LabError(f"no site of this lab is called {fault.source}")
+            raise LabError(f"this lab has no site named {fault.source}")
         return (
             f"sending {fault.requests_per_second:g} requests/s to {fault.service} {fault.path} from "
             f"{'each of ' if len(sources) > 1 else ''}{', '.join(sources)}"
@@ -226,7 +227,8 @@ class FaultServer:
     async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, only_check: bool) -> str:
         if missing := missing_for_clocks():
             raise LabError(missing)
-        names, processes = self._selected_processes(fault), self._host.processes
+        names = self._selected_processes(fault)
+        processes = self._host.processes
         if only_check:
             return ""
         original_specs = [processes.specs[name] for name in names]
@@ -262,10 +264,11 @@ class FaultServer:
     ) -> str:
         sites = {site.name: site for site in self._host.topology.clusters}
         if fault.cluster not in sites:
-            raise LabError(f"no site of this lab is called {fault.cluster}")
+            raise LabError(f"this lab has no site named {fault.cluster}")
         if only_check:
             return ""
-        paths, domain = self._host.folder, sites[fault.cluster].trust_domain
+        paths = self._host.folder
+        domain = sites[fault.cluster].trust_domain
         identity_dir = paths.identity(f"agent-{fault.cluster}") / "cluster"
         identity = IdentityFiles(identity_dir).load()
 
@@ -274,7 +277,7 @@ class FaultServer:
 
         undo_steps.append(partial(write_bundle, identity.bundle_pem))
         await write_bundle(wrong_anchors(paths.authority(domain), fault.anchors))
-        return f"the agent of {fault.cluster} finds {fault.anchors} trust anchors"
+        return f"the agent of {fault.cluster} now has an {fault.anchors} trust bundle"
 
     async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, only_check: bool) -> str:
         if self._host.links.missing:
@@ -283,7 +286,7 @@ class FaultServer:
         peers = [fault.peer] if fault.peer else [name for name in sites if name != fault.cluster]
         unknown = {fault.cluster, *peers} - set(sites)
         if unknown:
-            raise LabError(f"no site of this lab is called {', '.join(sorted(unknown))}")
+            raise LabError(f"this lab has no site named {', '.join(sorted(unknown))}")
         if only_check:
             return ""
         undo_steps.append(await self._host.links.cut(fault.cluster, peers))
@@ -339,12 +342,13 @@ class LabFaults:
             response = await self._send_request(
                 LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True), only_check=True)
             )
-            rejections += [f"{fault.fault}: {response.error}"] if response.error else []
+            if response.error:
+                rejections.append(f"{fault.fault}: {response.error}")
         if rejections:
             raise GuardRefused("\n".join(rejections))
 
     async def inject(self, fault: FaultPart) -> str:
-        """Raises LabError where it failed."""
+        """Inject and describe the fault. Raise LabError on failure."""
         response = await self._send_request(
             LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True))
         )
@@ -368,7 +372,8 @@ class LabFaults:
         async with asyncio.timeout(_RESPONSE_TIMEOUT_S):
             lines = (await reader.read()).splitlines()
         writer.close()
-        self._connection, self._unanswered = None, 0
+        self._connection = None
+        self._unanswered = 0
         # Responses to abandoned requests may come first.
         for response in (msgspec.json.decode(line, type=LabFaultResponse) for line in lines):
             if response.left:
@@ -389,6 +394,6 @@ class LabFaults:
             async with asyncio.timeout(_RESPONSE_TIMEOUT_S):
                 line = await reader.readline()
             if not line:
-                raise LabError("the lab has gone away")
+                raise LabError("the lab closed the connection")
             self._unanswered -= 1
         return msgspec.json.decode(line, type=LabFaultResponse)

@@ -46,13 +46,14 @@ class Links:
 
     def __init__(self, topology: Topology, token: str) -> None:
         self._sites = {site.name: site for site in topology.clusters}
-        self._token, self._cut_count = token, 0
+        self._token = token
+        self._cut_count = 0
         first_group_id = _FIRST_GROUP_ID + (int(token[:6], 16) << 4)
         self._groups = {name: first_group_id + number for number, name in enumerate(self._sites)}
         self.missing = missing_for_cuts()
 
     def group(self, site: str) -> int | None:
-        """The group that a site's processes run as; None = that of the lab."""
+        """Return the group ID for a site's processes, or None if they keep the lab's group."""
         return None if self.missing else self._groups.get(site)
 
     async def cut(self, name: str, peers: Collection[str]) -> Callable[[], Awaitable[None]]:
@@ -85,16 +86,17 @@ class Links:
         nets = ", ".join(f"127.0.{self._sites[peer].net}.0/24" for peer in peers)
         groups = ", ".join(str(self._groups[peer]) for peer in peers)
         site_group = self._groups[site.name]
-        track_and_drop = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
+        drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
         flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
         return (
             f"table inet {table} {{ flags owner; "
             f"set asked {{ {flow_type}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
-            f"meta skgid {site_group} ip daddr {{ {nets} }} {track_and_drop}; "
-            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.net}.0/24 {track_and_drop}; "
-            f"meta skgid {{ {site_group}, {groups} }} ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
+            f"meta skgid {site_group} ip daddr {{ {nets} }} {drop_flow}; "
+            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.net}.0/24 {drop_flow}; "
+            f"meta skgid {{ {site_group}, {groups} }} "
+            f"ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
         )
 
 

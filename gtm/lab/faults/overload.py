@@ -24,7 +24,9 @@ class BackendControl:
     """Applies faults to running backend processes through their control sockets."""
 
     def __init__(self, folder: LabFolder, processes: ProcessTable, topology: Topology) -> None:
-        self._paths, self._processes, self._topology = folder, processes, topology
+        self._paths = folder
+        self._processes = processes
+        self._topology = topology
         # By name and PID, because a restarted backend has no faults.
         self._faults: defaultdict[tuple[str, int | None], list[BackendFault]] = defaultdict(list)
 

@@ -34,7 +34,8 @@ async def surge(stage: Stage) -> StepResult:
     """Requests queue during the surge, none fails, and latency returns to normal afterwards."""
     step = await stage.begin("The load surges to 150 % of capacity, and the gateways add no retries to it.")
     lab = stage.lab
-    control, backends = BackendControl(lab.folder, lab.processes, lab.topology), lab.names(role="backend")
+    control = BackendControl(lab.folder, lab.processes, lab.topology)
+    backends = lab.names(role="backend")
     lab_load = msgspec.json.decode(lab.folder.load_config.read_bytes(), type=LoadConfig)
 
     async def count_received() -> int:

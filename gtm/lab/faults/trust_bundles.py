@@ -27,7 +27,8 @@ def put_anchors(folder: Path, identity: Identity, anchors: bytes) -> None:
 
 def wrong_anchors(authority: Path, state: Literal["expired", "older"]) -> bytes:
     """Return the PEM of an expired copy of the CA's root, or of a root from before a rotation."""
-    key_store, now = CaKeyStore.open(authority), datetime.now(UTC)
+    key_store = CaKeyStore.open(authority)
+    now = datetime.now(UTC)
     if state == "older":
         root = new_root(SpiffeId(key_store.state.trust_domain), now, now + timedelta(days=1)).certificate
     else:

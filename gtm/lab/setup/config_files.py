@@ -135,7 +135,7 @@ class FreePorts:
 
 
 def write_lab(folder: LabFolder, topology: Topology, *, capacity: bool = False) -> None:
-    """Write the whole folder; everything in it is private to this user."""
+    """Write all of the lab's files. The directory is private to this user."""
     folder.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     (folder.root / "config").mkdir()
     folder.wasm_modules.mkdir()
@@ -178,7 +178,8 @@ def etcd_command(folder: LabFolder, topology: Topology, member: EtcdSite) -> lis
         f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer}"
         for peer_member in topology.etcd
     )
-    client, peer = f"https://{member.address}:{member.client}", f"https://{member.address}:{member.peer}"
+    client = f"https://{member.address}:{member.client}"
+    peer = f"https://{member.address}:{member.peer}"
     return [
         "etcd",
         f"--name={member.name}",
@@ -338,7 +339,7 @@ _MAX_PENDING = 750
 
 
 def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
-    """100 requests/s and 50 DNS queries/s in all; one client in us resolved once and never again."""
+    """Return a load of 100 requests/s and 50 DNS queries/s. One client in us is pinned to a gateway."""
     ports = {gateway.address: gateway.public for cluster in topology.clusters for gateway in cluster.gateways}
     authorities = ("web.shop.global", "web.shop.global", "checkout.shop.global")
     clients = [

@@ -11,7 +11,8 @@ from gtm.model.syntax.quantity import render_duration
 
 WEB_HOST = f"web.{DNS_ORIGIN}"
 CHECKOUT_HOST = f"checkout.{DNS_ORIGIN}"
-WEB, CHECKOUT = "shop/web", "shop/checkout"
+WEB = "shop/web"
+CHECKOUT = "shop/checkout"
 ENDPOINT_CAPACITY = 40
 """Requests/s. Each cluster's limit is 128, which is above the heaviest load of the example drills."""
 _Raw = dict[str, Any]

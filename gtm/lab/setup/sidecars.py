@@ -50,7 +50,8 @@ spec:
 
 def render_manifests(topology: Topology, authority: Authority) -> str:
     """Return the manifests of a service behind a sidecar, which only the workload `orders` may call."""
-    (server,) = [sidecar for cluster in topology.clusters for sidecar in cluster.sidecars if sidecar.inbound]
+    sidecars = [sidecar for cluster in topology.clusters for sidecar in cluster.sidecars]
+    (server,) = [sidecar for sidecar in sidecars if sidecar.inbound]
     bundle = authority.bundle().pem().decode().replace("\n", "\\n")
     return _MANIFESTS.format(
         domain=WORKLOAD_DOMAIN, bundle=bundle, port=server.inbound, application=server.application

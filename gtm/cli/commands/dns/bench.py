@@ -70,7 +70,7 @@ async def bench(
     clients: Annotated[int, typer.Option("--clients", min=1, max=64, help="Sockets.")] = 8,
     outstanding: OutstandingOption = 128,
     subnets: SubnetsOption = 0,
-    elsewhere: Annotated[
+    allow_remote: Annotated[
         bool, typer.Option("--elsewhere", help="Allow a server that is not on loopback.")
     ] = False,
     output: OutputOption = Output.TABLE,
@@ -90,7 +90,7 @@ async def bench(
     """
     questions = [(name, rtype or "A") for name, _, rtype in (text.partition("/") for text in question)]
     async with _target(server, zone or (), workers) as address:
-        if not elsewhere and not _is_loopback(address[0]):
+        if not allow_remote and not _is_loopback(address[0]):
             raise ConfigError(
                 [
                     (

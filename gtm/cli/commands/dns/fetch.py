@@ -26,7 +26,7 @@ from gtm.model.plan import RoutingPlan
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FleetDns:
-    """The fleet's DNS data. `faults` lists invalid zones, which nodes omit or serve as last known good."""
+    """The fleet's DNS data, and the errors of zones that nodes omit or serve as last known good."""
 
     table: AnswerTable
     zones: tuple[Zone, ...]
@@ -39,10 +39,12 @@ async def fetch_fleet(
 ) -> FleetDns:
     """Compile the answer table from a manager's current plan and resources, and sign it with `pairs`.
 
-    `place` stands for the GeoIP database: every client that matches no prefix is located there.
+    `place` replaces the GeoIP database: every client that matches no prefix is located there.
     """
     plan = msgspec.convert(await manager.get("plan"), RoutingPlan)
-    zones, invalid_origins, errors = list[Zone](), list[str](), list[ZoneFinding]()
+    zones = list[Zone]()
+    invalid_origins = list[str]()
+    errors = list[ZoneFinding]()
     for body in await manager.get("documents", kind="DnsZone"):
         document = DnsZone.model_validate(body)
         try:

@@ -84,17 +84,16 @@ def generate(
     """
     key_algorithm = _parse_algorithm(algorithm)
     if _read_key_pairs(keys, zone, needed=False):
-        raise ConfigError(
-            [
-                f"{zone}: already has keys in {keys}; to replace them, run: {_command_hint('keys roll', zone, keys)}"
-            ]
-        )
-    now, delays = int(time.time()), RolloverDelays(longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
+        hint = _command_hint("keys roll", zone, keys)
+        raise ConfigError([f"{zone}: already has keys in {keys}; to replace them, run: {hint}"])
+    now = int(time.time())
+    delays = RolloverDelays(longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
+    key_signing_flags = (True, False) if split else (True,)
     new_pairs = [
         generate_key_pair(
             zone, key_algorithm, initial_key_times(now, delays, entry=is_key_signing), entry=is_key_signing
         )
-        for is_key_signing in ((True, False) if split else (True,))
+        for is_key_signing in key_signing_flags
     ]
     write_keys(keys, new_pairs, delays.key_ttl)
     for pair in new_pairs:
@@ -116,7 +115,8 @@ def list_keys(
 
     Example: gtm dns keys list --keys /etc/gtm/dnssec
     """
-    contents, now = KeyDirectory(keys).read(), time.time()
+    contents = KeyDirectory(keys).read()
+    now = time.time()
     if contents.faults:
         raise ConfigError(contents.faults)
     pairs = [pair for pair in contents.pairs if zone is None or pair.key.zone == parse_origin(zone)]
@@ -167,7 +167,8 @@ def roll(
 
     gtm dns keys roll shop.example.com --keys /etc/gtm/dnssec --zone-key
     """
-    pairs, now = _read_key_pairs(keys, zone), int(time.time())
+    pairs = _read_key_pairs(keys, zone)
+    now = int(time.time())
     delays = RolloverDelays(
         lead=int(duration_s("--lead", lead)), longest_ttl=int(duration_s("--longest-ttl", longest_ttl))
     )
@@ -205,7 +206,8 @@ async def advance(
 
     gtm dns keys advance shop.example.com --keys /etc/gtm/dnssec --parent 192.0.2.1:53 --parent 192.0.2.2:53
     """
-    pairs, now = _read_key_pairs(keys, zone), int(time.time())
+    pairs = _read_key_pairs(keys, zone)
+    now = int(time.time())
     zone_keys = [pair.key for pair in pairs]
     if rollover_state(zone_keys, now, entry=True).stage is RolloverStage.OFFERED:
         view = await parent_view(zone, parent, resolver)
@@ -246,9 +248,8 @@ def ds(zone: ZoneArgument, keys: FolderOption, output: OutputOption = Output.TAB
         return
     for key in offered:
         if key.times.offer is not None and key.times.offer > now:
-            emit(
-                f"; not before {_format_time(key.times.offer)}: unsigned answers may be in caches until then\n"
-            )
+            not_before = _format_time(key.times.offer)
+            emit(f"; not before {not_before}: unsigned answers may be in caches until then\n")
     for row in rows:
         emit("{name} IN DS {key} {algorithm} {digest_type} {digest}\n".format(**row))
 
@@ -271,11 +272,8 @@ def _read_key_pairs(directory: Path, zone: str, *, needed: bool = True) -> list[
         raise ConfigError(contents.faults)
     pairs = [pair for pair in contents.pairs if pair.key.zone == parse_origin(zone)]
     if needed and not pairs:
-        raise ConfigError(
-            [
-                f"{zone}: has no key in {directory}; create one with: {_command_hint('keys generate', zone, directory)}"
-            ]
-        )
+        hint = _command_hint("keys generate", zone, directory)
+        raise ConfigError([f"{zone}: has no key in {directory}; create one with: {hint}"])
     return pairs
 
 

@@ -26,6 +26,7 @@ from gtm.cli.output import (
     make_table,
     remark,
     show,
+    split_addresses,
 )
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.geo.record_layouts import Place
@@ -111,7 +112,7 @@ async def query(
 
 
 def _dns_servers(flags: Sequence[str] | None) -> list[DialAddress]:
-    addresses = [address.strip() for text in flags or () for address in text.split(",") if address.strip()]
+    addresses = split_addresses(flags)
     if not addresses:
         addresses = list(local_dns_servers())
     if not addresses:
@@ -128,8 +129,10 @@ def _parse_client_subnet(text: str | None) -> IPv4Network | IPv6Network | None:
     if text is None:
         return None
     try:
-        prefix_suffix = "" if "/" in text else "/24" if ip_address(text).version == 4 else "/56"
-        return ip_network(text + prefix_suffix, strict=False)
+        if "/" in text:
+            return ip_network(text, strict=False)
+        prefix_length = 24 if ip_address(text).version == 4 else 56
+        return ip_network(f"{text}/{prefix_length}", strict=False)
     except ValueError as error:
         raise ConfigError([f"--client: {error}; expected an address or a subnet"]) from error
 

@@ -194,7 +194,8 @@ def dns_settings(
 
 
 def _parse_listen_addresses(flags: Sequence[str]) -> list[ListenAddress]:
-    addresses, errors = [], []
+    addresses = []
+    errors = []
     for text in flags:
         try:
             addresses.append(ListenAddress.check(text))

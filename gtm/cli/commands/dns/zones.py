@@ -169,7 +169,7 @@ async def export(
     name: Annotated[str, typer.Argument(metavar="ZONE", help="The zone's origin.")],
     zone: ZonesOption = None,
     locality: LocalityOption = None,
-    form: Annotated[
+    export_format: Annotated[
         Form, typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns.")
     ] = Form.ZONE,
     dnssec_keys: DnssecKeysOption = None,
@@ -193,7 +193,7 @@ async def export(
 
     gtm dns export shop.example.com --format dnsendpoint | kubectl apply -f -
     """
-    if form is Form.DNSENDPOINT:
+    if export_format is Form.DNSENDPOINT:
         if zone:
             raise ConfigError(
                 ["--format: dnsendpoint needs the fleet's plan and cannot be combined with --zone"]
@@ -227,7 +227,8 @@ async def export(
 
 
 def _compile_zone_files(flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
-    zones, errors = list[Zone](), list[str]()
+    zones = list[Zone]()
+    errors = list[str]()
     for name, path in zone_files(flags).items():
         parsed = read_zone(name, path)
         if isinstance(parsed, Zone):

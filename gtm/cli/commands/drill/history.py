@@ -209,7 +209,8 @@ async def _fetch_report(client: ApiClient, drill: str) -> Report:
             raise ConfigError(["latest: no drill has finished yet; see `gtm drill history`"])
         drill = finished[0]
     response = await client.get(f"drills/{quote(drill, safe='')}")
-    report_json, state = response["report"], response["state"]
+    report_json = response["report"]
+    state = response["state"]
     if report_json is None and not state["phase"]:
         raise ConfigError([f"{drill}: never began: {state['events'][0]['what']}"])
     if report_json is None:

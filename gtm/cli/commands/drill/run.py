@@ -51,7 +51,7 @@ async def run(
     scenario: ScenarioArgument,
     reason: Annotated[str, typer.Option("--reason", help="The reason. It is audited and shown in status.")],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")] = False,
-    approval: Annotated[
+    require_approval: Annotated[
         bool, typer.Option("--require-approval", help="Wait until another user approves the drill.")
     ] = False,
     force: Annotated[
@@ -92,9 +92,9 @@ async def run(
         if not yes:
             _confirm(forecast)
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
-        control = ApiControl(client, {**body, "reason": reason, "force": force, "approval": approval})
+        control = ApiControl(client, {**body, "reason": reason, "force": force, "approval": require_approval})
         with _display(quiet=output is not Output.TABLE) as (on_event, on_progress):
-            runner = Runner(control, faults, traffic, on_event, on_progress, approval=approval)
+            runner = Runner(control, faults, traffic, on_event, on_progress, approval=require_approval)
             with _until_terminated():
                 drill_report = await runner.run(DrillPlanSpec.model_validate(forecast["scenario"]))
     for path in report or ():
@@ -109,13 +109,12 @@ async def run(
 
 
 def _check_reports(paths: Sequence[Path]) -> None:
-    errors = [
-        f"--report {path}: the extension must be .json, .md, .xml or .html"
-        if path.suffix not in WRITERS
-        else f"--report {path}: is not writable"
-        for path in paths
-        if path.suffix not in WRITERS or not may_write(path)
-    ]
+    errors = []
+    for path in paths:
+        if path.suffix not in WRITERS:
+            errors.append(f"--report {path}: the extension must be .json, .md, .xml or .html")
+        elif not may_write(path):
+            errors.append(f"--report {path}: is not writable")
     if errors:
         raise ConfigError(errors)
 
@@ -159,12 +158,10 @@ async def _lab_faults_and_traffic(
 
     root = identity_dir.parent.parent
     plan = await client.get("plan")
-    cluster_by_address = {
-        address: name
-        for name, verdict in plan["clusters"].items()
-        for gateway in verdict.get("gateways", ())
-        for address in gateway["addresses"]
-    }
+    cluster_by_address: dict[str, str] = {}
+    for cluster, verdict in plan["clusters"].items():
+        for gateway in verdict.get("gateways", ()):
+            cluster_by_address |= dict.fromkeys(gateway["addresses"], cluster)
     service_by_host = {
         host: key for key, service_plan in plan["services"].items() for host in service_plan["hosts"]
     }
@@ -218,7 +215,8 @@ def _until_terminated() -> Iterator[None]:
 
     asyncio's own handler would exit on the second Ctrl-C, even with changes left to undo.
     """
-    task, loop = asyncio.current_task(), asyncio.get_running_loop()
+    task = asyncio.current_task()
+    loop = asyncio.get_running_loop()
     assert task is not None
 
     def hang_up() -> None:
