@@ -52,19 +52,18 @@ from gtm.xds.server.snapshot_cache import SnapshotCache
 _log = structlog.get_logger()
 
 
-# Which identity folders of a manager or DNS node are filled from a Workload API. Owns only that choice.
-
-
 def identity_sources(settings: ManagerSettings) -> list[WorkloadSource]:
     """Return a Workload API source for each process or bundle endpoint identity that names a socket."""
-    endpoints = [part.identity for part in settings.bundle_endpoints if part.identity is not None]
-    wanted = [
+    endpoint_identities = [
+        endpoint.identity for endpoint in settings.bundle_endpoints if endpoint.identity is not None
+    ]
+    identities = [
         (settings.identity, match_kinds(MANAGER, DNS)),
-        *((each, match_kinds(BUNDLE)) for each in endpoints),
+        *((identity, match_kinds(BUNDLE)) for identity in endpoint_identities),
     ]
     return [
-        WorkloadSource(identity.spire.socket, {identity.dir: kind}, identity.spire.timeout)
-        for identity, kind in wanted
+        WorkloadSource(identity.spire.socket, {identity.dir: matcher}, identity.spire.timeout)
+        for identity, matcher in identities
         if identity.spire is not None
     ]
 
@@ -88,13 +87,13 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._maintenance = Maintenance(etcd, registry, retention_s=retention_s)
         self._world_file = WorldFile(settings.state_dir)
         self._saved = self._world_file.load()
-        self._board = SnapshotCache()
+        self._snapshots = SnapshotCache()
         geography_file = GeographyFile()  # shared, because a large file is slow to read
         self._assignments = None
         if settings.xds:
             shard = Shard(manager=settings.name, standby=settings.xds.standby_assignments)
             self._assignments = AssignmentOutput(
-                self._board, registry, geography_file=geography_file, shard=shard
+                self._snapshots, registry, geography_file=geography_file, shard=shard
             )
         super().__init__(
             settings,
@@ -118,16 +117,21 @@ class ManagerApp(PlanningNode[ManagerSettings]):
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to plan, build or publish."""
-        found = super().faults()
+        errors = super().faults()
         if self._saver.fault:
-            found.append(f"cannot save the state; a restart would load older state: {self._saver.fault}")
+            errors.append(f"cannot save the state; a restart would load older state: {self._saver.fault}")
         if self._assignments:
-            found += [fault for _, faults in sorted(self._assignments.faults.items()) for fault in faults]
-            found += withheld_elsewhere(self.world, self._assignments.faults)
+            errors += [
+                error
+                for _, cluster_errors in sorted(self._assignments.faults.items())
+                for error in cluster_errors
+            ]
+            errors += withheld_elsewhere(self.world, self._assignments.faults)
         if self._grants and self._grants.fault:
-            found.append(self._grants.fault)
-        found += self._federation.faults if self._federation else ()
-        return found
+            errors.append(self._grants.fault)
+        if self._federation:
+            errors += self._federation.faults
+        return errors
 
     def signer(self) -> Identity | None:
         """Return the identity that signs messages for agents, or None on a DNS node."""
@@ -187,14 +191,14 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def _make_xds(self, settings: XdsSettings) -> XdsServer:
         placement = PlacementService(
             self.name,
-            self._board,
+            self._snapshots,
             cluster_of=self._cluster_of,
             managers=lambda: live_managers(self.world),
             is_healthy=self._can_take_over,
             serving=self._serving_position,
         )
         return XdsServer(
-            self._board,
+            self._snapshots,
             identify=self._identify_agent,
             registry=self._registry,
             serving=self._serving_position,
@@ -232,46 +236,50 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         return self._is_current() and not self._planner.fault and cluster not in self._withheld_assignments()
 
     def _withheld_assignments(self) -> list[str]:
-        return (
-            sorted(name for name, faults in self._assignments.faults.items() if faults)
-            if self._assignments
-            else []
-        )
+        if not self._assignments:
+            return []
+        return sorted(name for name, errors in self._assignments.faults.items() if errors)
 
-    def _serving_position(self, view: str, held: Position | None) -> Position | None:
+    def _serving_position(self, view: str, agent_position: Position | None) -> Position | None:
         """Return the assignment's store position, or None while it is behind the agent's position."""
         position = self._assignments.position(view) if self._assignments else None
-        return position if position is not None and (held is None or position >= held) else None
+        return (
+            position
+            if position is not None and (agent_position is None or position >= agent_position)
+            else None
+        )
 
     async def _start_http(self, stack: AsyncExitStack) -> None:
         settings = self._settings.api
-        gate = Authenticator(
+        authenticator = Authenticator(
             self._trust_domain,
             grants=self._grants,
             oidc=OidcVerifier(settings.oidc) if settings.oidc else None,
             requests_per_s=settings.requests_per_s,
         )
         api = api_application(
-            self, self._registry, gate=gate, publisher=self._publications, federator=self._federation
+            self, self._registry, gate=authenticator, publisher=self._publications, federator=self._federation
         )
         # Token clients have no certificate. An invalid certificate is always rejected.
         context = server_ssl_context(self._identity, require_client=not settings.takes_tokens)
         await serve_http(stack, api, settings.listen, context, plain=settings.local_listen)
         if self._settings.health:
-            plain = health_application(self, self._registry)
-            await serve_http(stack, plain, self._settings.health.listen, None)
+            health = health_application(self, self._registry)
+            await serve_http(stack, health, self._settings.health.listen, None)
         if self._federation:
-            for part in self._settings.bundle_endpoints:
+            for endpoint in self._settings.bundle_endpoints:
                 application = bundle_application(self._federation.served)
-                await serve_http(stack, application, part.listen, _endpoint_context(part), keepalive_s=15)
+                await serve_http(
+                    stack, application, endpoint.listen, _endpoint_context(endpoint), keepalive_s=15
+                )
 
     async def _watch_identity(self) -> None:
         """Export the identity's expiry and warn before it. TLS and the store reload the files themselves."""
 
-        def renewed(identity: Identity) -> None:
+        def log_renewal(identity: Identity) -> None:
             _log.info("identity_renewed", not_after=identity.not_after.isoformat())
 
-        await watch_identity(self._identity, renewed, metrics=self._identity_metrics)
+        await watch_identity(self._identity, log_renewal, metrics=self._identity_metrics)
 
     def _make_federation(self) -> BundleRefresh:
         election = Election(self.store, REFRESH_ROLE, self.name, self._elections)
@@ -284,8 +292,8 @@ async def serve_until_signalled(settings: ManagerSettings) -> None:
     await ManagerApp(settings).run()
 
 
-def _endpoint_context(part: BundleEndpointSettings) -> ssl.SSLContext:
-    if part.certificate is not None and part.key is not None:
-        return ReloadingWebContext(part.certificate, part.key)
-    assert part.identity is not None  # validated by BundleEndpointSettings
-    return public_server_context(IdentityFiles(part.identity.dir))
+def _endpoint_context(endpoint: BundleEndpointSettings) -> ssl.SSLContext:
+    if endpoint.certificate is not None and endpoint.key is not None:
+        return ReloadingWebContext(endpoint.certificate, endpoint.key)
+    assert endpoint.identity is not None  # validated by BundleEndpointSettings
+    return public_server_context(IdentityFiles(endpoint.identity.dir))

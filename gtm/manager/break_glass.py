@@ -43,10 +43,10 @@ class FixedCallerGate(Authenticator):
 
     def __init__(self, caller: Caller) -> None:
         super().__init__("")
-        self._own = caller
+        self._fixed_caller = caller
 
     async def _identify(self, _request: web.Request) -> tuple[Caller, str]:
-        return self._own, ""
+        return self._fixed_caller, ""
 
 
 class BreakGlassBackend:
@@ -59,7 +59,7 @@ class BreakGlassBackend:
         self.store = store
         self._follower = Follower(store, registry=CollectorRegistry())
         self._cycle = Cycle()
-        self._latest: World | None = None
+        self._latest_world: World | None = None
         self._wake, self._planned = asyncio.Event(), asyncio.Event()
         self._listeners: set[Callable[[object], None]] = set()
 
@@ -129,17 +129,17 @@ class BreakGlassBackend:
             group.create_task(self._plan())
 
     def _on_world(self, world: World, _changed: frozenset[str]) -> None:
-        self._latest = world
+        self._latest_world = world
         self._wake.set()
 
     async def _plan(self) -> None:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            assert self._latest is not None
-            cycle = await asyncio.to_thread(next_cycle, self._cycle, self._latest)
+            assert self._latest_world is not None
+            cycle = await asyncio.to_thread(next_cycle, self._cycle, self._latest_world)
             while cycle.owed:
-                cycle = await asyncio.to_thread(next_cycle, cycle, self._latest)
+                cycle = await asyncio.to_thread(next_cycle, cycle, self._latest_world)
             self._cycle = cycle
             self._planned.set()
             for listener in list(self._listeners):
@@ -176,19 +176,19 @@ class BreakGlassClient(ApiClient):
         async with AsyncExitStack() as stack:
             store = EtcdStore(self._options, CollectorRegistry())
             stack.push_async_callback(store.close)
-            glass = BreakGlassBackend(store)
-            following = asyncio.create_task(glass.run())
-            stack.push_async_callback(cancel_and_wait, following)
-            await glass.first()
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
-            application = api_application(glass, CollectorRegistry(), gate=FixedCallerGate(self._caller))
+            backend = BreakGlassBackend(store)
+            backend_task = asyncio.create_task(backend.run())
+            stack.push_async_callback(cancel_and_wait, backend_task)
+            await backend.first()
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
+            application = api_application(backend, CollectorRegistry(), gate=FixedCallerGate(self._caller))
             runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
             stack.push_async_callback(runner.cleanup)
             await runner.setup()
-            await web.UnixSite(runner, str(folder / "api")).start()
+            await web.UnixSite(runner, str(directory / "api")).start()
             self._session = await stack.enter_async_context(
                 aiohttp.ClientSession(
-                    connector=aiohttp.UnixConnector(str(folder / "api")),
+                    connector=aiohttp.UnixConnector(str(directory / "api")),
                     timeout=aiohttp.ClientTimeout(total=TOTAL_S),
                 )
             )

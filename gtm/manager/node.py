@@ -64,8 +64,8 @@ Settings = TypeVar("Settings", bound=ManagerSettings | StandaloneSettings)
 class PlanningNode(ABC, Generic[Settings]):
     """A process that plans from `store`. Implements gtm.api.backend.Manager for the API.
 
-    With `is_manager` it also runs publications, audit retention and drills. `saved` is served until the store
-    responds.
+    With `is_manager` it also runs publications, audit retention and drills. `saved_world` is served until the
+    store responds.
     """
 
     def __init__(
@@ -87,13 +87,13 @@ class PlanningNode(ABC, Generic[Settings]):
         self._registry = registry
         self._is_manager = is_manager
         self._witness_identity = identity
-        self._known_at = time.monotonic() - (saved.age_s if saved else 0.0)
+        self._state_current_at_s = time.monotonic() - (saved.age_s if saved else 0.0)
         self._follower = Follower(store, initial=saved.world if saved else None, registry=registry)
         self._audit = AuditWatch(store, self._follower, retention=settings.api.retention)
         self._assignments = assignments
         self._pool = _make_pool(settings, registry)
         self._witness = self._make_witness()
-        self._local = self._make_local_answers() if self._pool else None
+        self._local_answers = self._make_local_answers() if self._pool else None
         self._secondaries = self._make_secondaries(self._pool) if self._pool else None
         self._answers = (
             AnswerOutput(
@@ -103,7 +103,7 @@ class PlanningNode(ABC, Generic[Settings]):
                 resolvers=[address.pair for address in settings.dns.resolvers],
                 geography_file=geography_file,
                 key_folder=settings.dns.dnssec.keys,
-                local=self._local,
+                local=self._local_answers,
                 secondaries=self._secondaries,
             )
             if self._pool and settings.dns
@@ -121,9 +121,11 @@ class PlanningNode(ABC, Generic[Settings]):
         self._publications = self._make_publications() if is_manager else None
         self._notifier = self._make_notifier() if settings.notifications.destinations else None
         self._service_metrics = ServiceMetrics()
-        made = (self._assignments, self._answers, self._publications, self._notifier)
+        optional_outputs = (self._assignments, self._answers, self._publications, self._notifier)
         observe = settings.mode == "observe"
-        outputs: list[PlanOutput] = [ObserveFilter(output, observe=observe) for output in made if output]
+        outputs: list[PlanOutput] = [
+            ObserveFilter(output, observe=observe) for output in optional_outputs if output
+        ]
         self._planner = Planner(
             store,
             self._follower,
@@ -154,8 +156,8 @@ class PlanningNode(ABC, Generic[Settings]):
         """Return the seconds since the state was last known to be current, by the local clock."""
         now = time.monotonic()
         if self._follower.connected and "planning" not in self.supervisor.failing_essential_tasks:
-            self._known_at = now
-        return now - self._known_at
+            self._state_current_at_s = now
+        return now - self._state_current_at_s
 
     def has_caught_up(self, revision: int) -> bool:
         """Also true while planning fails, which must not block the change that fixes it."""
@@ -170,46 +172,52 @@ class PlanningNode(ABC, Generic[Settings]):
         }
 
     def settled(self) -> bool:
-        planes = (self._answers, self._assignments)
-        return self._planner.settled and all(plane.settled for plane in planes if plane is not None)
+        outputs = (self._answers, self._assignments)
+        return self._planner.settled and all(output.settled for output in outputs if output is not None)
 
     def _served(self) -> bool:
         """Return whether the DNS workers and the connected agents have the latest plan."""
-        answered = self._answers is None or self._answers.settled
-        return answered and (self._assignments is None or self._assignments.served)
+        is_dns_current = self._answers is None or self._answers.settled
+        return is_dns_current and (self._assignments is None or self._assignments.served)
 
     def assignment_digests(self) -> dict[str, str]:
         return dict(sorted(self._assignments.digests.items())) if self._assignments else {}
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to plan, build or publish."""
-        found = self.supervisor.faults
+        errors = self.supervisor.faults
         if self._planner.fault:
-            found.append(f"planning failed; the last plan stays in effect: {self._planner.fault}")
+            errors.append(f"planning failed; the last plan stays in effect: {self._planner.fault}")
         if self._answers and self._answers.fault:
-            found.append(f"DNS workers are serving an outdated answer table: {self._answers.fault}")
+            errors.append(f"DNS workers are serving an outdated answer table: {self._answers.fault}")
         if self._pool and self._pool.disk_fault:
-            found.append(
+            errors.append(
                 f"cannot save the DNS answers; a restart would load older ones: {self._pool.disk_fault}"
             )
-        found += self._secondaries.alerts.values() if self._secondaries else ()
-        found += self._publications.faults if self._publications else ()
-        found += self._notifier.faults if self._notifier else ()
-        return found
+        if self._secondaries:
+            errors += self._secondaries.alerts.values()
+        if self._publications:
+            errors += self._publications.faults
+        if self._notifier:
+            errors += self._notifier.faults
+        return errors
 
     def findings(self) -> list[str]:
         """Return a message for each resource setting that cannot be applied, without duplicates."""
-        found = dict.fromkeys([*self._audit.faults, *(self._answers.findings if self._answers else ())])
+        findings = dict.fromkeys([*self._audit.faults, *(self._answers.findings if self._answers else ())])
         if self._assignments:
             for _, lines in sorted(self._assignments.findings.items()):
-                found |= dict.fromkeys(lines)
-        found |= dict.fromkeys(self._publications.findings if self._publications else ())
-        found |= dict.fromkeys(check_ingress_hosts(self.world))
-        watched = sorted(map(str, observed_services(self.world, by_default=self._settings.mode == "observe")))
-        if watched:
-            named = ", ".join(watched[:5]) + (f" and {len(watched) - 5} more" if len(watched) > 5 else "")
-            found[f"observed only, not published: {named}. See `gtm dns compare`"] = None
-        return list(found)
+                findings |= dict.fromkeys(lines)
+        if self._publications:
+            findings |= dict.fromkeys(self._publications.findings)
+        findings |= dict.fromkeys(check_ingress_hosts(self.world))
+        observed = sorted(
+            map(str, observed_services(self.world, by_default=self._settings.mode == "observe"))
+        )
+        if observed:
+            names = ", ".join(observed[:5]) + (f" and {len(observed) - 5} more" if len(observed) > 5 else "")
+            findings[f"observed only, not published: {names}. See `gtm dns compare`"] = None
+        return list(findings)
 
     async def service_metrics(self) -> bytes:
         """Return the services' metrics. A DNS node has none, because they would repeat the managers'."""
@@ -217,7 +225,7 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def local_answers(self) -> tuple[LocalAnswer, ...]:
         """Return how this node's DNS answers differ from the plan."""
-        return self._local.differences if self._local else ()
+        return self._local_answers.differences if self._local_answers else ()
 
     def signer(self) -> Identity | None:
         """Return the identity that signs messages for agents, or None if this process serves no agents."""
@@ -229,8 +237,8 @@ class PlanningNode(ABC, Generic[Settings]):
     async def run(self) -> None:
         """Serve until SIGTERM or SIGINT, then close everything in reverse order."""
         loop, stop = asyncio.get_running_loop(), asyncio.Event()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, stop.set)
+        for signal_number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(signal_number, stop.set)
         try:
             async with asyncio.TaskGroup() as group:
                 serving = group.create_task(self.serve())
@@ -238,8 +246,8 @@ class PlanningNode(ABC, Generic[Settings]):
                 _log.info("stopping", name=self.name)
                 serving.cancel()
         finally:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                loop.remove_signal_handler(number)
+            for signal_number in (signal.SIGTERM, signal.SIGINT):
+                loop.remove_signal_handler(signal_number)
 
     @abstractmethod
     async def serve(self) -> None:
@@ -309,17 +317,17 @@ class PlanningNode(ABC, Generic[Settings]):
         return Secondaries(pool, self._registry, state_age_s=self.state_age_s, on_alerts=report)
 
     def _make_witness(self) -> WitnessLoop:
-        parts = {"manager": self._is_manager, "dns": self._settings.dns is not None}
-        known = self._follower.world.witnesses().get(self.name)
+        roles = {"manager": self._is_manager, "dns": self._settings.dns is not None}
+        witness = self._follower.world.witnesses().get(self.name)
         return WitnessLoop(
             self.name,
-            known.site if known else self.name,
+            witness.site if witness else self.name,
             self.store,
             self._witness_identity,
             lambda: self._follower.world,
             witness_timing(self._settings.witness),
             self._registry,
-            tuple(role for role, part in parts.items() if part),
+            tuple(role for role, is_enabled in roles.items() if is_enabled),
             checks=self._settings.checks,
         )
 

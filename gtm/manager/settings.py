@@ -28,7 +28,7 @@ from gtm.settings.sections import (
     WitnessSettings,
 )
 
-_LEAST_SIZE = 512
+_MIN_RESPONSE_BYTES = 512
 
 
 class CookieSettings(SettingsPart):
@@ -49,9 +49,10 @@ class CookieSettings(SettingsPart):
     @field_validator("nocookie_size")
     @classmethod
     def _large_enough(cls, size: int) -> int:
-        if 0 < size < _LEAST_SIZE:
+        if 0 < size < _MIN_RESPONSE_BYTES:
             raise ValueError(
-                f"{size} is below {_LEAST_SIZE} bytes, the size that every DNS client must be able to receive"
+                f"{size} is below {_MIN_RESPONSE_BYTES} bytes, "
+                "the size that every DNS client must be able to receive"
             )
         return size
 
@@ -136,10 +137,10 @@ class DnsProxiedSettings(SettingsPart):
 
     @field_validator("trusted")
     @classmethod
-    def _networks(cls, found: tuple[str, ...]) -> tuple[str, ...]:
-        for network in found:
+    def _networks(cls, networks: tuple[str, ...]) -> tuple[str, ...]:
+        for network in networks:
             ip_network(network)
-        return found
+        return networks
 
 
 class DnsSettings(SettingsPart):
@@ -259,9 +260,11 @@ class BundleEndpointSettings(ListenSettings):
 
     @model_validator(mode="after")
     def _one_profile(self) -> Self:
-        by_web = self.certificate is not None and self.key is not None
-        partly = self.certificate is not None or self.key is not None
-        if partly != by_web or by_web == (self.identity is not None):
+        has_certificate_and_key = self.certificate is not None and self.key is not None
+        has_certificate_or_key = self.certificate is not None or self.key is not None
+        if has_certificate_or_key != has_certificate_and_key or has_certificate_and_key == (
+            self.identity is not None
+        ):
             raise ValueError(
                 "identity: set either identity, or both certificate and key; a listener has one profile"
             )

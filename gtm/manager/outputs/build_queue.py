@@ -29,40 +29,41 @@ class BuildQueue:
 
     def __init__(self) -> None:
         self._updates: dict[str, None] = {}
-        self._firsts: dict[str, None] = {}
+        self._first_builds: dict[str, None] = {}
         self._background: dict[str, None] = {}
-        self._firsts_at_s = self._background_at_s = 0.0
+        self._first_builds_at_s = self._background_at_s = 0.0
 
     def __contains__(self, cluster: str) -> bool:
-        return cluster in self._updates or cluster in self._firsts or cluster in self._background
+        return cluster in self._updates or cluster in self._first_builds or cluster in self._background
 
     def __len__(self) -> int:
-        return len(self._updates) + len(self._firsts) + len(self._background)
+        return len(self._updates) + len(self._first_builds) + len(self._background)
 
     @property
     def has_connected(self) -> bool:
         """Whether a connected agent waits for a build."""
-        return bool(self._updates or self._firsts)
+        return bool(self._updates or self._first_builds)
 
     def add(self, clusters: Iterable[str], kind: BuildKind, now_s: float) -> None:
         """Queue the clusters. Those that are already queued as this kind keep their place."""
         if kind is BuildKind.BACKGROUND and not self._background:
             self._background_at_s = max(self._background_at_s, now_s + BACKGROUND_BUILD_DELAY_S)
-        added, chosen = dict.fromkeys(clusters), self._of(kind)
-        for queue in (self._updates, self._firsts, self._background):
-            for cluster in queue.keys() & added.keys() if queue is not chosen else ():
-                del queue[cluster]
-        chosen.update(added)
+        added, target_queue = dict.fromkeys(clusters), self._queue_of(kind)
+        for queue in (self._updates, self._first_builds, self._background):
+            if queue is not target_queue:
+                for cluster in queue.keys() & added.keys():
+                    del queue[cluster]
+        target_queue.update(added)
 
     def remove(self, clusters: Iterable[str]) -> None:
         for cluster in clusters:
-            for queue in (self._updates, self._firsts, self._background):
+            for queue in (self._updates, self._first_builds, self._background):
                 queue.pop(cluster, None)
 
     def requeue(self, clusters: Iterable[str]) -> None:
         """Move clusters to the end of their queues."""
         for cluster in clusters:
-            for queue in (self._updates, self._firsts, self._background):
+            for queue in (self._updates, self._first_builds, self._background):
                 if cluster in queue:
                     queue[cluster] = queue.pop(cluster)
 
@@ -77,8 +78,8 @@ class BuildQueue:
         """Return the queue to build from now. It is empty if no build is due."""
         if self._background and now_s >= self._background_at_s:
             return BuildKind.BACKGROUND, self._background
-        if self._firsts and (now_s >= self._firsts_at_s or not self._updates):
-            return BuildKind.FIRST, self._firsts
+        if self._first_builds and (now_s >= self._first_builds_at_s or not self._updates):
+            return BuildKind.FIRST, self._first_builds
         return BuildKind.UPDATE, self._updates
 
     def idle_s(self, now_s: float) -> float | None:
@@ -88,12 +89,12 @@ class BuildQueue:
     def charge(self, kind: BuildKind, took_s: float, now_s: float, *, were_rebuilds: bool) -> None:
         """Account for finished builds, so that their kind stays within its share of the time."""
         if kind is BuildKind.FIRST:
-            self._firsts_at_s = now_s + min(took_s, BACKGROUND_MAX_PAUSE_S)
+            self._first_builds_at_s = now_s + min(took_s, BACKGROUND_MAX_PAUSE_S)
         elif kind is BuildKind.BACKGROUND:
             share = BACKGROUND_REBUILD_SHARE if were_rebuilds else BACKGROUND_FIRST_BUILD_SHARE
             self._background_at_s = now_s + min(took_s * (1 / share - 1), BACKGROUND_MAX_PAUSE_S)
 
-    def _of(self, kind: BuildKind) -> dict[str, None]:
+    def _queue_of(self, kind: BuildKind) -> dict[str, None]:
         if kind is BuildKind.UPDATE:
             return self._updates
-        return self._firsts if kind is BuildKind.FIRST else self._background
+        return self._first_builds if kind is BuildKind.FIRST else self._background

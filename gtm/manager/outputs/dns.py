@@ -52,7 +52,7 @@ class AnswerOutput:
     """Compiles the answer table and publishes the latest one to the workers.
 
     `state_age_s` returns the age of the state; the saved table is never marked as newer than that. Zones are
-    signed with the keys in `key_folder`. `local` supplies the node's own health check results.
+    signed with the keys in `key_directory`. `local_answers` supplies the node's own health check results.
     `secondaries` assigns the serials of zones that allow transfers.
     """
 
@@ -70,20 +70,20 @@ class AnswerOutput:
     ) -> None:
         self._pool = pool
         self._secondaries = secondaries
-        self._local = local
+        self._local_answers = local
         self._differences: tuple[LocalAnswer, ...] = ()
         self._state_age_s = state_age_s
         self._cycle: Cycle | None = None
         self._zones: tuple[object, list[Zone], tuple[str, ...]] = (None, [], ())
         self._created: object = None
-        self._parsed: ParsedZones = {}
+        self._parsed_zones: ParsedZones = {}
         self._alias_targets = frozenset[bytes]()
         self._table: AnswerTable | None = None
         self._wake = asyncio.Event()
-        self._tables = Offloader[AnswerTable]("answers")
-        self._compiled: Cycle | None = None
+        self._offloader = Offloader[AnswerTable]("answers")
+        self._compiled_cycle: Cycle | None = None
         self._edited_tables = asyncio.Queue[AnswerTable](maxsize=2)
-        self._idle = True
+        self._is_idle = True
         self._aliases = AliasResolver(resolvers)
         self._keys = ZoneKeyStore(key_folder, registry)
         self._geography_file = geography_file or GeographyFile()
@@ -104,20 +104,22 @@ class AnswerOutput:
     @property
     def settled(self) -> bool:
         """Whether all workers serve the table of the latest cycle."""
-        return self._idle and not self.fault and self.published_digest == self.digest
+        return self._is_idle and not self.fault and self.published_digest == self.digest
 
     @property
     def findings(self) -> tuple[str, ...]:
         """Messages about zone and service settings that cannot be applied."""
-        file = (f"ClientMap: {self.geography_fault}",) if self.geography_fault else ()
-        table = self._table.findings + self._table.warnings if self._table else ()
-        return self._zones[2] + self._keys.findings + file + self._aliases.faults + table
+        geography_findings = (f"ClientMap: {self.geography_fault}",) if self.geography_fault else ()
+        table_findings = self._table.findings + self._table.warnings if self._table else ()
+        return (
+            self._zones[2] + self._keys.findings + geography_findings + self._aliases.faults + table_findings
+        )
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a recompile if the plan, resources or endpoints have changed."""
         before, self._cycle = self._cycle, cycle
-        if self._local:
-            self._local.observe(cycle.world)
+        if self._local_answers:
+            self._local_answers.observe(cycle.world)
         if (
             before is not None
             and before.digest == cycle.digest
@@ -126,17 +128,17 @@ class AnswerOutput:
             and before.world.endpoints is cycle.world.endpoints
         ):
             return
-        self._compile_again()
+        self._request_compile()
 
     def tasks(self) -> Iterator[Task]:
         """Yield the tasks that publish each new table, and those that supply its inputs."""
         yield Task("answers", self._publish_all, essential=True)
-        yield Task("alias lookups", partial(self._aliases.run, self._compile_again))
+        yield Task("alias lookups", partial(self._aliases.run, self._request_compile))
         yield Task("removed names", self._find_removed_names)
-        if self._local:
-            yield Task("local answers", partial(self._local.run, self._compile_again))
+        if self._local_answers:
+            yield Task("local answers", partial(self._local_answers.run, self._request_compile))
         if self._secondaries:
-            yield Task("secondaries", partial(self._secondaries.run, self._compile_again))
+            yield Task("secondaries", partial(self._secondaries.run, self._request_compile))
 
     async def run(self) -> None:
         """Run `tasks` until cancelled, under a supervisor of their own."""
@@ -149,19 +151,20 @@ class AnswerOutput:
             names = await asyncio.to_thread(names_with_addresses, table)
             self._pool.removed_names.compare(names, time.monotonic())
 
-    def _note_edit(self, cycle: Cycle, table: AnswerTable) -> None:
-        if self._compiled is None or self._compiled.world.documents is not cycle.world.documents:
+    def _queue_edited_table(self, cycle: Cycle, table: AnswerTable) -> None:
+        if self._compiled_cycle is None or self._compiled_cycle.world.documents is not cycle.world.documents:
             if self._edited_tables.full():
                 self._edited_tables.get_nowait()
             self._edited_tables.put_nowait(table)
 
-    def _compile_again(self) -> None:
-        self._idle = False
+    def _request_compile(self) -> None:
+        self._is_idle = False
         self._wake.set()
 
     async def _publish_all(self) -> None:
-        backoff, pause_s = Backoff(RETRY_FIRST_S, RETRY_LAST_S), CONFIRM_EVERY_S
-        if not self._idle:
+        backoff = Backoff(RETRY_FIRST_S, RETRY_LAST_S)
+        pause_s = CONFIRM_EVERY_S
+        if not self._is_idle:
             self._wake.set()  # a previous run was interrupted mid-compile
         while True:
             await wait_for_event(self._wake, pause_s)
@@ -169,7 +172,7 @@ class AnswerOutput:
             if self._cycle is None:
                 continue
             with contained("answer_table_not_published") as outcome:
-                await self._bring_up(self._cycle)
+                await self._compile_and_publish(self._cycle)
             self.fault = outcome.fault
             if outcome.fault:
                 # The workers keep serving their current table.
@@ -178,47 +181,49 @@ class AnswerOutput:
             else:
                 backoff.reset()
                 pause_s = CONFIRM_EVERY_S
-                self._idle = not self._wake.is_set()
+                self._is_idle = not self._wake.is_set()
 
-    async def _bring_up(self, cycle: Cycle) -> None:
+    async def _compile_and_publish(self, cycle: Cycle) -> None:
         table = self._table
-        overtaken = table is not None and (table.stale != self._is_stale() or self._keys.is_due())
-        if table is None or not self._idle or self._geography is not None or overtaken:
-            own = self._local.results if self._local else NO_FAILURES
-            is_plain = own == NO_FAILURES and not self._differences
-            table = await self._tables.do(
-                partial(self._compile, cycle, self._aliases.found, own),
-                like_last=is_plain and not overtaken and is_small_step(self._compiled, cycle),
+        is_outdated = table is not None and (table.stale != self._is_stale() or self._keys.is_due())
+        if table is None or not self._is_idle or self._geography is not None or is_outdated:
+            own_results = self._local_answers.results if self._local_answers else NO_FAILURES
+            follows_shared_plan = own_results == NO_FAILURES and not self._differences
+            table = await self._offloader.do(
+                partial(self._compile, cycle, self._aliases.found, own_results),
+                like_last=follows_shared_plan
+                and not is_outdated
+                and is_small_step(self._compiled_cycle, cycle),
             )
-            self._note_edit(cycle, table)
-            self._compiled, self._table, self.digest = cycle, table, table.digest
+            self._queue_edited_table(cycle, table)
+            self._compiled_cycle, self._table, self.digest = cycle, table, table.digest
             self._aliases.want(self._alias_targets | table.external_targets)
-        served = await self._secondaries.assign_serials(table) if self._secondaries else table
-        await self._pool.publish(served, age_s=self._state_age_s())
+        served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
+        await self._pool.publish(served_table, age_s=self._state_age_s())
         if self._secondaries:
-            self._secondaries.published(served, self._zones[1])
+            self._secondaries.published(served_table, self._zones[1])
         self.published_digest = table.digest
-        if self._local:
-            self._local.report(self._differences)
+        if self._local_answers:
+            self._local_answers.report(self._differences)
 
     def _is_stale(self) -> bool:
         return self._state_age_s() > STALE_AFTER_S
 
-    def _compile(self, cycle: Cycle, outside: Mapping[bytes, Outside], own: OwnResults) -> AnswerTable:
+    def _compile(
+        self, cycle: Cycle, outside: Mapping[bytes, Outside], own_results: OwnResults
+    ) -> AnswerTable:
         world = cycle.world
         if self._zones[0] is not world.documents or self._created is not world.created:
-            self._zones, self._created = (
-                (world.documents, *compile_zones(world, self._zones[1], self._parsed)),
-                world.created,
-            )
+            self._zones = (world.documents, *compile_zones(world, self._zones[1], self._parsed_zones))
+            self._created = world.created
             self._alias_targets = external_alias_targets(self._zones[1])
         zones = self._keys.sign(self._zones[1])
-        loaded = {zone.key for zone in zones}
+        loaded_origins = {zone.key for zone in zones}
         origins = (document.spec.origin for document in world.dns_zones())
         client_map = world.client_map()
         spec = client_map.spec if client_map else None
         with self._seconds.time():
-            plan, self._differences = narrow_plan(cycle, own)
+            plan, self._differences = narrow_plan(cycle, own_results)
             return compile_table(
                 zones,
                 plan,
@@ -226,23 +231,31 @@ class AnswerOutput:
                 previous=self._table,
                 services=self._services_of(world),
                 geography=self._geography_of(spec),
-                missing=[origin for origin in origins if name_from_text(origin + ".").lower() not in loaded],
+                missing=[
+                    origin for origin in origins if name_from_text(origin + ".").lower() not in loaded_origins
+                ],
                 stale=self._is_stale(),
                 outside=outside,
             )
 
     def _services_of(self, world: World) -> Mapping[str, ServiceDns]:
         """Return the DNS settings of each service, reusing the last table's if only health has changed."""
-        before = self._table.sources if self._table else None
-        if before and self._compiled:
-            old = self._compiled.world
+        previous_sources = self._table.sources if self._table else None
+        if previous_sources and self._compiled_cycle:
+            previous_world = self._compiled_cycle.world
             if all(
-                getattr(old, part) is getattr(world, part) for part in ("documents", "created", "endpoints")
+                getattr(previous_world, field_name) is getattr(world, field_name)
+                for field_name in ("documents", "created", "endpoints")
             ):
-                return before.services
+                return previous_sources.services
         services = world.global_services()
         created = {str(key): world.created.get(document.key, 0) for key, document in services.items()}
-        return service_dns(services.values(), created, world.endpoints, before.services if before else None)
+        return service_dns(
+            services.values(),
+            created,
+            world.endpoints,
+            previous_sources.services if previous_sources else None,
+        )
 
     def _geography_of(self, spec: ClientMapSpec | None) -> Geography | None:
         """Load the GeoIP file. If it is unreadable, the prefixes and the last good copy stay in effect."""
@@ -268,15 +281,15 @@ def compile_zones(
     parsed = {} if parsed is None else parsed
     _parse_changed(world.dns_zones(), parsed)
     zones: dict[bytes, Zone] = {}
-    refused: list[bytes] = []
+    rejected_origins: list[bytes] = []
     findings = []
-    for document in sorted(world.dns_zones(), key=lambda doc: world.created.get(doc.key, 0)):
+    for document in sorted(world.dns_zones(), key=lambda dns_zone: world.created.get(dns_zone.key, 0)):
         name = document.metadata.name
         zone = parsed[name][1]
         if isinstance(zone, ZoneError):
             findings.append(f"DnsZone {name}: {zone}")
             _log.error("zone_refused", zone=name, reason=str(zone))
-            refused.append(name_from_text(document.spec.origin + ".").lower())
+            rejected_origins.append(name_from_text(document.spec.origin + ".").lower())
             continue
         if zone.key in zones:
             findings.append(
@@ -287,18 +300,21 @@ def compile_zones(
         zones[zone.key] = zone
         findings += [f"DnsZone {name}: {warning}" for warning in zone.warnings]
     last_good = {zone.key: zone for zone in before}
-    for key in refused:
+    for key in rejected_origins:
         if key in last_good:
             zones.setdefault(key, last_good[key])
     return list(zones.values()), tuple(findings)
 
 
-def _parse_changed(documents: Sequence[DnsZone], parsed: ParsedZones) -> None:
+def _parse_changed(documents: Sequence[DnsZone], parsed_zones: ParsedZones) -> None:
     current = {document.metadata.name: document for document in documents}
-    for name in [name for name, (document, _) in parsed.items() if current.get(name) is not document]:
-        del parsed[name]
-    for name in current.keys() - parsed.keys():
+    for name in [name for name, (document, _) in parsed_zones.items() if current.get(name) is not document]:
+        del parsed_zones[name]
+    for name in current.keys() - parsed_zones.keys():
         try:
-            parsed[name] = current[name], zone_from_document(current[name])
+            parsed_zones[name] = current[name], zone_from_document(current[name])
         except ZoneError as error:
-            parsed[name] = current[name], ZoneError(error.faults)  # without the traceback and its records
+            parsed_zones[name] = (
+                current[name],
+                ZoneError(error.faults),
+            )  # without the traceback and its records

@@ -24,9 +24,9 @@ from gtm.dns.publish.lease import FLEET, LeaseState, NodeIdentity
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.health.target_quorum import awaits_first_check
+from gtm.manager.outputs.publication_view import publication_view
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.document import DnsPublication, DnsPublicationSpec, DnsZone
-from gtm.model.document.dns.publication import CLOUDFLARE_MIN_TTL_S
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
@@ -66,8 +66,8 @@ class PublicationTarget(Protocol):
 def open_target(document: DnsPublication, leases: LeaseState | None = None) -> PublicationTarget:
     spec = document.spec
     if spec.dns_endpoint is not None:
-        kind = DirectoryPublication if spec.dns_endpoint.kubernetes is None else KubernetesPublication
-        return kind(document.metadata.name, spec, spec.dns_endpoint)
+        target_class = DirectoryPublication if spec.dns_endpoint.kubernetes is None else KubernetesPublication
+        return target_class(document.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.
     if spec.hosted is not None:
         return _open_hosted(spec, leases or LeaseState())
@@ -101,23 +101,26 @@ def publication_inputs(world: World, plan: RoutingPlan, document: DnsPublication
 
 def _own_zone(world: World, origin: str) -> Zone | None:
     """Return the oldest DnsZone with this origin, or None if it is missing or invalid."""
-    found: list[DnsZone] = [zone for zone in world.dns_zones() if zone.spec.origin == origin]
-    found.sort(key=lambda zone: world.created.get(zone.key, 0))
+    zones: list[DnsZone] = [zone for zone in world.dns_zones() if zone.spec.origin == origin]
+    zones.sort(key=lambda zone: world.created.get(zone.key, 0))
     with suppress(ZoneError):  # the DNS output reports it
-        return zone_from_document(found[0]) if found else None
+        return zone_from_document(zones[0]) if zones else None
     return None
 
 
 def publications_by_age(world: World) -> list[DnsPublication]:
     """Return all publications, oldest first, with ties broken by name."""
-    return sorted(world.dns_publications(), key=lambda doc: (world.created.get(doc.key, 0), doc.key))
+    return sorted(
+        world.dns_publications(),
+        key=lambda publication: (world.created.get(publication.key, 0), publication.key),
+    )
 
 
 class PublicationOutput:
-    """A planner Output that runs all publications. `election` is the leader election for ROLE.
+    """A planner output that runs all publications. `election` is the leader election for ROLE.
 
-    Nothing is written while `synced` is false, such as after a start from the saved state. `node` identifies
-    this writer in the lease of a hosted zone.
+    Nothing is written while `is_synced` is false, such as after a start from the saved state. `node`
+    identifies this writer in the lease of a hosted zone.
     """
 
     def __init__(
@@ -129,11 +132,11 @@ class PublicationOutput:
     ) -> None:
         self.election = election
         self._leases = LeaseState(node)
-        self._synced = synced
+        self._is_synced = synced
         self._metrics = _Metrics(registry)
         self._cycle: Cycle | None = None
         self._runners: dict[str, _Runner] = {}
-        self._refused: dict[str, str] = {}
+        self._conflicts: dict[str, str] = {}
         self._documents: object = None
         self._has_new_cycle = asyncio.Event()
         self._wake = asyncio.Event()
@@ -151,8 +154,9 @@ class PublicationOutput:
 
     async def run(self) -> None:
         """Run until cancelled. Joins the election only while there are publications."""
-        elected: asyncio.Task[None] | None = None
-        self._documents, self._runners = None, {}
+        campaign: asyncio.Task[None] | None = None
+        self._documents = None
+        self._runners = {}
         self._wake.set()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow_election())
@@ -166,11 +170,11 @@ class PublicationOutput:
                     self._reconcile(group, self._cycle.world)
                 for runner in self._runners.values():
                     runner.take(self._cycle)
-                if self._runners and elected is None:
-                    elected = group.create_task(self.election.run())
-                elif not self._runners and elected is not None:
-                    elected.cancel()
-                    elected = None
+                if self._runners and campaign is None:
+                    campaign = group.create_task(self.election.run())
+                elif not self._runners and campaign is not None:
+                    campaign.cancel()
+                    campaign = None
 
     async def _run_after_first_checks(self, runner: "_Runner") -> None:
         """Wait a while for the first health checks, so that a start does not publish a dead target."""
@@ -185,38 +189,38 @@ class PublicationOutput:
         leader = self.election.holder.name if self.election.holder else ""
         views = [runner.view(leader) for runner in self._runners.values()]
         if self._cycle is not None:
-            for document in self._cycle.world.dns_publications():
-                name = document.metadata.name
-                if name in self._refused:
-                    fault = f"older publication {self._refused[name]} has the same server, zone and owner"
-                    views.append(_view(document, leader, state="refused", fault=fault))
+            for publication in self._cycle.world.dns_publications():
+                name = publication.metadata.name
+                if name in self._conflicts:
+                    error = f"older publication {self._conflicts[name]} has the same server, zone and owner"
+                    views.append(publication_view(publication, leader, state="refused", error=error))
         return sorted(views, key=lambda view: view.name)
 
     @property
     def faults(self) -> list[str]:
         """Alerts from the manager that publishes."""
         if self.election.leading or self.election.holder is None:
-            return self._own_faults()
+            return self._own_alerts()
         return list(self.election.holder.notes)
 
     @property
     def findings(self) -> list[str]:
         """Messages about records that cannot be published. Only the elected manager has them."""
-        found = []
+        findings = []
         for runner in self._runners.values():
             lines = (*runner.proposal.foreign, *runner.proposal.findings)
-            found += [f"DnsPublication {runner.name}: {line}" for line in lines]
-        return found
+            findings += [f"DnsPublication {runner.name}: {line}" for line in lines]
+        return findings
 
     def once(self, name: str) -> Publish | None:
         """Return a function that runs the named publication once, or None if it does not exist."""
         cycle = self._cycle
         if cycle is None:
             return None
-        for document in cycle.world.dns_publications():
-            if document.metadata.name == name:
+        for publication in cycle.world.dns_publications():
+            if publication.metadata.name == name:
                 return _OneShotPublication(
-                    document, cycle, self._refused.get(name), self._synced(), self._leases
+                    publication, cycle, self._conflicts.get(name), self._is_synced(), self._leases
                 )
         return None
 
@@ -224,28 +228,33 @@ class PublicationOutput:
         if name in self._runners:
             self._runners[name].wake(recheck=True)
 
-    def _own_faults(self) -> list[str]:
-        return [fault for _, runner in sorted(self._runners.items()) for fault in runner.faults()]
+    def _own_alerts(self) -> list[str]:
+        return [alert for _, runner in sorted(self._runners.items()) for alert in runner.faults()]
 
     def _reconcile(self, group: asyncio.TaskGroup, world: World) -> None:
-        documents = {doc.metadata.name: doc for doc in publications_by_age(world)}
-        self._refused = conflicting_publications(documents.values())
-        for name in self._refused:
-            del documents[name]
+        publications = {publication.metadata.name: publication for publication in publications_by_age(world)}
+        self._conflicts = conflicting_publications(publications.values())
+        for name in self._conflicts:
+            del publications[name]
         for name, runner in list(self._runners.items()):
-            if documents.get(name) != runner.document:
+            if publications.get(name) != runner.document:
                 self._runners.pop(name).stop()
                 self._metrics.forget(name)
-        for name, document in documents.items():
+        for name, publication in publications.items():
             if name not in self._runners:
                 runner = _Runner(
-                    document, self.election, self._metrics, self._told, self._synced, self._leases
+                    publication,
+                    self.election,
+                    self._metrics,
+                    self._report_alerts,
+                    self._is_synced,
+                    self._leases,
                 )
                 self._runners[name] = runner
                 runner.task = group.create_task(self._run_after_first_checks(runner))
 
-    def _told(self) -> None:
-        self.election.say(*self._own_faults())
+    def _report_alerts(self) -> None:
+        self.election.say(*self._own_alerts())
 
     async def _follow_election(self) -> None:
         while True:
@@ -260,24 +269,31 @@ class _OneShotPublication:
 
     def __init__(
         self,
-        document: DnsPublication,
+        publication: DnsPublication,
         cycle: Cycle,
-        rival: str | None,
-        synced: bool,
+        older_publication: str | None,
+        is_synced: bool,
         leases: LeaseState | None = None,
     ) -> None:
         self._leases = leases
-        self._document, self._cycle, self._rival, self._synced = document, cycle, rival, synced
+        self._publication, self._cycle, self._older_publication, self._is_synced = (
+            publication,
+            cycle,
+            older_publication,
+            is_synced,
+        )
 
     async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
         """See gtm.api.handlers.publications.Publish."""
-        if self._rival and not dry_run:
-            raise ConfigError([f"older publication {self._rival} has the same server, zone and owner"])
-        if not self._synced and not dry_run:
+        if self._older_publication and not dry_run:
+            raise ConfigError(
+                [f"older publication {self._older_publication} has the same server, zone and owner"]
+            )
+        if not self._is_synced and not dry_run:
             raise PublishFault(_NOT_SYNCED)
         world, plan = self._cycle.world, self._cycle.plan
-        inputs = await asyncio.to_thread(publication_inputs, world, plan, self._document)
-        target = open_target(self._document, self._leases)
+        inputs = await asyncio.to_thread(publication_inputs, world, plan, self._publication)
+        target = open_target(self._publication, self._leases)
         proposal = await target.publish(inputs, dry_run=dry_run, force=force, allowed=lambda: True)
         if proposal.active_node:
             raise ConfigError([f"node {proposal.active_node} publishes this zone; run the command there"])
@@ -292,8 +308,8 @@ class _Runner:
         document: DnsPublication,
         election: Election,
         metrics: "_Metrics",
-        told: Callable[[], None],
-        synced: Callable[[], bool] = lambda: True,
+        report_alerts: Callable[[], None],
+        is_synced: Callable[[], bool] = lambda: True,
         leases: LeaseState | None = None,
     ) -> None:
         self.document = document
@@ -302,15 +318,15 @@ class _Runner:
         self.proposal = Proposal()
         self.fault = ""
         self.task: asyncio.Task[None] | None = None
-        self._election, self._metrics, self._told = election, metrics, told
-        self._synced = synced
+        self._election, self._metrics, self._report_alerts = election, metrics, report_alerts
+        self._is_synced = is_synced
         self._target: PublicationTarget | None = None
         self._cycle: Cycle | None = None
         self._wake = asyncio.Event()
         self._recheck = True
-        self._at: float | None = None
+        self._published_at_s: float | None = None
         self._failures = 0
-        self._not_before = 0.0
+        self._not_before_s = 0.0
         self._backoff = Backoff(RETRY_FIRST_S, RETRY_LAST_S)
 
     def take(self, cycle: Cycle) -> None:
@@ -334,19 +350,23 @@ class _Runner:
                 await asyncio.sleep(SETTLE_S)  # batch changes that arrive together
             elif self.document.spec.hosted is None:  # a hosted target wakes more often, and times itself
                 self._recheck = True
-            if (throttled_s := self._not_before - asyncio.get_running_loop().time()) > 0:
+            if (throttled_s := self._not_before_s - asyncio.get_running_loop().time()) > 0:
                 await asyncio.sleep(throttled_s)
             self._wake.clear()
-            await self._turn()
+            await self._run_once()
 
-    async def _turn(self) -> None:
+    async def _run_once(self) -> None:
         if not self._election.leading or self._cycle is None:
-            self._target, self._recheck, self._failures = None, True, 0
-            self.proposal, self.fault, self._at = Proposal(), "", None
-            self._told()
+            self._target = None
+            self._recheck = True
+            self._failures = 0
+            self.proposal = Proposal()
+            self.fault = ""
+            self._published_at_s = None
+            self._report_alerts()
             return
         recheck, self._recheck = self._recheck, False
-        before = self.fault
+        previous_error = self.fault
         with contained("publication_failed", publication=self.name) as outcome:
             outcome.fault = await self._publish(self._cycle, recheck=recheck)
         self.fault = outcome.fault
@@ -354,16 +374,16 @@ class _Runner:
             self._failures += 1
             self._recheck = True
             self._metrics.failures.labels(self.name).inc()
-            if self.fault != before:
+            if self.fault != previous_error:
                 _log.warning("not_published", publication=self.name, reason=self.fault)
         else:
-            self._failures, self._at = 0, time.monotonic()
+            self._failures, self._published_at_s = 0, time.monotonic()
         self._metrics.show(self.name, self.proposal)
-        self._told()
+        self._report_alerts()
 
     async def _publish(self, cycle: Cycle, *, recheck: bool) -> str:
         """Publish the cycle. Returns the reason for an expected failure, or an empty string."""
-        if not self._synced():
+        if not self._is_synced():
             return _NOT_SYNCED
         if self._target is None:
             self._target = open_target(self.document, self._leases)
@@ -372,9 +392,9 @@ class _Runner:
             self.proposal = await self._target.publish(
                 inputs, recheck=recheck, allowed=lambda: self._election.leading
             )
-        except PublishFault as fault:
-            self._not_before = asyncio.get_running_loop().time() + (fault.retry_after_s or 0.0)
-            return str(fault)
+        except PublishFault as error:
+            self._not_before_s = asyncio.get_running_loop().time() + (error.retry_after_s or 0.0)
+            return str(error)
         if self.proposal.changes:
             count = len(self.proposal.changes)
             self._metrics.changes.labels(self.name).inc(count)
@@ -387,19 +407,19 @@ class _Runner:
         return min(pause_s, spec.hosted.renewal_interval_s) if spec.hosted else pause_s
 
     def faults(self) -> list[str]:
-        head = f"DnsPublication {self.name}: "
+        prefix = f"DnsPublication {self.name}: "
         if self.fault:
-            return [f"{head}not published; the existing records stay in effect: {self.fault}"]
+            return [f"{prefix}not published; the existing records stay in effect: {self.fault}"]
         if stale := self.proposal.stale:
             names = ", ".join(stale[:5]) + ("" if len(stale) <= 5 else ", …")
-            remedy = f"See `gtm dns publish {self.name} --dry-run`"
-            return [f"{head}the old records of {names} stay in effect and do not follow the plan. {remedy}"]
+            advice = f"See `gtm dns publish {self.name} --dry-run`"
+            return [f"{prefix}the old records of {names} stay in effect and do not follow the plan. {advice}"]
         if self.proposal.held:
             names = ", ".join(line.name for line in self.proposal.held[:5])
             more = "" if len(self.proposal.held) <= 5 else ", …"
             text = f"deletion of the records of {len(self.proposal.held)} names is pending: {names}{more}"
-            remedy = f"Review it with `gtm dns publish {self.name} --dry-run`; confirm with --once --force"
-            return [f"{head}{text}. {remedy}"]
+            advice = f"Review it with `gtm dns publish {self.name} --dry-run`; confirm with --once --force"
+            return [f"{prefix}{text}. {advice}"]
         return []
 
     def view(self, leader: str) -> PublicationView:
@@ -408,48 +428,15 @@ class _Runner:
         elif self.fault:
             state = "failing"
         elif self.proposal.active_node:
-            return _view(self.document, self.proposal.active_node, state="elsewhere", fault="")
-        elif self._at is None:
+            return publication_view(self.document, self.proposal.active_node, state="elsewhere", error="")
+        elif self._published_at_s is None:
             state = "waiting"
         else:
             state = "held" if self.proposal.held else "published"
-        age_s = None if self._at is None else round(time.monotonic() - self._at, 3)
-        return _view(
-            self.document, leader, state=state, fault=self.fault, age_s=age_s, proposal=self.proposal
+        age_s = None if self._published_at_s is None else round(time.monotonic() - self._published_at_s, 3)
+        return publication_view(
+            self.document, leader, state=state, error=self.fault, age_s=age_s, proposal=self.proposal
         )
-
-
-def _view(
-    document: DnsPublication,
-    leader: str,
-    *,
-    state: str,
-    fault: str,
-    age_s: float | None = None,
-    proposal: Proposal | None = None,
-) -> PublicationView:
-    spec = document.spec
-    return PublicationView(
-        name=document.metadata.name,
-        zone=spec.zone,
-        target=_describe_target(spec),
-        owner=spec.owner,
-        leader=leader,
-        state=state,
-        fault=fault,
-        age_s=age_s,
-        proposal=proposal or Proposal(),
-        min_ttl_s=int(spec.ttl or (CLOUDFLARE_MIN_TTL_S if spec.cloudflare else 0)),
-    )
-
-
-def _describe_target(spec: DnsPublicationSpec) -> str:
-    if spec.hosted is not None:
-        return "Route 53" if spec.route53 else "Cloudflare"
-    part = spec.dns_endpoint
-    if part is None:
-        return f"server {spec.rfc2136.server}" if spec.rfc2136 else ""
-    return f"folder {part.folder}" if part.kubernetes is None else f"Kubernetes namespace {part.namespace}"
 
 
 class _Metrics:

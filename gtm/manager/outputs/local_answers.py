@@ -51,61 +51,67 @@ def narrow_plan(cycle: Cycle, own: OwnResults) -> tuple[RoutingPlan, tuple[Local
     plan = cycle.plan
     if own == NO_FAILURES or cycle.memory is None:
         return plan, ()
-    passed = {name: frozenset(verdict.public_gateways) for name, verdict in plan.clusters.items()}
-    failed = {}
+    passed_gateways = {name: frozenset(verdict.public_gateways) for name, verdict in plan.clusters.items()}
+    failed_gateways = {}
     for cluster, results in own.gateways.items():
-        passed[cluster] = frozenset(name for name, health in results.items() if health.healthy)
-        if names := frozenset(results) - passed[cluster]:
-            failed[cluster] = names
-    changed, differences = {}, list[LocalAnswer]()
-    for name, shared in plan.services.items():
-        if name not in own.votes and failed.keys().isdisjoint(shared.clusters):
+        passed_gateways[cluster] = frozenset(name for name, health in results.items() if health.healthy)
+        if names := frozenset(results) - passed_gateways[cluster]:
+            failed_gateways[cluster] = names
+    narrowed_plans = {}
+    differences: list[LocalAnswer] = []
+    for name, shared_plan in plan.services.items():
+        if name not in own.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
             continue
-        local = LocalResults(
+        local_results = LocalResults(
             votes=own.votes.get(name, TargetVotes()),
-            failed_gateways=failed,
-            passed_gateways=passed,
+            failed_gateways=failed_gateways,
+            passed_gateways=passed_gateways,
             connected=own.connected,
         )
-        narrowed = plan_with_local_results(cycle.memory.scene, ServiceKey.parse(name), local)
+        narrowed = plan_with_local_results(cycle.memory.scene, ServiceKey.parse(name), local_results)
         if narrowed is not None and (dropped := list(_differences(plan, name, narrowed, own))):
-            changed[name] = narrowed
+            narrowed_plans[name] = narrowed
             differences += dropped
-    if not changed:
+    if not narrowed_plans:
         return plan, ()
-    return msgspec.structs.replace(plan, services=plan.services | changed), tuple(differences)
+    return msgspec.structs.replace(plan, services=plan.services | narrowed_plans), tuple(differences)
 
 
 def _differences(
-    plan: RoutingPlan, name: str, narrowed: ServicePlan, own: OwnResults
+    plan: RoutingPlan, name: str, narrowed: ServicePlan, own_results: OwnResults
 ) -> Iterator[LocalAnswer]:
     after = _answers(plan, narrowed)
     for cluster, values in sorted(_answers(plan, plan.services[name]).items()):
         dropped = tuple(value for value in values if value not in after.get(cluster, ()))
         if not dropped:
             continue
-        results = [
-            health
-            for target, found in own.votes.get(name, TargetVotes()).targets.items()
-            for address, health in found.items()
-            if address in dropped or target_name(target) in dropped
-        ]
-        results += own.gateways.get(cluster, {}).values()
-        reason = next((each.reason for each in results if not each.healthy), "health check failed")
+        results = []
+        for target, address_votes in own_results.votes.get(name, TargetVotes()).targets.items():
+            for address, health in address_votes.items():
+                if address in dropped or target_name(target) in dropped:
+                    results.append(health)
+        results += own_results.gateways.get(cluster, {}).values()
+        reason = next((health.reason for health in results if not health.healthy), "health check failed")
         yield LocalAnswer(service=name, cluster=cluster, addresses=dropped, reason=reason)
 
 
 def _answers(plan: RoutingPlan, service: ServicePlan) -> dict[str, tuple[str, ...]]:
     """Return the addresses and CNAMEs that DNS can return for a service, by cluster."""
     routes = (route for route in service.routes if route.source.kind is SourceKind.CLIENTS)
-    found = {}
+    answers = {}
     for cluster in {target.cluster for route in routes for target in route.targets}:
-        part = service.clusters[cluster]
-        gateways = (each for each in plan.clusters[cluster].gateways if each.name in part.public_gateways)
-        found[cluster] = (
-            part.addresses or part.cnames or tuple(a for each in gateways for a in each.addresses)
+        cluster_plan = service.clusters[cluster]
+        gateways = (
+            gateway
+            for gateway in plan.clusters[cluster].gateways
+            if gateway.name in cluster_plan.public_gateways
         )
-    return found
+        answers[cluster] = (
+            cluster_plan.addresses
+            or cluster_plan.cnames
+            or tuple(address for gateway in gateways for address in gateway.addresses)
+        )
+    return answers
 
 
 @dataclass(slots=True)
@@ -125,7 +131,8 @@ class QuorumOutage:
         if has_quorum:
             self.since = None
             return now < self.until
-        self.since = now if self.since is None else self.since
+        if self.since is None:
+            self.since = now
         self.until = max(self.until, now + min(now - self.since, self.settle_s))
         return True
 
@@ -165,7 +172,7 @@ class LocalAnswers:
             "gtm_dns_local_answer_services",
             "Services whose DNS answers this node has narrowed by its own health checks",
             registry=registry,
-        ).set_function(lambda: len({each.service for each in self.differences}))
+        ).set_function(lambda: len({difference.service for difference in self.differences}))
 
     def observe(self, world: World) -> None:
         """Take the state of the cycle that DNS answers by."""
@@ -202,42 +209,46 @@ class LocalAnswers:
         offline = self._store_outage.update(time.monotonic(), has_quorum=self._reaches_store())
         voters = target_voters(world)
         gateways = {cluster: dict(self._gateways.results.get(cluster, {})) for cluster in self._outages}
-        gateway_fails = any(not each.healthy for found in gateways.values() for each in found.values())
+        has_failed_gateway = any(
+            not health.healthy for gateway_votes in gateways.values() for health in gateway_votes.values()
+        )
         # In a fleet with one site, this node's vote goes straight into the shared plan.
         vote_decides = not offline and voters.is_single_site and self._name in voters.voting
         checker = self._witness.checker
+        own_votes = {} if vote_decides else {**checker.saved, **checker.votes()}
         votes = {
             str(service): vote
-            for service, vote in ({} if vote_decides else {**checker.saved, **checker.votes()}).items()
-            if gateway_fails
-            or any(not each.healthy for one in vote.targets.values() for each in one.values())
+            for service, vote in own_votes.items()
+            if has_failed_gateway or _has_failure(vote)
         }
         before = self.results, self._quorum_inputs
         self.results, self._quorum_inputs = NO_FAILURES, None
-        if votes or gateway_fails:
+        if votes or has_failed_gateway:
             self.results = OwnResults(votes=votes, gateways=gateways, connected=not offline)
             self._quorum_inputs = voters, world.target_votes
         return (self.results, self._quorum_inputs) != before
 
     async def _probe_gateways(self) -> None:
         while True:
-            began, world = time.monotonic(), self._world
+            began_s, world = time.monotonic(), self._world
             if world is not None:
-                active = {name for name, each in world.clusters().items() if each.spec.state == "active"}
+                active = {
+                    name for name, cluster in world.clusters().items() if cluster.spec.state == "active"
+                }
                 active &= set(world.profiles)
-                without = clusters_without_quorum(world) if self._reaches_store() else active
+                without_quorum = clusters_without_quorum(world) if self._reaches_store() else active
                 outages = {
                     name: self._outages.get(name) or QuorumOutage(self._store_outage.settle_s)
                     for name in active
                 }
                 self._outages = {
-                    name: each
-                    for name, each in outages.items()
-                    if each.update(began, has_quorum=name not in without)
+                    name: outage
+                    for name, outage in outages.items()
+                    if outage.update(began_s, has_quorum=name not in without_quorum)
                 }
                 await self._gateways.probe(world, self._outages)
                 self._wake.set()
-            await asyncio.sleep(began + self._settings.probe_interval_s - time.monotonic())
+            await asyncio.sleep(began_s + self._settings.probe_interval_s - time.monotonic())
 
     async def _save_results(self) -> None:
         while True:
@@ -245,6 +256,10 @@ class LocalAnswers:
             if self.results != self._saved:
                 self._saved = self.results
                 await asyncio.to_thread(_save, self._path, self._saved)
+
+
+def _has_failure(vote: TargetVotes) -> bool:
+    return any(not health.healthy for addresses in vote.targets.values() for health in addresses.values())
 
 
 def _load(path: Path) -> OwnResults:

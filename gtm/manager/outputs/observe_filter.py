@@ -35,7 +35,7 @@ class ObserveFilter:
 
     def __init__(self, output: PlanOutput, *, observe: bool) -> None:
         self._output = output
-        self._observe = observe
+        self._observe_by_default = observe
         self._documents: tuple[object, Map[DocumentKey, Document]] = (None, Map())
         self._services: tuple[object, Map[ServiceKey, Map[str, ServiceReport]]] = (None, Map())
         self._hidden: frozenset[ServiceKey] = frozenset()
@@ -45,27 +45,33 @@ class ObserveFilter:
 
     def publish(self, cycle: Cycle) -> None:
         """Forward the cycle without the observed services."""
-        self._output.publish(self._served(cycle))
+        self._output.publish(self._without_observed(cycle))
 
-    def _served(self, cycle: Cycle) -> Cycle:
+    def _without_observed(self, cycle: Cycle) -> Cycle:
         world = cycle.world
         if self._documents[0] is not world.documents:
-            hidden = observed_services(world, by_default=self._observe)
+            hidden = observed_services(world, by_default=self._observe_by_default)
             if hidden != self._hidden:
                 self._hidden, self._services = hidden, (None, Map())
-            kept = {
-                key: each
-                for key, each in world.documents.items()
+            served_documents = {
+                key: document
+                for key, document in world.documents.items()
                 if key.kind != "GlobalService" or ServiceKey(key.namespace, key.name) not in hidden
             }
-            self._documents = world.documents, Map(kept) if hidden else world.documents
+            self._documents = world.documents, Map(served_documents) if hidden else world.documents
         if not self._hidden:
             return cycle
         if self._services[0] is not world.services:
-            found = {key: each for key, each in world.services.items() if key not in self._hidden}
-            self._services = world.services, Map(found)
-        names = {str(key) for key in self._hidden}
-        plans = {name: each for name, each in cycle.plan.services.items() if name not in names}
+            served_reports = {
+                key: reports for key, reports in world.services.items() if key not in self._hidden
+            }
+            self._services = world.services, Map(served_reports)
+        hidden_names = {str(key) for key in self._hidden}
+        plans = {
+            name: service_plan
+            for name, service_plan in cycle.plan.services.items()
+            if name not in hidden_names
+        }
         return replace(
             cycle,
             world=world.evolve(documents=self._documents[1], services=self._services[1]),

@@ -14,35 +14,40 @@ from gtm.model.world import World
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shard:
-    """One manager's part of the fleet: the clusters that rank it first, and up to `standby` others."""
+    """One manager's part of the fleet: the clusters that rank it first, and up to `standby_count` others."""
 
     manager: str
     standby: int
 
     def clusters(self, world: World, declared: Collection[str]) -> frozenset[str]:
         """Return the clusters whose assignments this manager keeps built, even without their agents."""
-        return _kept_clusters(self, live_managers(world) | {self.manager}, tuple(declared))
+        return _shard_clusters(self, live_managers(world) | {self.manager}, tuple(declared))
 
 
 def live_managers(world: World) -> frozenset[str]:
     """Return the processes that serve agents and have a heartbeat."""
-    return frozenset(name for name, beat in world.heartbeats.items() if "manager" in (beat.roles or ()))
+    return frozenset(
+        name for name, heartbeat in world.heartbeats.items() if "manager" in (heartbeat.roles or ())
+    )
 
 
 def withheld_elsewhere(world: World, built_here: Collection[str]) -> list[str]:
     """Return a message for each assignment that another manager withholds and this one does not build."""
-    return sorted(
-        f"assignment of {cluster} is withheld; the last good one stays in effect. "
-        f"Run `gtm status` against manager {name} for the reason"
-        for name, beat in world.heartbeats.items()
-        if beat.withheld_assignments and "manager" in (beat.roles or ())
-        for cluster in beat.withheld_assignments
-        if cluster not in built_here
-    )
+    messages = []
+    for name, heartbeat in world.heartbeats.items():
+        if not heartbeat.withheld_assignments or "manager" not in (heartbeat.roles or ()):
+            continue
+        messages += [
+            f"assignment of {cluster} is withheld; the last good one stays in effect. "
+            f"Run `gtm status` against manager {name} for the reason"
+            for cluster in heartbeat.withheld_assignments
+            if cluster not in built_here
+        ]
+    return sorted(messages)
 
 
 @lru_cache(maxsize=2)
-def _kept_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
+def _shard_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
     ranked = sorted((rank_by_affinity(managers, name).index(shard.manager), name) for name in clusters)
-    own = sum(rank == 0 for rank, _ in ranked)
-    return frozenset(name for _, name in ranked[: own + shard.standby])
+    own_count = sum(rank == 0 for rank, _ in ranked)
+    return frozenset(name for _, name in ranked[: own_count + shard.standby])

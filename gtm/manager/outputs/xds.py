@@ -47,17 +47,17 @@ KEEP_AFTER_DISCONNECT_S = 30.0
 """How long an assignment outside this manager's shard is kept for an agent that may reconnect."""
 
 
-# Compiles the client map for gateways with the DNS compiler, because the data planes do not import each
-# other.
-
-
 class ClientMapCache:
-    """Caches the compiled client map. Only maps with a GeoIP file need it."""
+    """Caches the compiled client map. Only maps with a GeoIP file need it.
+
+    The manager compiles it for gateways with the DNS compiler, because the data planes do not import each
+    other.
+    """
 
     def __init__(self, file: GeographyFile) -> None:
         self._file = file
-        self._made_of: tuple[ClientMapSpec | None, Geography | None] = (None, None)
-        self._territory: ClientAddressRanges | None = None
+        self._compiled_from: tuple[ClientMapSpec | None, Geography | None] = (None, None)
+        self._client_ranges: ClientAddressRanges | None = None
 
     def read(self, spec: ClientMapSpec | None) -> ClientAddressRanges | None:
         """Return the compiled map: the same object until the map or file changes, or None without a file.
@@ -66,26 +66,31 @@ class ClientMapCache:
         """
         if spec is None or spec.maxmind is None:
             return None
-        known, before = self._made_of
+        previous_spec, previous_geography = self._compiled_from
         try:
             geography = self._file.read(spec)
         except ConfigError as error:
             _log.warning("client_map_file_unreadable", reason=str(error))
-            geography = before if known is not None and known.localities == spec.localities else None
+            geography = (
+                previous_geography
+                if previous_spec is not None and previous_spec.localities == spec.localities
+                else None
+            )
         if geography is None:
             return None
-        if known != spec or before is not geography:
+        if previous_spec != spec or previous_geography is not geography:
             compiled = compile_client_map(spec, geography)
             spans = {4: _spans(compiled.v4, compiled.names), 6: _spans(compiled.v6, compiled.names)}
-            self._territory = ClientAddressRanges(spans=spans)
-            self._made_of = (spec, geography)
-        return self._territory
+            self._client_ranges = ClientAddressRanges(spans=spans)
+            self._compiled_from = (spec, geography)
+        return self._client_ranges
 
 
-def _spans(found: Intervals, names: tuple[str, ...]) -> list[LocalityRange]:
-    ends = [start - 1 for start in (*found.starts[1:], 1 << found.bits)]
+def _spans(intervals: Intervals, names: tuple[str, ...]) -> list[LocalityRange]:
+    ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.bits)]
     return [
-        (low, high, names[owner]) for low, high, owner in zip(found.starts, ends, found.owners, strict=True)
+        (low, high, names[owner])
+        for low, high, owner in zip(intervals.starts, ends, intervals.owners, strict=True)
     ]
 
 
@@ -117,32 +122,32 @@ class AssignmentOutput:
         shard: Shard | None = None,
     ) -> None:
         self._clock = clock
-        self._places = ClientMapCache(geography_file or GeographyFile())
-        self._build_one = build or build_assignment
-        self._board = board
+        self._client_map_cache = ClientMapCache(geography_file or GeographyFile())
+        self._build_assignment = build or build_assignment
+        self._snapshots = board
         self._cycle: Cycle | None = None
         self._shard = shard
         self._declared: dict[str, None] = {}
-        self._kept: dict[str, None] = {}
+        self._maintained: dict[str, None] = {}
         self._connected_at_s: dict[str, float] = {}
         self._queue = BuildQueue()
-        self._changes = self._edition_changes = 0
-        """How many cycles have changed the agents' input so far, and how many of them the edition has."""
+        self._change_count = self._input_change_count = 0
+        """How many cycles have changed the agents' input, and how many `_translation_input` includes."""
         board.on_watch = self._on_watch
-        self._built: dict[str, Position] = {}
-        self._edition: TranslationInput | None = None
-        self._edition_of: Cycle | None = None
+        self._built_positions: dict[str, Position] = {}
+        self._translation_input: TranslationInput | None = None
+        self._input_cycle: Cycle | None = None
         self._urgent: set[str] = set()
         self._assemblies: dict[str, AssembledAssignment] = {}
         self._wake = asyncio.Event()
-        self._work = Offloader[dict[str, _BuildResult]]("assignments")
+        self._offloader = Offloader[dict[str, _BuildResult]]("assignments")
         self.digests: dict[str, str] = {}
         self.faults: dict[str, tuple[str, ...]] = {}
         self.findings: dict[str, tuple[str, ...]] = {}
         self._seconds = Histogram(
             "gtm_assignment_build_seconds", "Time to build one assignment", registry=registry
         )
-        self._faulty = Counter(
+        self._withheld_counter = Counter(
             "gtm_assignment_faults",
             "Assignments withheld because they failed to build or validate",
             registry=registry,
@@ -159,8 +164,8 @@ class AssignmentOutput:
         Positions are per cluster, so an agent that moves here does not wait for other clusters' builds.
         """
         cluster = view.removeprefix(assignment_view(""))
-        if self._cycle is None or cluster in self._queue or cluster not in self._built:
-            return self._built.get(cluster)
+        if self._cycle is None or cluster in self._queue or cluster not in self._built_positions:
+            return self._built_positions.get(cluster)
         return self._cycle.world.position
 
     @property
@@ -174,22 +179,22 @@ class AssignmentOutput:
         if before is None or before.world.documents is not cycle.world.documents:
             self._declared = dict.fromkeys(cycle.world.clusters())  # other clusters have no agent
         connected = {name: None for name in self._declared if self._is_watched(name)}
-        kept_before, self._kept = self._kept, self._clusters_to_keep(cycle, connected)
-        for cluster in kept_before.keys() - self._kept.keys():
+        maintained_before, self._maintained = self._maintained, self._clusters_to_keep(cycle, connected)
+        for cluster in maintained_before.keys() - self._maintained.keys():
             self._forget(cluster)
         if before is not None and _same_for_agents(before, cycle):
-            for cluster in self._built:
+            for cluster in self._built_positions:
                 if cluster not in self._queue and not self.faults.get(cluster):
-                    self._built[cluster] = cycle.world.position
-            self._board.ask_again()
-            outdated = [name for name in self._kept if name not in kept_before]
+                    self._built_positions[cluster] = cycle.world.position
+            self._snapshots.ask_again()
+            outdated = [name for name in self._maintained if name not in maintained_before]
         else:
-            self._changes += 1
-            outdated = list(self._kept)
+            self._change_count += 1
+            outdated = list(self._maintained)
         if outdated:
             self._enqueue([name for name in outdated if name in connected])
-            others = (name for name in outdated if name not in connected)
-            self._queue.add(others, BuildKind.BACKGROUND, self._clock())
+            disconnected = (name for name in outdated if name not in connected)
+            self._queue.add(disconnected, BuildKind.BACKGROUND, self._clock())
 
     def _clusters_to_keep(self, cycle: Cycle, connected: Collection[str]) -> dict[str, None]:
         now_s = self._clock()
@@ -202,18 +207,18 @@ class AssignmentOutput:
         return {name: None for name in self._declared if name in shard or name in self._connected_at_s}
 
     def _forget(self, cluster: str) -> None:
-        self._board.withdraw(assignment_view(cluster))
+        self._snapshots.withdraw(assignment_view(cluster))
         self._queue.remove([cluster])
-        for known in (self.digests, self.faults, self.findings, self._built, self._assemblies):
-            known.pop(cluster, None)
+        for by_cluster in (self.digests, self.faults, self.findings, self._built_positions, self._assemblies):
+            by_cluster.pop(cluster, None)
 
     def _on_watch(self, view: str) -> None:
         """Build for an agent that has just connected, unless its assignment is up to date."""
         cluster = view.removeprefix(assignment_view(""))
         if cluster in self._declared:
             self._connected_at_s[cluster] = self._clock()
-            if cluster in self._queue or cluster not in self._kept:
-                self._kept[cluster] = None
+            if cluster in self._queue or cluster not in self._maintained:
+                self._maintained[cluster] = None
                 self._enqueue([cluster])
 
     def _enqueue(self, connected: Sequence[str]) -> None:
@@ -230,84 +235,92 @@ class AssignmentOutput:
                 await wait_for_event(self._wake, self._queue.idle_s(self._clock()))
                 self._wake.clear()
                 continue
-            cycle, changes, began_s = self._cycle, self._changes, self._clock()
+            cycle, change_count, began_s = self._cycle, self._change_count, self._clock()
             # A new cycle may make any of the clusters urgent.
-            is_new = self._edition_changes != changes
+            is_new = self._input_change_count != change_count
             batch = list(due if is_new else islice(due, _MAX_BATCH))
             were_rebuilds = all(name in self._assemblies for name in batch)
-            built = await self._work.do(
-                partial(self._build_some, cycle, changes, batch),
-                like_last=were_rebuilds and (not is_new or is_small_step(self._edition_of, cycle)),
+            built = await self._offloader.do(
+                partial(self._build_batch, cycle, change_count, batch),
+                like_last=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
             )
             self._queue.charge(kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds)
             if is_new:
                 self._queue.prefer(self._urgent)
-            if changes == self._changes:
+            if change_count == self._change_count:
                 self._queue.remove(built)
             else:
                 self._queue.requeue(built)
-            for cluster, made in built.items():
-                self._take(cluster, *made)
+            for cluster, result in built.items():
+                self._publish_result(cluster, *result)
 
     def _is_watched(self, cluster: str) -> bool:
-        return self._board.is_watched(assignment_view(cluster))
+        return self._snapshots.is_watched(assignment_view(cluster))
 
-    def _build_some(self, cycle: Cycle, changes: int, clusters: Sequence[str]) -> dict[str, _BuildResult]:
+    def _build_batch(
+        self, cycle: Cycle, change_count: int, clusters: Sequence[str]
+    ) -> dict[str, _BuildResult]:
         """Build as many clusters as fit in `SLICE_S`, and at least one. May run on a thread.
 
         Clusters that must redirect traffic go first.
         """
-        ends_s = self._clock() + SLICE_S
+        deadline_s = self._clock() + SLICE_S
         with contained("assignment_not_built", cluster=clusters[0]) as outcome:
-            edition = self._turn_to(cycle, changes)
+            translation_input = self._prepare_input(cycle, change_count)
         if outcome.fault:
             return {clusters[0]: (None, (outcome.fault,))}
         built: dict[str, _BuildResult] = {}
         for cluster in sorted(clusters, key=lambda name: name not in self._urgent):
-            built[cluster] = self._build(edition, cluster)
-            if self._clock() > ends_s:
+            built[cluster] = self._build(translation_input, cluster)
+            if self._clock() > deadline_s:
                 break
         self._urgent.difference_update(built)
         return built
 
-    def _turn_to(self, cycle: Cycle, changes: int) -> TranslationInput:
-        before = self._edition
-        if before is None or self._edition_changes != changes:
+    def _prepare_input(self, cycle: Cycle, change_count: int) -> TranslationInput:
+        before = self._translation_input
+        if before is None or self._input_change_count != change_count:
             client_map = cycle.world.client_map()
-            territory = self._places.read(client_map.spec if client_map is not None else None)
-            edition = prepare_translation(cycle.world, cycle.plan, before, territory)
+            client_ranges = self._client_map_cache.read(client_map.spec if client_map is not None else None)
+            translation_input = prepare_translation(cycle.world, cycle.plan, before, client_ranges)
             if before is not None:
-                self._urgent |= clusters_that_lost_a_target(before, edition)
-            self._edition, self._edition_of, self._edition_changes = edition, cycle, changes
-            return edition
+                self._urgent |= clusters_that_lost_a_target(before, translation_input)
+            self._translation_input, self._input_cycle, self._input_change_count = (
+                translation_input,
+                cycle,
+                change_count,
+            )
+            return translation_input
         return before
 
-    def _build(self, edition: TranslationInput, cluster: str) -> _BuildResult:
-        made: _BuildResult = (None, ())
+    def _build(self, translation_input: TranslationInput, cluster: str) -> _BuildResult:
+        result: _BuildResult = (None, ())
         began_s = time.perf_counter()
         with contained("assignment_not_built", cluster=cluster) as outcome:
-            made = self._build_one(edition, cluster, self._assemblies.get(cluster))
+            result = self._build_assignment(translation_input, cluster, self._assemblies.get(cluster))
         self._seconds.observe(time.perf_counter() - began_s)
-        return (None, (outcome.fault,)) if outcome.fault else made
+        return (None, (outcome.fault,)) if outcome.fault else result
 
-    def _take(self, cluster: str, assembly: AssembledAssignment | None, faults: tuple[str, ...]) -> None:
-        if cluster not in self._kept:
+    def _publish_result(
+        self, cluster: str, assembly: AssembledAssignment | None, faults: tuple[str, ...]
+    ) -> None:
+        if cluster not in self._maintained:
             return  # withdrawn meanwhile
-        self.faults[cluster] = faults and tuple(
-            f"assignment of {cluster} is withheld; the last good one stays in effect: {fault}"
-            for fault in faults
+        self.faults[cluster] = tuple(
+            f"assignment of {cluster} is withheld; the last good one stays in effect: {error}"
+            for error in faults
         )
         self.findings[cluster] = assembly.findings if assembly else ()
         if faults or assembly is None:
             # Never send an invalid assignment.
-            self._faulty.inc()
+            self._withheld_counter.inc()
             _log.error("assignment_held", cluster=cluster, faults=faults[:5])
-            self._board.ask_again(assignment_view(cluster))
+            self._snapshots.ask_again(assignment_view(cluster))
             return
         self._assemblies[cluster] = assembly
         self.digests[cluster] = assembly.snapshot.of(ASSIGNMENT)[MARKER].version
-        self._built[cluster] = assembly.snapshot.position
-        self._board.publish(assignment_view(cluster), assembly.snapshot, wake_others=False)
+        self._built_positions[cluster] = assembly.snapshot.position
+        self._snapshots.publish(assignment_view(cluster), assembly.snapshot, wake_others=False)
 
 
 def build_assignment(
@@ -328,7 +341,15 @@ def _same_for_agents(before: Cycle, after: Cycle) -> bool:
         and fully_drained_clusters(old, before.plan.plan_time)
         == fully_drained_clusters(new, after.plan.plan_time)
         and all(
-            getattr(old, part) is getattr(new, part)
-            for part in ("documents", "created", "services", "endpoints", "bundles", "trust", "profiles")
+            getattr(old, field_name) is getattr(new, field_name)
+            for field_name in (
+                "documents",
+                "created",
+                "services",
+                "endpoints",
+                "bundles",
+                "trust",
+                "profiles",
+            )
         )
     )

@@ -21,7 +21,7 @@ class PlacementService:
     """The manager's side of gtm.xds.assignment.placement.
 
     `cluster_of` maps a peer's SPIFFE IDs to its cluster, or raises PermissionError. `is_healthy` says whether
-    this manager can keep a cluster's assignment current. `serving` is the same as for `XdsServer`.
+    this manager can keep a cluster's assignment current. `position_to_serve` is as for `XdsServer`.
     """
 
     def __init__(
@@ -35,11 +35,11 @@ class PlacementService:
         serving: Callable[[str, Position | None], Position | None],
     ) -> None:
         self._name = name
-        self._board = board
+        self._snapshots = board
         self._cluster_of = cluster_of
         self._managers = managers
         self._is_healthy = is_healthy
-        self._serving = serving
+        self._position_to_serve = serving
 
     def register(self, server: grpc.aio.Server) -> None:
         methods = {LOCATE: self._locate, PREPARE: self._prepare}
@@ -54,16 +54,18 @@ class PlacementService:
         """Wait until the agent can be served, or until its deadline cancels the call."""
         cluster = await self._cluster(context)
         try:
-            held = Position.parse(request.decode()) if request else None
+            agent_position = Position.parse(request.decode()) if request else None
         except ValueError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the position is not epoch.revision")
-        watch = self._board.watch(assignment_view(cluster))
+        watch = self._snapshots.watch(assignment_view(cluster))
         try:
-            while self._is_healthy(cluster) and self._serving(watch.view_name, held) is None:
+            while (
+                self._is_healthy(cluster) and self._position_to_serve(watch.view_name, agent_position) is None
+            ):
                 await watch.wake.wait()
                 watch.wake.clear()
         finally:
-            self._board.release(watch)
+            self._snapshots.release(watch)
         if not self._is_healthy(cluster):
             await context.abort(grpc.StatusCode.UNAVAILABLE, "this manager cannot serve the cluster now")
         return b""

@@ -27,7 +27,7 @@ SMALL_CHANGE_LIMIT = 10
 class Cycle:
     """A state and the plan computed from it. `digest` is the plan's digest, empty before the first plan.
 
-    `world` is `given` plus the GlobalServices that its exports imply.
+    `world` is `stored_world` plus the GlobalServices that its exports imply.
     """
 
     world: World = field(default_factory=World)
@@ -50,22 +50,22 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
     """Return the cycle for `world`, replanning only the affected services.
 
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
-    first, without the solver. Call this again while the result is `owed`.
+    first, without the solver. Call this again while the result `is_partial`.
     """
-    again = previous.given is world
+    is_same_world = previous.given is world
     implied = add_implicit_services(world, previous.implied)
-    whole = previous.world if again else _with_implied_services(world, implied, previous.world)
-    result = replan(previous.memory, whole, at_once=not (previous.owed and again))
-    is_same = (
+    full_world = previous.world if is_same_world else _with_implied_services(world, implied, previous.world)
+    result = replan(previous.memory, full_world, at_once=not (previous.owed and is_same_world))
+    is_same_plan = (
         result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
     )
     return Cycle(
-        world=whole,
+        world=full_world,
         given=world,
         implied=implied,
         plan=result.plan,
         writes=result.writes,
-        digest=previous.digest if is_same else result.memory.digest(),
+        digest=previous.digest if is_same_plan else result.memory.digest(),
         memory=result.memory,
         owed=bool(result.owed),
     )
@@ -81,8 +81,8 @@ def affects_data_planes(before: Cycle, after: Cycle) -> bool:
     old, new = before.world.services, after.world.services
     if any(_lost_capacity(old[key], new[key]) for key in changed_keys(new, old) if key in old and key in new):
         return True
-    plans, now = before.plan.services, after.plan.services
-    return any(_routing_changed(plans[key], now[key]) for key in changed_keys(now, plans))
+    old_plans, new_plans = before.plan.services, after.plan.services
+    return any(_routing_changed(old_plans[key], new_plans[key]) for key in changed_keys(new_plans, old_plans))
 
 
 def is_small_step(before: Cycle | None, after: Cycle) -> bool:
@@ -92,10 +92,10 @@ def is_small_step(before: Cycle | None, after: Cycle) -> bool:
     client_map = after.world.client_map()
     if client_map is not None and client_map.spec.maxmind is not None:
         return False  # the GeoIP file may have changed
-    plans, now = before.plan.services, after.plan.services
-    differing = changed_keys(now, plans)
-    return len(differing) <= SMALL_CHANGE_LIMIT and all(
-        plans[key].clusters.keys() == now[key].clusters.keys() for key in differing
+    old_plans, new_plans = before.plan.services, after.plan.services
+    changed_services = changed_keys(new_plans, old_plans)
+    return len(changed_services) <= SMALL_CHANGE_LIMIT and all(
+        old_plans[key].clusters.keys() == new_plans[key].clusters.keys() for key in changed_services
     )
 
 
@@ -106,7 +106,10 @@ _PASSTHROUGH_FIELDS = ("documents", "created", "endpoints", "bundles", "trust", 
 def _same_config(before: Cycle, after: Cycle) -> bool:
     """Return whether both cycles have the same configuration, clusters and set of services."""
     return (
-        all(getattr(before.world, part) is getattr(after.world, part) for part in _PASSTHROUGH_FIELDS)
+        all(
+            getattr(before.world, field_name) is getattr(after.world, field_name)
+            for field_name in _PASSTHROUGH_FIELDS
+        )
         and before.plan.clusters == after.plan.clusters
         and before.plan.services.keys() == after.plan.services.keys()
     )
@@ -115,11 +118,16 @@ def _same_config(before: Cycle, after: Cycle) -> bool:
 def _lost_capacity(before: Map[str, ServiceReport], after: Map[str, ServiceReport]) -> bool:
     """Return whether any cluster lost healthy endpoints or changed ports, even if it is still healthy."""
     changed = [(report, after.get(name)) for name, report in before.items() if report is not after.get(name)]
-    return any(now is None or now.ports != was.ports or _healthy(was) - _healthy(now) for was, now in changed)
+    return any(
+        new_report is None
+        or new_report.ports != old_report.ports
+        or _healthy_counts(old_report) - _healthy_counts(new_report)
+        for old_report, new_report in changed
+    )
 
 
-def _healthy(report: ServiceReport) -> Counter[tuple[Locality, str]]:
-    return Counter({(part.locality, part.subset): part.healthy for part in report.localities})
+def _healthy_counts(report: ServiceReport) -> Counter[tuple[Locality, str]]:
+    return Counter({(group.locality, group.subset): group.healthy for group in report.localities})
 
 
 def _routing_changed(before: ServicePlan, after: ServicePlan) -> bool:
@@ -137,8 +145,14 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
         for route in plan.routes
     ]
     gateways = {
-        name: (part.ingress_gateways, part.public_gateways, part.addresses, part.cnames, part.weights)
-        for name, part in plan.clusters.items()
+        name: (
+            cluster_plan.ingress_gateways,
+            cluster_plan.public_gateways,
+            cluster_plan.addresses,
+            cluster_plan.cnames,
+            cluster_plan.weights,
+        )
+        for name, cluster_plan in plan.clusters.items()
     }
     return plan.hosts, plan.fallback_addresses, plan.fallback_cname, routes, gateways, plan.subset_split
 
@@ -146,6 +160,6 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
 def _with_implied_services(world: World, implied: ImplicitServices, previous: World) -> World:
     if implied.documents is world.documents:
         return world
-    whole = world.evolve(documents=implied.documents, created=implied.created)
-    previous.share_caches(whole)
-    return whole
+    full_world = world.evolve(documents=implied.documents, created=implied.created)
+    previous.share_caches(full_world)
+    return full_world

@@ -28,38 +28,40 @@ class LedgerWriter:
     def __init__(self, store: Store, registry: CollectorRegistry) -> None:
         self._store = store
         self._tasks: set[asyncio.Task[None]] = set()
-        self._under_way: dict[str, LedgerWrite | ClockAdvance] = {}
-        self._next: dict[str, LedgerWrite] = {}
-        self._facts = Counter("gtm_planner_facts", "Ledger writes by result", ["result"], registry=registry)
+        self._in_flight: dict[str, LedgerWrite | ClockAdvance] = {}
+        self._queued: dict[str, LedgerWrite] = {}
+        self._write_results = Counter(
+            "gtm_planner_facts", "Ledger writes by result", ["result"], registry=registry
+        )
 
     @property
     def idle(self) -> bool:
-        return not self._under_way.keys() - {keys.CLOCK}
+        return not self._in_flight.keys() - {keys.CLOCK}
 
     def offer(self, writes: Sequence[LedgerWrite]) -> None:
         """Start these writes, skipping any that is identical to one in flight."""
         for write in writes:
-            running = self._under_way.get(write.key)
-            if running is None:
-                self._under_way[write.key] = write
-                self._keep(asyncio.create_task(self._record(write)))
-            elif running != write:
-                self._next[write.key] = write
+            in_flight = self._in_flight.get(write.key)
+            if in_flight is None:
+                self._in_flight[write.key] = write
+                self._track(asyncio.create_task(self._record(write)))
+            elif in_flight != write:
+                self._queued[write.key] = write
 
     def advance(self, advance: ClockAdvance) -> None:
         """Advance plan time, unless an advance is in flight."""
-        if keys.CLOCK not in self._under_way:
-            self._under_way[keys.CLOCK] = advance
-            self._keep(asyncio.create_task(self._advance(advance)))
+        if keys.CLOCK not in self._in_flight:
+            self._in_flight[keys.CLOCK] = advance
+            self._track(asyncio.create_task(self._advance(advance)))
 
     async def close(self) -> None:
         """Cancel the writes in flight. A write that was already sent may still be committed."""
         await cancel_and_wait(*self._tasks)
         # A task that was cancelled before it started leaves its key behind.
-        self._under_way.clear()
-        self._next.clear()
+        self._in_flight.clear()
+        self._queued.clear()
 
-    def _keep(self, task: asyncio.Task[None]) -> None:
+    def _track(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -69,19 +71,21 @@ class LedgerWriter:
             with contained("fact_not_recorded", key=write.key):
                 result = await self._commit(write)
         finally:
-            self._facts.labels(result).inc()
-            self._under_way.pop(write.key, None)
-            following = self._next.pop(write.key, None)
+            self._write_results.labels(result).inc()
+            self._in_flight.pop(write.key, None)
+            queued_write = self._queued.pop(write.key, None)
         # The watch can deliver a write before its commit returns. A proposal based on that write is valid.
-        if following is not None and (
-            result != "recorded" or _base_revision(following) != _base_revision(write)
+        if queued_write is not None and (
+            result != "recorded" or _base_revision(queued_write) != _base_revision(write)
         ):
-            self.offer([following])
+            self.offer([queued_write])
 
     async def _commit(self, write: LedgerWrite) -> str:
         operation = Delete(write.key) if write.record is None else Put(write.key, codec.encode(write.record))
         try:
-            await self._store.commit([Compare(key, rev) for key, rev in write.compares], [operation])
+            await self._store.commit(
+                [Compare(key, revision) for key, revision in write.compares], [operation]
+            )
         except StaleWrite:
             return "lost"
         except StoreUnavailable:
@@ -99,7 +103,7 @@ class LedgerWriter:
                 # Either another planner advanced it, or plan time stops while the store is down.
                 await self._store.commit([compare], [Put(advance.key, codec.encode(advance.plan_time))])
         finally:
-            self._under_way.pop(keys.CLOCK, None)
+            self._in_flight.pop(keys.CLOCK, None)
 
 
 def _base_revision(write: LedgerWrite) -> int | None:

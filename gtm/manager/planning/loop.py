@@ -32,16 +32,16 @@ from gtm.waiting import wait_for_event
 _log = structlog.get_logger()
 TICK_S = 0.25
 OTHERS_S = 0.1
-"""How long to leave a ledger write to its preferred planner. The clock uses `CLOCK_OTHERS_S`."""
+"""How long to leave a ledger write to its preferred planner. The clock uses `BACKUP_CLOCK_DELAY_S`."""
 CLOCK_OTHERS_S = 0.5
 MOVED_FIRST_S = 0.02
 """Delay of ledger writes after a plan that moves traffic, so that the data planes get the CPU first."""
 HOLD_S = 0.05
 """How long a plan that moves no traffic waits for the plan that its ledger writes lead to."""
-_MINOR = frozenset({KeyKind.HEARTBEAT, KeyKind.GATEWAY, KeyKind.SIGNALS})
+_MINOR_KINDS = frozenset({KeyKind.HEARTBEAT, KeyKind.GATEWAY, KeyKind.SIGNALS})
 """Records that move no traffic by themselves. They are planned with the next other change or tick."""
 
-_SMALL = _MINOR | {KeyKind.SERVICE, KeyKind.SERVICE_LEDGER, KeyKind.TARGET_VOTES}
+_SINGLE_SERVICE_KINDS = _MINOR_KINDS | {KeyKind.SERVICE, KeyKind.SERVICE_LEDGER, KeyKind.TARGET_VOTES}
 """Records that affect at most one service each."""
 
 
@@ -58,7 +58,7 @@ MakeCycle = Callable[[Cycle, World], Cycle]
 class Planner:
     """Watches the store, plans, publishes and writes the ledger. Each process has one.
 
-    `name` is the process's witness name. `make` is the pure planning function.
+    `name` is the process's witness name. `make_cycle` is the pure planning function.
     """
 
     def __init__(
@@ -73,26 +73,26 @@ class Planner:
         make: MakeCycle = next_cycle,
     ) -> None:
         self._name = name
-        self._make = make
+        self._make_cycle = make
         self._follower = follower
         self._outputs = tuple(outputs)
-        self._recorder = LedgerWriter(store, registry)
-        self._silence = SilenceWatch(silence_after_s)
-        self._clock = ClockWatch()
-        self._offline = OfflineExpiry()
+        self._ledger_writer = LedgerWriter(store, registry)
+        self._silence_watch = SilenceWatch(silence_after_s)
+        self._clock_watch = ClockWatch()
+        self._offline_expiry = OfflineExpiry()
         self._backlog, self._phase = Backlog.EMPTY, Phase.IDLE
         self._due = asyncio.Event()
         """Wakes the plan loop. It is set while the backlog is due."""
         self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
-        self._latest: World | None = None
-        self._changed: frozenset[str] = frozenset()
-        self._plans = Offloader[Cycle]("plan")
-        self._published = Cycle()
+        self._latest_world: World | None = None
+        self._changed_keys: frozenset[str] = frozenset()
+        self._offloader = Offloader[Cycle]("plan")
+        self._published_cycle = Cycle()
         self._listeners: set[Callable[[Cycle], None]] = set()
         self.cycle = Cycle()
         self.fault = ""
         """The error from planning the current state, or empty."""
-        self.heard_ns = self._waiting_ns = 0
+        self.heard_ns = self._backlog_received_ns = 0
         """Unix time at which the current cycle's first change arrived; 0 for state from disk."""
         self._metrics = _Metrics(registry)
 
@@ -100,7 +100,7 @@ class Planner:
     def settled(self) -> bool:
         """Whether the latest state is planned and all of the plan's ledger writes are done."""
         busy = is_busy(self._backlog, self._phase) or bool(self.fault)
-        return bool(self.cycle.digest) and not busy and self.cycle.settled and self._recorder.idle
+        return bool(self.cycle.digest) and not busy and self.cycle.settled and self._ledger_writer.idle
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
         """Call `listener` after each cycle. Returns a function that unsubscribes it."""
@@ -123,7 +123,7 @@ class Planner:
             while self._timers:
                 self._timers.popitem()[1].cancel()
             self._send(PlannerEvent.STOP)
-            await self._recorder.close()
+            await self._ledger_writer.close()
 
     def _send(self, event: PlannerEvent) -> None:
         """Apply one transition. Its actions run first, so listeners see the planner as busy."""
@@ -142,21 +142,21 @@ class Planner:
         else:
             self._due.clear()
 
-    def _on_world(self, world: World, changed: frozenset[str]) -> None:
-        self._latest = world
-        self._changed |= changed
-        if changed and all(_slot(key) in _MINOR for key in changed):
+    def _on_world(self, world: World, changed_keys: frozenset[str]) -> None:
+        self._latest_world = world
+        self._changed_keys |= changed_keys
+        if changed_keys and all(_key_kind(key) in _MINOR_KINDS for key in changed_keys):
             self._send(PlannerEvent.MINOR_CHANGE)
         else:
-            self._waiting_ns = self._waiting_ns or time.time_ns()
+            self._backlog_received_ns = self._backlog_received_ns or time.time_ns()
             self._send(PlannerEvent.URGENT_CHANGE)
 
     async def _plan_loop(self) -> None:
         while True:
             await self._due.wait()
             if not (self._phase is Phase.WITHHELD and self.heard_ns):
-                self.heard_ns = self._waiting_ns
-            self._waiting_ns = 0
+                self.heard_ns = self._backlog_received_ns
+            self._backlog_received_ns = 0
             self._send(PlannerEvent.START)
             self._send(await self._plan_backlog())
             if self._phase is Phase.HOLDING:
@@ -165,10 +165,10 @@ class Planner:
 
     async def _plan_backlog(self) -> PlannerEvent:
         """Plan the latest state and classify the result."""
-        changed, self._changed = self._changed, frozenset()
-        before = self._published
-        if self._latest is None or not await self._plan(self._latest, changed):
-            self._changed |= changed  # retry together with the next change
+        changed_keys, self._changed_keys = self._changed_keys, frozenset()
+        before = self._published_cycle
+        if self._latest_world is None or not await self._plan(self._latest_world, changed_keys):
+            self._changed_keys |= changed_keys  # retry together with the next change
             return PlannerEvent.PLAN_FAILED
         if not self.cycle.writes:
             return PlannerEvent.PLAN_WITHOUT_WRITES
@@ -187,39 +187,39 @@ class Planner:
             timer.cancel()
         writes = self.cycle.writes
         planners = live_planners(self.cycle.world) if writes else frozenset()
-        own = [write for write in writes if is_first_writer(self._name, write.key, planners)]
-        self._recorder.offer(own)
-        if len(own) < len(writes):
+        own_writes = [write for write in writes if is_first_writer(self._name, write.key, planners)]
+        self._ledger_writer.offer(own_writes)
+        if len(own_writes) < len(writes):
             self._start_timer(OTHERS_S, self._write_remaining)
 
     def _write_remaining(self) -> None:
         """Start the latest cycle's ledger writes that no other planner has committed."""
         del self._timers[self._write_remaining]
-        self._recorder.offer(self.cycle.writes)
+        self._ledger_writer.offer(self.cycle.writes)
 
-    async def _plan(self, world: World, changed: frozenset[str]) -> bool:
+    async def _plan(self, world: World, changed_keys: frozenset[str]) -> bool:
         """Plan a state. If the full plan needs the solver, publish the removals first."""
-        done = await self._run_cycle(world, changed)
-        while done and self.cycle.owed:
+        succeeded = await self._run_cycle(world, changed_keys)
+        while succeeded and self.cycle.owed:
             self._publish_cycle()
-            done = await self._run_cycle(world, changed)
-        return done
+            succeeded = await self._run_cycle(world, changed_keys)
+        return succeeded
 
-    async def _run_cycle(self, world: World, changed: frozenset[str]) -> bool:
+    async def _run_cycle(self, world: World, changed_keys: frozenset[str]) -> bool:
         """Run one cycle. It has its own thread, so it never queues behind API requests or a slow disk."""
-        started = time.perf_counter()
+        started_s = time.perf_counter()
         before = self.cycle
-        because = sorted(changed - {keys.CLOCK})[:5]
-        with contained("plan_failed", position=str(world.position), because=because) as outcome:
-            work = partial(self._make, before, world)
-            self.cycle = await self._plans.do(work, like_last=_is_small(before, world, changed))
+        causes = sorted(changed_keys - {keys.CLOCK})[:5]
+        with contained("plan_failed", position=str(world.position), because=causes) as outcome:
+            work = partial(self._make_cycle, before, world)
+            self.cycle = await self._offloader.do(work, like_last=_is_small(before, world, changed_keys))
         self.fault = outcome.fault
         if outcome.fault:
             # The data planes keep serving the last plan, and `gtm status` reports the failure.
             self._metrics.failures.inc()
             return False
         cycle = self.cycle
-        took_s = time.perf_counter() - started
+        took_s = time.perf_counter() - started_s
         self._metrics.show(cycle, took_s)
         if before.digest != cycle.digest:
             _log.info(
@@ -227,16 +227,16 @@ class Planner:
                 position=str(world.position),
                 digest=cycle.digest,
                 took_ms=round(took_s * 1000, 2),
-                because=because,
+                because=causes,
             )
         return True
 
     def _publish_cycle(self) -> None:
         """Send the cycle to every output and listener. A failure in one does not affect the others."""
-        self._published = self.cycle
-        for take in (*(output.publish for output in self._outputs), *self._listeners):
-            with contained("plan_not_handed_out", to=repr(take)) as outcome:
-                take(self.cycle)
+        self._published_cycle = self.cycle
+        for receiver in (*(output.publish for output in self._outputs), *self._listeners):
+            with contained("plan_not_handed_out", to=repr(receiver)) as outcome:
+                receiver(self.cycle)
             if outcome.fault:
                 self._metrics.failures.inc()
 
@@ -247,29 +247,31 @@ class Planner:
             self._send(PlannerEvent.TICK)
             world, now = self._follower.world, time.monotonic()
             connected = self._follower.connected
-            self._recorder.offer(self._silence.observe(world, now, connected))
-            without = self._offline.observe(self._latest or world, now, connected)
-            if without is not None:
-                self._on_world(without, frozenset({keys.OVERRIDES_REVISION}))
-            first = is_first_writer(self._name, keys.CLOCK, live_planners(world))
-            advance = self._clock.observe(world, now, connected, later_s=0.0 if first else CLOCK_OTHERS_S)
+            self._ledger_writer.offer(self._silence_watch.observe(world, now, connected))
+            world_after_expiry = self._offline_expiry.observe(self._latest_world or world, now, connected)
+            if world_after_expiry is not None:
+                self._on_world(world_after_expiry, frozenset({keys.OVERRIDES_REVISION}))
+            is_preferred = is_first_writer(self._name, keys.CLOCK, live_planners(world))
+            advance = self._clock_watch.observe(
+                world, now, connected, later_s=0.0 if is_preferred else CLOCK_OTHERS_S
+            )
             if advance is not None:
-                self._recorder.advance(advance)
+                self._ledger_writer.advance(advance)
 
 
-def _is_small(before: Cycle, world: World, changed: frozenset[str]) -> bool:
+def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:
     """Return whether a change affects few services. An agent joining or leaving affects its whole cluster."""
     return (
-        0 < len(changed) <= SMALL_CHANGE_LIMIT
-        and all(_slot(key) in _SMALL for key in changed)
+        0 < len(changed_keys) <= SMALL_CHANGE_LIMIT
+        and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in changed_keys)
         and len(before.world.heartbeats) == len(world.heartbeats)
         and not before.owed
     )
 
 
-def _slot(key: str) -> KeyKind | None:
-    place = parse_store_key(key)
-    return place.slot if place is not None else None
+def _key_kind(key: str) -> KeyKind | None:
+    parsed_key = parse_store_key(key)
+    return parsed_key.slot if parsed_key is not None else None
 
 
 class _Metrics:

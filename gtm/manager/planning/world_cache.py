@@ -22,8 +22,8 @@ from gtm.retry import Backoff
 from gtm.store.follower import Follower
 from gtm.store.state_file import dump_world, load_world
 
-_LONGEST_BACKOFF_S = 60.0
-_SHARE_OF_TIME = 0.1
+_MAX_BACKOFF_S = 60.0
+_MAX_TIME_SHARE = 0.1
 """Maximum share of time spent on saving. A large state is saved less often."""
 
 _log = structlog.get_logger()
@@ -46,12 +46,12 @@ class WorldFile:
     def __init__(self, state_dir: Path) -> None:
         state_dir.mkdir(parents=True, exist_ok=True)
         self._path = state_dir / "world"
-        self._saving = threading.Lock()
-        self._lock = (state_dir / "world.lock").open("w")
+        self._save_lock = threading.Lock()
+        self._lock_file = (state_dir / "world.lock").open("w")
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            self._lock.close()
+            self._lock_file.close()
             raise ConfigError(
                 [
                     (
@@ -63,7 +63,7 @@ class WorldFile:
 
     def close(self) -> None:
         """Release the directory lock. Idempotent."""
-        self._lock.close()
+        self._lock_file.close()
 
     def load(self) -> SavedWorld | None:
         """Return the saved state, or None if it is missing or unreadable."""
@@ -74,42 +74,43 @@ class WorldFile:
         except FileNotFoundError:
             return None
         except (OSError, RecordError) as error:
-            self._set_aside(str(error))
+            self._rename_corrupt_file(str(error))
             return None
 
     def save(self, world: World) -> None:
         """Replace the file durably. Raises OSError, for example if the disk is full or read-only."""
         data = dump_world(world)
         temporary = self._path.with_suffix(".new")
-        with self._saving:
+        with self._save_lock:
             with temporary.open("wb") as file:
                 file.write(data)
                 file.flush()
                 os.fsync(file.fileno())
             temporary.replace(self._path)
-            self._sync_folder()
+            self._sync_directory()
 
-    def _sync_folder(self) -> None:
+    def _sync_directory(self) -> None:
         """Sync the directory, so that a power loss cannot undo the rename."""
-        folder = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        directory_fd = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(folder)
+            os.fsync(directory_fd)
         finally:
-            os.close(folder)
+            os.close(directory_fd)
 
-    def _set_aside(self, reason: str) -> None:
-        aside = self._path.with_suffix(".corrupt")
+    def _rename_corrupt_file(self, reason: str) -> None:
+        corrupt_path = self._path.with_suffix(".corrupt")
         try:
-            self._path.replace(aside)
+            self._path.replace(corrupt_path)
         except OSError as error:
             _log.error("saved_world_unreadable", path=str(self._path), reason=reason, kept=str(error))
         else:
-            _log.error("saved_world_corrupt", path=str(self._path), kept_as=str(aside), reason=reason)
+            _log.error("saved_world_corrupt", path=str(self._path), kept_as=str(corrupt_path), reason=reason)
 
 
 class WorldSaver:
-    """Saves the follower's state. Checks for changes every `look_every_s`, and refreshes the file's age every
-    `confirm_every_s`.
+    """Saves the follower's state.
+
+    It checks for changes every `check_interval_s`, and refreshes the file's age every `refresh_interval_s`.
     """
 
     def __init__(
@@ -121,51 +122,51 @@ class WorldSaver:
         look_every_s: float = 1.0,
         confirm_every_s: float = 30.0,
     ) -> None:
-        self._look_every_s = look_every_s
-        self._confirm_every_s = confirm_every_s
+        self._check_interval_s = look_every_s
+        self._refresh_interval_s = confirm_every_s
         self._file = file
         self._follower = follower
-        self._saved = follower.world
+        self._saved_world = follower.world
         self._saved_at = time.monotonic()
         self.fault = ""
         """The error from the last save, or empty."""
         self._failures = Counter(
             "gtm_planner_state_save_failures", "Failed writes of the state on disk", registry=registry
         )
-        self._size = Gauge(
+        self._saved_revision = Gauge(
             "gtm_planner_state_saved_revision", "Revision of the state on disk", registry=registry
         )
-        self._size.set(self._saved.position.revision)
+        self._saved_revision.set(self._saved_world.position.revision)
 
     async def run(self) -> None:
         """Save until cancelled, and once more on exit."""
-        backoff = Backoff(2 * self._look_every_s, min(_LONGEST_BACKOFF_S, 64 * self._look_every_s))
-        pause_s = self._look_every_s
+        backoff = Backoff(2 * self._check_interval_s, min(_MAX_BACKOFF_S, 64 * self._check_interval_s))
+        pause_s = self._check_interval_s
         try:
             while True:
                 await asyncio.sleep(pause_s)
-                pause_s = self._look_every_s
+                pause_s = self._check_interval_s
                 world = self._follower.world
                 if not self._is_due(world):
                     continue
-                began = time.monotonic()
+                began_s = time.monotonic()
                 if await asyncio.to_thread(self._save, world):
                     backoff.reset()
-                    pause_s = max(self._look_every_s, (time.monotonic() - began) / _SHARE_OF_TIME)
+                    pause_s = max(self._check_interval_s, (time.monotonic() - began_s) / _MAX_TIME_SHARE)
                 else:
                     pause_s = backoff.next_s()
         finally:
             world = self._follower.world
             # Save even if only time advanced: an agent is never served from a position behind its own.
-            behind = self._follower.connected and world.position != self._saved.position
-            if behind or not same_content(world, self._saved):
+            is_behind = self._follower.connected and world.position != self._saved_world.position
+            if is_behind or not same_content(world, self._saved_world):
                 self._save(world)
 
     def _is_due(self, world: World) -> bool:
-        if not same_content(world, self._saved):
+        if not same_content(world, self._saved_world):
             return True
-        old = time.monotonic() - self._saved_at > self._confirm_every_s
-        return old and self._follower.connected and world.position != self._saved.position
+        is_old = time.monotonic() - self._saved_at > self._refresh_interval_s
+        return is_old and self._follower.connected and world.position != self._saved_world.position
 
     def _save(self, world: World) -> bool:
         try:
@@ -176,8 +177,8 @@ class WorldSaver:
             _log.error("state_not_saved", reason=self.fault)
             return False
         self.fault = ""
-        self._saved, self._saved_at = world, time.monotonic()
-        self._size.set(world.position.revision)
+        self._saved_world, self._saved_at = world, time.monotonic()
+        self._saved_revision.set(world.position.revision)
         return True
 
 
@@ -188,7 +189,7 @@ def same_content(one: World, other: World) -> bool:
     """
     return (
         one.position.epoch == other.position.epoch
-        and all(getattr(one, part) is getattr(other, part) for part in _CONTENT_FIELDS)
+        and all(getattr(one, field_name) is getattr(other, field_name) for field_name in _CONTENT_FIELDS)
         and (one.heartbeats is other.heartbeats or set(one.heartbeats) == set(other.heartbeats))
     )
 

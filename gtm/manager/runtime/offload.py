@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 Result = TypeVar("Result")
 INLINE_LIMIT_S = 0.003
 """CPU time for which work may block the event loop."""
-_MOST_S = 4 * INLINE_LIMIT_S
+_MAX_REMEMBERED_S = 4 * INLINE_LIMIT_S
 
 
 class Offloader(Generic[Result]):
@@ -22,7 +22,7 @@ class Offloader(Generic[Result]):
 
     def __init__(self, name: str) -> None:
         self._thread = ThreadPoolExecutor(1, name)
-        self._last_s = INLINE_LIMIT_S
+        self._recent_duration_s = INLINE_LIMIT_S
 
     async def do(self, work: Callable[[], Result], *, like_last: bool) -> Result:
         """Return the result of `work`.
@@ -30,16 +30,20 @@ class Offloader(Generic[Result]):
         Set `like_last` if it cannot take much longer than the previous job. If that was short, it runs
         inline.
         """
-        if like_last and self._last_s < INLINE_LIMIT_S:
+        if like_last and self._recent_duration_s < INLINE_LIMIT_S:
             await asyncio.sleep(0)  # let other tasks run between two jobs
-            return self._timed(work)
-        self._last_s = max(self._last_s, INLINE_LIMIT_S)  # the duration is unknown if we are cancelled
-        return await asyncio.get_running_loop().run_in_executor(self._thread, self._timed, work)
+            return self._run_timed(work)
+        self._recent_duration_s = max(
+            self._recent_duration_s, INLINE_LIMIT_S
+        )  # the duration is unknown if we are cancelled
+        return await asyncio.get_running_loop().run_in_executor(self._thread, self._run_timed, work)
 
-    def _timed(self, work: Callable[[], Result]) -> Result:
+    def _run_timed(self, work: Callable[[], Result]) -> Result:
         began_s = time.thread_time()
         try:
             return work()
         finally:
             # Decay slowly: one short job after long ones proves little.
-            self._last_s = max(time.thread_time() - began_s, min(self._last_s, _MOST_S) / 2)
+            self._recent_duration_s = max(
+                time.thread_time() - began_s, min(self._recent_duration_s, _MAX_REMEMBERED_S) / 2
+            )

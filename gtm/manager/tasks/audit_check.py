@@ -42,7 +42,7 @@ class _Record:
 
 
 class AuditWatch:
-    """One manager's check of the audit log, and its retention. `faults` describes each break in the chain."""
+    """Checks and prunes the audit log in one manager. `chain_errors` describes each break in the chain."""
 
     def __init__(
         self,
@@ -54,24 +54,24 @@ class AuditWatch:
     ) -> None:
         self._store = store
         self._follower = follower
-        self._look_every_s = look_every_s
+        self._check_interval_s = look_every_s
         self._retention = retention or RetentionSettings()
         self.faults: tuple[str, ...] = ()
-        self._forget()
+        self._reset()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._epoch = self._follower.world.position.epoch
-        self._drills = DrillRetention(self._store, self._retention)
+        self._drill_retention = DrillRetention(self._store, self._retention)
         self._records: dict[str, _Record] = {}
-        self._newest: int | None = None
+        self._newest_sequence: int | None = None
         self._cursor = 0
         """The next slice ends before this record; 0 starts a new pass."""
-        self._complete = False
+        self._has_full_pass = False
         """Whether a pass has reached the oldest record."""
 
     async def run(self) -> None:
-        """Check and prune until cancelled. `faults` keeps its value while etcd is unreachable."""
-        backoff = Backoff(self._look_every_s, 6 * self._look_every_s)
+        """Check and prune until cancelled. `chain_errors` keeps its value while etcd is unreachable."""
+        backoff = Backoff(self._check_interval_s, 6 * self._check_interval_s)
         while True:
             if self._follower.connected:
                 try:
@@ -81,80 +81,87 @@ class AuditWatch:
                     _log.warning("audit_check_failed", error=str(error))
                     await backoff.wait()
                     continue
-            await asyncio.sleep(random.uniform(0.5, 1.0) * self._look_every_s)  # noqa: S311 - spreads managers
+            await asyncio.sleep(random.uniform(0.5, 1.0) * self._check_interval_s)  # noqa: S311 - spreads managers
 
     async def step(self) -> bool:
         """Check once, then apply every retention limit. Return True if no backlog is left."""
         await self.look()
         try:
             pruned = await self._prune()
-            drills_pruned = await self._drills.prune()
+            drills_pruned = await self._drill_retention.prune()
             await remove_expired_overrides(self._store, self._follower.world, self._retention)
         except StaleWrite:
             return False  # another manager pruned first
-        return self._complete and pruned and drills_pruned
+        return self._has_full_pass and pruned and drills_pruned
 
     async def look(self) -> None:
-        """Check once and update `faults`. Never writes."""
+        """Check once and update `chain_errors`. Never writes."""
         if self._epoch != self._follower.world.position.epoch:
-            self._forget()  # etcd was restored, so revisions no longer identify values
+            self._reset()  # etcd was restored, so revisions no longer identify values
         checkpoint = await read_entry(self._store, keys.AUDIT_CHECKPOINT)
         head = await self._read_new_records()
-        first = await audit_store.first_sequence(self._store)
-        await self._read_slice(first)
+        first_sequence = await audit_store.first_sequence(self._store)
+        await self._read_slice(first_sequence)
         if checkpoint != await read_entry(self._store, keys.AUDIT_CHECKPOINT):
             return  # another manager pruned meanwhile, which would look like missing records
         self._records = {
-            key: record for key, record in self._records.items() if not 0 < audit_log.sequence_of(key) < first
+            key: record
+            for key, record in self._records.items()
+            if not 0 < audit_log.sequence_of(key) < first_sequence
         }
         links = {key: record.link for key, record in self._records.items()}
-        stored = checkpoint.value if checkpoint else None
-        faults = audit_log.check_start(stored, first, links.get(audit_log.key_of(first)))
-        faults += await asyncio.to_thread(audit_log.check_links, links, head)
-        if new := sorted(set(faults) - set(self.faults)):
-            _log.error("audit_chain_broken", count=len(new), faults=new[:20])
-        self.faults = tuple(faults)
+        checkpoint_value = checkpoint.value if checkpoint else None
+        errors = audit_log.check_start(
+            checkpoint_value, first_sequence, links.get(audit_log.key_of(first_sequence))
+        )
+        errors += await asyncio.to_thread(audit_log.check_links, links, head)
+        if new_errors := sorted(set(errors) - set(self.faults)):
+            _log.error("audit_chain_broken", count=len(new_errors), faults=new_errors[:20])
+        self.faults = tuple(errors)
 
     async def _read_new_records(self) -> bytes | None:
         """Read everything after the newest known record at one revision, and return the head's value."""
-        if self._newest is None:
-            self._newest = (await audit_store.read_head(self._store)).sequence
-        start = audit_log.key_of(self._newest + 1)
+        if self._newest_sequence is None:
+            self._newest_sequence = (await audit_store.read_head(self._store)).sequence
+        start = audit_log.key_of(self._newest_sequence + 1)
         entries = {
             entry.key: entry for entry in (await self._store.list(audit_store.PREFIX, start=start)).entries
         }
         head = entries.pop(audit_log.HEAD, None)
         self._records = {key: record for key, record in self._records.items() if key < start}
         self._records |= {key: _summarize(entry) for key, entry in entries.items()}
-        self._newest = max([self._newest, *map(audit_log.sequence_of, entries)])
-        if audit_log.key_of(self._newest) not in self._records:
+        self._newest_sequence = max([self._newest_sequence, *map(audit_log.sequence_of, entries)])
+        if audit_log.key_of(self._newest_sequence) not in self._records:
             # At the start, or after the end of the log was cut off, continue from where the log ends.
-            self._newest = min(self._newest, (await audit_store.read_head(self._store)).sequence)
-            self._cursor = 0 if self._cursor > self._newest + 1 else self._cursor
+            self._newest_sequence = min(
+                self._newest_sequence, (await audit_store.read_head(self._store)).sequence
+            )
+            if self._cursor > self._newest_sequence + 1:
+                self._cursor = 0
         return head.value if head else None
 
     async def _read_slice(self, first: int) -> None:
-        cursor = self._cursor or (self._newest or 0) + 1
+        cursor = self._cursor or (self._newest_sequence or 0) + 1
         listed = await audit_store.keys_before(self._store, cursor, KEYS_PER_CHECK, first)
         unchanged = {
             entry.key: record
             for entry in listed
             if (record := self._records.get(entry.key)) and record.mod_revision == entry.mod_revision
         }
-        found, spent = dict(unchanged), 0
+        records, bytes_read = dict(unchanged), 0
         start = listed[0].key if len(listed) == KEYS_PER_CHECK else ""
-        async for reached, chunk in read_values(self._store, listed, known=unchanged):
-            found |= {entry.key: _summarize(entry) for entry in chunk}
-            spent += sum(len(entry.value) for entry in chunk)
-            if spent >= BYTES_PER_CHECK and reached != listed[0].key:
-                start = reached
+        async for reached_key, chunk in read_values(self._store, listed, known=unchanged):
+            records |= {entry.key: _summarize(entry) for entry in chunk}
+            bytes_read += sum(len(entry.value) for entry in chunk)
+            if bytes_read >= BYTES_PER_CHECK and reached_key != listed[0].key:
+                start = reached_key
                 break
         end = audit_log.key_of(cursor)
         self._records = {key: record for key, record in self._records.items() if not start <= key < end}
-        found = {key: record for key, record in found.items() if key >= start}
-        self._records |= found
-        self._cursor = min(filter(None, map(audit_log.sequence_of, found)), default=0) if start else 0
-        self._complete |= not start
+        records = {key: record for key, record in records.items() if key >= start}
+        self._records |= records
+        self._cursor = min(filter(None, map(audit_log.sequence_of, records)), default=0) if start else 0
+        self._has_full_pass |= not start
 
     async def _prune(self) -> bool:
         """Delete the oldest records beyond the limits. Return False if more are left for the next check.
@@ -163,24 +170,24 @@ class AuditWatch:
         """
         newest_first = sorted((key for key in self._records if audit_log.sequence_of(key)), reverse=True)
         sizes = [self._records[key].size for key in newest_first]
-        kept = count_kept(sizes, self._retention.audit_records, self._retention.audit_bytes)
-        if kept == len(newest_first):
+        keep_count = count_kept(sizes, self._retention.audit_records, self._retention.audit_bytes)
+        if keep_count == len(newest_first):
             return True
-        for key in newest_first[kept + 1 :]:  # one record beyond the limits is enough to go on pruning
+        for key in newest_first[keep_count + 1 :]:  # one record beyond the limits is enough to go on pruning
             del self._records[key]
-        if self._cursor <= audit_log.sequence_of(newest_first[kept]):
+        if self._cursor <= audit_log.sequence_of(newest_first[keep_count]):
             self._cursor = 0
         # Fails if etcd was restored after these records were read.
         unchanged = Compare(newest_first[0], self._records[newest_first[0]].mod_revision)
         for _ in range(_PRUNE_TRANSACTIONS_PER_CHECK):
-            if not await self._delete_oldest(newest_first[kept - 1], unchanged):
+            if not await self._delete_oldest(newest_first[keep_count - 1], unchanged):
                 return True
         return False
 
     async def _delete_oldest(self, first_kept: str, unchanged: Compare) -> bool:
         """Delete one batch and move the checkpoint in the same transaction. Return False if none was left."""
         store = self._store
-        stored = await read_entry(store, keys.AUDIT_CHECKPOINT)
+        stored_checkpoint = await read_entry(store, keys.AUDIT_CHECKPOINT)
         oldest = await store.list(audit_store.PREFIX, limit=DELETES_PER_TRANSACTION, keys_only=True)
         batch = [entry for entry in oldest.entries if entry.key < first_kept]
         if not batch:
@@ -195,7 +202,11 @@ class AuditWatch:
             )
             operations.append(Put(keys.AUDIT_CHECKPOINT, msgspec.json.encode(checkpoint)))
         await store.commit(
-            [Compare(keys.AUDIT_CHECKPOINT, stored.mod_revision if stored else 0), unchanged], operations
+            [
+                Compare(keys.AUDIT_CHECKPOINT, stored_checkpoint.mod_revision if stored_checkpoint else 0),
+                unchanged,
+            ],
+            operations,
         )
         for entry in batch:
             self._records.pop(entry.key, None)

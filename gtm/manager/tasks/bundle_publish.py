@@ -23,16 +23,16 @@ async def publish_own_bundle(
     identity: IdentityFiles, store: Store, follower: Follower, *, look_every_s: float = 1.0
 ) -> None:
     """Keep the stored bundle synced with the one in the identity directory, until cancelled."""
-    said: str | None = None
+    last_published: str | None = None
     while True:
         if follower.connected:
             bundle = identity.current().bundle
             text, stored = render_bundle(bundle), follower.world.trust.get(bundle.trust_domain)
-            if stored != text and must_publish(bundle, stored, said) and not bundle.trusts_nobody:
+            if stored != text and must_publish(bundle, stored, last_published) and not bundle.trusts_nobody:
                 if await _put(store, follower, bundle.trust_domain, text):
-                    said = text
+                    last_published = text
             else:
-                said = text
+                last_published = text
         await asyncio.sleep(random.uniform(0.5, 1.0) * look_every_s)  # noqa: S311 - managers take turns
 
 
@@ -46,12 +46,12 @@ def must_publish(own: Bundle, stored: str | None, said: str | None) -> bool:
     if stored is None:
         return True
     try:
-        known = parse_bundle(stored, own.trust_domain)
+        stored_bundle = parse_bundle(stored, own.trust_domain)
     except WireError:
         return True
     if said is not None:
         return said != render_bundle(own)
-    return not set(own.x509_authorities) <= set(known.x509_authorities)
+    return not set(own.x509_authorities) <= set(stored_bundle.x509_authorities)
 
 
 async def _put(store: Store, follower: Follower, trust_domain: str, text: str) -> bool:

@@ -43,7 +43,7 @@ from gtm.supervision import contained
 ROLE = "bundle-refresh"
 POLL_INTERVAL_S = 1.0
 _MAX_CONCURRENT_FETCHES = 8
-_MOST_LOOKS, _LOOK_S = 100, 0.02
+_MAX_WATCH_CHECKS, _WATCH_CHECK_INTERVAL_S = 100, 0.02
 """Number and interval of checks while waiting for this process's watch to deliver its own write."""
 
 _log = structlog.get_logger()
@@ -53,9 +53,10 @@ _log = structlog.get_logger()
 class _PollState:
     document: Federation
     due: float
+    """The event loop time of the next poll."""
     failures: int = 0
-    fault: str = ""
-    busy: asyncio.Lock = field(default_factory=asyncio.Lock)
+    error: str = ""
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     store_backoff: Backoff = field(default_factory=lambda: Backoff(POLL_INTERVAL_S, FIRST_RETRY_S))
     """For failed writes to etcd. Each retry also fetches from the other owner's endpoint."""
 
@@ -71,44 +72,44 @@ class BundleRefresh:
         election: Election,
         registry: CollectorRegistry,
     ) -> None:
-        self._store, self._follower, self._control = store, follower, control_domain
+        self._store, self._follower, self._control_domain = store, follower, control_domain
         self._election = election
-        self._watches: dict[str, _PollState] = {}
+        self._poll_states: dict[str, _PollState] = {}
         self._metrics = _Metrics(registry, self.standings)
-        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
+        self._fetch_slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
 
     def standings(self) -> list[TrustBundleStatus]:
-        return trust_bundle_statuses(self._follower.world, self._control, datetime.now(UTC))
+        return trust_bundle_statuses(self._follower.world, self._control_domain, datetime.now(UTC))
 
     def served(self) -> dict[str, Bundle]:
-        return served_bundles(self._follower.world, self._control)
+        return served_bundles(self._follower.world, self._control_domain)
 
     def bundle(self, trust_domain: str) -> str | None:
-        own, other = self.served().get(trust_domain), self._stored(trust_domain)
-        found = own or (other.bundle if other else None)
-        return render_bundle(found) if found else None
+        own_bundle, federated = self.served().get(trust_domain), self._stored_bundle(trust_domain)
+        bundle = own_bundle or (federated.bundle if federated else None)
+        return render_bundle(bundle) if bundle else None
 
     @property
     def faults(self) -> list[str]:
         """Alerts about stale or expiring bundles and failed fetches."""
-        found = list(status.trust_bundle_alerts(self.standings()))
+        alerts = list(status.trust_bundle_alerts(self.standings()))
         if self._election.leading or self._election.holder is None:
-            return [*found, *self._own_faults()]
-        return [*found, *self._election.holder.notes]
+            return [*alerts, *self._own_alerts()]
+        return [*alerts, *self._election.holder.notes]
 
     async def run(self) -> None:
         """Poll until cancelled. Joins the election only while there are bundles to fetch or remove."""
-        elected: asyncio.Task[None] | None = None
+        campaign: asyncio.Task[None] | None = None
         async with asyncio.TaskGroup() as group:
             while True:
-                needed = bool(self._follower.world.federations() or self._orphans())
-                if needed and elected is None:
-                    elected = group.create_task(self._election.run())
-                elif not needed and elected is not None:
-                    elected.cancel()
-                    elected = None
+                has_work = bool(self._follower.world.federations() or self._orphaned_domains())
+                if has_work and campaign is None:
+                    campaign = group.create_task(self._election.run())
+                elif not has_work and campaign is not None:
+                    campaign.cancel()
+                    campaign = None
                 with contained("federations_not_looked_at"):
-                    self._look(group)
+                    self._start_due_tasks(group)
                 await asyncio.sleep(POLL_INTERVAL_S)
 
     async def refresh(self, name: str) -> TrustBundleStatus | None:
@@ -116,106 +117,119 @@ class BundleRefresh:
 
         Raises StoreUnavailable, or FetchFailed, also if the fetched bundle is worse than the stored one.
         """
-        document = next(
-            (doc for doc in self._follower.world.federations() if doc.metadata.name == name), None
+        federation = next(
+            (
+                candidate
+                for candidate in self._follower.world.federations()
+                if candidate.metadata.name == name
+            ),
+            None,
         )
-        if document is None:
+        if federation is None:
             return None
-        watch = self._watches.get(name) or _PollState(document, 0.0)
-        async with watch.busy:
-            await self._fetch(document)
-        watch.fault, watch.failures = "", 0
-        return next(each for each in self.standings() if each.federation == name)
+        poll_state = self._poll_states.get(name) or _PollState(federation, 0.0)
+        async with poll_state.lock:
+            await self._fetch(federation)
+        poll_state.error = ""
+        poll_state.failures = 0
+        return next(bundle_status for bundle_status in self.standings() if bundle_status.federation == name)
 
-    def _look(self, group: asyncio.TaskGroup) -> None:
-        self._follow_documents()
+    def _start_due_tasks(self, group: asyncio.TaskGroup) -> None:
+        self._sync_poll_states()
         if not (self._election.leading and self._follower.connected):
             return
-        for domain in self._orphans():
+        for domain in self._orphaned_domains():
             group.create_task(self._remove(domain))
         now = _now()
-        for watch in self._watches.values():
-            if watch.due <= now and not watch.busy.locked():
-                watch.due = now + POLL_INTERVAL_S
-                group.create_task(self._poll(watch))
+        for poll_state in self._poll_states.values():
+            if poll_state.due <= now and not poll_state.lock.locked():
+                poll_state.due = now + POLL_INTERVAL_S
+                group.create_task(self._poll(poll_state))
 
-    def _follow_documents(self) -> None:
-        documents = {doc.metadata.name: doc for doc in self._follower.world.federations()}
-        for name in list(self._watches):
-            known = documents.get(name)
-            if known is None or known.spec != self._watches[name].document.spec:
-                del self._watches[name]
-        for name, document in documents.items():
-            if name not in self._watches:
+    def _sync_poll_states(self) -> None:
+        federations = {
+            federation.metadata.name: federation for federation in self._follower.world.federations()
+        }
+        for name in list(self._poll_states):
+            current = federations.get(name)
+            if current is None or current.spec != self._poll_states[name].document.spec:
+                del self._poll_states[name]
+        for name, federation in federations.items():
+            if name not in self._poll_states:
                 # Poll a new or changed Federation immediately.
-                self._watches[name] = _PollState(document, _now())
+                self._poll_states[name] = _PollState(federation, _now())
 
-    async def _poll(self, watch: _PollState) -> None:
-        name, document = watch.document.metadata.name, watch.document
-        async with watch.busy, self._slots:
-            before, retry_after_s = watch.fault, None
+    async def _poll(self, poll_state: _PollState) -> None:
+        name, federation = poll_state.document.metadata.name, poll_state.document
+        async with poll_state.lock, self._fetch_slots:
+            previous_error, retry_after_s = poll_state.error, None
             with contained("bundle_not_refreshed", federation=name) as outcome:
                 try:
-                    await self._fetch(document)
-                    watch.failures, watch.fault = 0, ""
-                    watch.store_backoff.reset()
+                    await self._fetch(federation)
+                    poll_state.failures = 0
+                    poll_state.error = ""
+                    poll_state.store_backoff.reset()
                 except StoreUnavailable:
-                    watch.due = _now() + watch.store_backoff.next_s()
+                    poll_state.due = _now() + poll_state.store_backoff.next_s()
                     return  # the follower already reports the etcd outage
                 except FetchFailed as error:
-                    watch.failures, watch.fault = watch.failures + 1, str(error)
+                    poll_state.failures += 1
+                    poll_state.error = str(error)
                     retry_after_s = error.retry_after_s
-                    self._metrics.failures.labels(document.spec.trust_domain).inc()
+                    self._metrics.failures.labels(federation.spec.trust_domain).inc()
             if outcome.fault:
-                watch.failures, watch.fault = watch.failures + 1, outcome.fault
-            if watch.fault != before:
-                _log.warning("bundle_kept" if watch.fault else "bundle_well", name=name, reason=watch.fault)
-            stored = self._stored(document.spec.trust_domain)
+                poll_state.failures += 1
+                poll_state.error = outcome.fault
+            if poll_state.error != previous_error:
+                _log.warning(
+                    "bundle_kept" if poll_state.error else "bundle_well", name=name, reason=poll_state.error
+                )
+            stored = self._stored_bundle(federation.spec.trust_domain)
             interval = interval_s(stored.bundle, datetime.now(UTC)) if stored else 60.0
-            draw = secrets.randbelow(1000) / 1000
-            watch.due = _now() + wait_s(interval, watch.failures, draw, retry_after_s)
-            self._election.say(*self._own_faults())
+            jitter = secrets.randbelow(1000) / 1000
+            poll_state.due = _now() + wait_s(interval, poll_state.failures, jitter, retry_after_s)
+            self._election.say(*self._own_alerts())
 
-    async def _fetch(self, document: Federation) -> None:
+    async def _fetch(self, federation: Federation) -> None:
         """Adopt `spec.bundle` if it is new, fetch from the endpoint, and store the result."""
-        spec, domain, now = document.spec, document.spec.trust_domain, self._follower.world.clock
-        if domain == self._control:
+        spec, domain, now = federation.spec, federation.spec.trust_domain, self._follower.world.clock
+        if domain == self._control_domain:
             raise FetchFailed(
                 f"{domain} is this control plane's own trust domain; a Federation must name another"
             )
-        known = stored = self._stored(domain)
-        if spec.bundle is not None and must_seed(known, spec.bundle):
+        previous = stored = self._stored_bundle(domain)
+        if spec.bundle is not None and must_seed(previous, spec.bundle):
             try:
                 stored = manual_bundle_record(parse_bundle(spec.bundle, domain), spec.bundle, now)
             except WireError as error:
                 raise FetchFailed(f"spec.bundle: {error}") from error
-        alarm, retry_after_s, endpoint = "", None, _endpoint(document)
+        alert, retry_after_s, endpoint = "", None, _endpoint(federation)
         if endpoint is not None:
             try:
-                fetched = await fetch_bundle(endpoint, self._proof(endpoint, stored))
+                fetched = await fetch_bundle(endpoint, self._verifying_bundle(endpoint, stored))
                 outcome = apply_fetched_bundle(stored, fetched, endpoint.url, now)
-                stored, alarm = outcome.stored, outcome.alarm
+                stored, alert = outcome.stored, outcome.alarm
             except FetchFailed as error:
-                alarm, retry_after_s = str(error), error.retry_after_s
+                alert, retry_after_s = str(error), error.retry_after_s
             except WireError as error:
-                alarm = str(error)
-        if stored is not None and stored != known:
+                alert = str(error)
+        if stored is not None and stored != previous:
             await self._put(stored)
-        if endpoint is not None and alarm:
-            reason = alarm if endpoint.url in alarm else f"{endpoint.url}: {alarm}"
+        if endpoint is not None and alert:
+            reason = alert if endpoint.url in alert else f"{endpoint.url}: {alert}"
             raise FetchFailed(reason, retry_after_s=retry_after_s)
 
-    def _proof(self, endpoint: BundleEndpointConfig, stored: StoredBundle | None) -> Bundle | None:
+    def _verifying_bundle(self, endpoint: BundleEndpointConfig, stored: StoredBundle | None) -> Bundle | None:
         """Return the bundle that verifies the endpoint: that of its SPIFFE ID's trust domain."""
         if endpoint.spiffe_id is None:
             return None
         domain = endpoint.spiffe_id.trust_domain
         if domain == endpoint.trust_domain:
             return stored.bundle if stored else None
-        other = self._stored(domain)
-        return other.bundle if other else self.served().get(domain)
+        federated = self._stored_bundle(domain)
+        return federated.bundle if federated else self.served().get(domain)
 
-    def _stored(self, domain: str) -> StoredBundle | None:
+    def _stored_bundle(self, domain: str) -> StoredBundle | None:
         text = self._follower.world.trust.get(domain)
         with suppress(WireError):
             return parse_stored_bundle(text, domain) if text is not None else None
@@ -225,19 +239,19 @@ class BundleRefresh:
         key = keys.trust(stored.bundle.trust_domain)
         with suppress(StaleWrite):  # another manager stored an equally good bundle first
             revision = self._follower.world.revisions.get(key, 0)
-            done = await self._store.commit(
+            commit = await self._store.commit(
                 [Compare(key, revision)], [Put(key, render_stored_bundle(stored).encode())]
             )
-            for _ in range(_MOST_LOOKS):
-                if self._follower.world.position.revision >= done.revision:
+            for _ in range(_MAX_WATCH_CHECKS):
+                if self._follower.world.position.revision >= commit.revision:
                     break
-                await asyncio.sleep(_LOOK_S)
+                await asyncio.sleep(_WATCH_CHECK_INTERVAL_S)
 
-    def _orphans(self) -> list[str]:
+    def _orphaned_domains(self) -> list[str]:
         """Return the federated trust domains whose Federation was deleted."""
-        wanted = {document.spec.trust_domain for document in self._follower.world.federations()}
-        left = (domain for domain in self._follower.world.trust if domain not in wanted)
-        return [domain for domain in left if self._stored(domain) is not None]
+        declared = {document.spec.trust_domain for document in self._follower.world.federations()}
+        undeclared = (domain for domain in self._follower.world.trust if domain not in declared)
+        return [domain for domain in undeclared if self._stored_bundle(domain) is not None]
 
     async def _remove(self, domain: str) -> None:
         key = keys.trust(domain)
@@ -246,9 +260,11 @@ class BundleRefresh:
             await self._store.commit([Compare(key, revision)], [Delete(key)])
             _log.info("bundle_removed", trust_domain=domain)
 
-    def _own_faults(self) -> list[str]:
+    def _own_alerts(self) -> list[str]:
         return [
-            f"Federation {name}: {each.fault}" for name, each in sorted(self._watches.items()) if each.fault
+            f"Federation {name}: {poll_state.error}"
+            for name, poll_state in sorted(self._poll_states.items())
+            if poll_state.error
         ]
 
 
@@ -256,23 +272,25 @@ def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _endpoint(document: Federation) -> BundleEndpointConfig | None:
-    part = document.spec.bundle_endpoint
-    if part is None:
+def _endpoint(federation: Federation) -> BundleEndpointConfig | None:
+    endpoint = federation.spec.bundle_endpoint
+    if endpoint is None:
         return None
     return BundleEndpointConfig(
-        trust_domain=document.spec.trust_domain,
-        url=part.url,
-        spiffe_id=SpiffeId.parse(part.spiffe_id) if part.spiffe_id else None,
-        follow_redirects=part.follow_redirects,
+        trust_domain=federation.spec.trust_domain,
+        url=endpoint.url,
+        spiffe_id=SpiffeId.parse(endpoint.spiffe_id) if endpoint.spiffe_id else None,
+        follow_redirects=endpoint.follow_redirects,
     )
 
 
 class _Metrics:
     """Collects bundle ages and expiry times at scrape time, on every manager."""
 
-    def __init__(self, registry: CollectorRegistry, read: Callable[[], list[TrustBundleStatus]]) -> None:
-        self._read = read
+    def __init__(
+        self, registry: CollectorRegistry, read_statuses: Callable[[], list[TrustBundleStatus]]
+    ) -> None:
+        self._read_statuses = read_statuses
         self.failures = Counter(
             "gtm_federation_fetch_failures",
             "Fetches of a federated bundle that failed or returned an unacceptable bundle",
@@ -287,22 +305,22 @@ class _Metrics:
             "Plan time since a federated bundle was last confirmed",
             labels=["trust_domain"],
         )
-        ends = GaugeMetricFamily(
+        expiry = GaugeMetricFamily(
             "gtm_bundle_expires_seconds",
             "Unix time at which the first and the last CA of a trust domain expire",
             labels=["trust_domain", "authority"],
         )
-        alarm = GaugeMetricFamily(
+        alert = GaugeMetricFamily(
             "gtm_bundle_alarm",
             "1 while a trust domain's bundle has an alert; `state` is as in `gtm federation show`",
             labels=["trust_domain", "state"],
         )
-        for each in self._read():
-            if each.alarm:
-                alarm.add_metric([each.trust_domain, each.state.value], 1)
-            if each.age_s is not None:
-                age.add_metric([each.trust_domain], each.age_s)
-            for name, end in (("first", each.first_end), ("last", each.last_end)):
-                if end is not None:
-                    ends.add_metric([each.trust_domain, name], end.timestamp())
-        yield from (age, ends, alarm)
+        for bundle_status in self._read_statuses():
+            if bundle_status.alarm:
+                alert.add_metric([bundle_status.trust_domain, bundle_status.state.value], 1)
+            if bundle_status.age_s is not None:
+                age.add_metric([bundle_status.trust_domain], bundle_status.age_s)
+            for name, expires_at in (("first", bundle_status.first_end), ("last", bundle_status.last_end)):
+                if expires_at is not None:
+                    expiry.add_metric([bundle_status.trust_domain, name], expires_at.timestamp())
+        yield from (age, expiry, alert)

@@ -37,11 +37,11 @@ DUE_EVERY_S = 10.0
 
 async def clean_up_drills(manager: Manager) -> None:
     """Clean up abandoned and stopped drills about once a second, until cancelled."""
-    book = DrillRepository(manager)
+    repository = DrillRepository(manager)
     while True:
         if manager.connected and manager.ready:
             try:
-                removed = await book.tidy()
+                removed = await repository.tidy()
             except (StoreUnavailable, StaleWrite):
                 removed = ()  # the next pass retries, here or on another manager
             if removed:
@@ -56,28 +56,32 @@ class DrillSchedule:
         self._manager, self._election = manager, election
 
     async def run(self) -> None:
-        elected: asyncio.Task[None] | None = None
+        campaign: asyncio.Task[None] | None = None
         try:
             while True:
-                if elected is not None and elected.done():
-                    elected.result()  # a campaign ends only with an error
-                plans = self._scheduled()
-                if plans and elected is None:
-                    elected = asyncio.create_task(self._election.run())
-                elif not plans and elected is not None:
-                    elected.cancel()
-                    elected = None
+                if campaign is not None and campaign.done():
+                    campaign.result()  # a campaign ends only with an error
+                plans = self._scheduled_plans()
+                if plans and campaign is None:
+                    campaign = asyncio.create_task(self._election.run())
+                elif not plans and campaign is not None:
+                    campaign.cancel()
+                    campaign = None
                 if plans and self._election.leading:
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
                 await asyncio.sleep(DUE_EVERY_S)
         finally:
-            if elected is not None:
-                await cancel_and_wait(elected)
+            if campaign is not None:
+                await cancel_and_wait(campaign)
 
-    def _scheduled(self) -> list[DrillPlan]:
+    def _scheduled_plans(self) -> list[DrillPlan]:
         documents = self._manager.world.documents.values()
-        return [doc for doc in documents if isinstance(doc, DrillPlan) and doc.spec.schedule is not None]
+        return [
+            document
+            for document in documents
+            if isinstance(document, DrillPlan) and document.spec.schedule is not None
+        ]
 
     async def run_due(self, plans: Sequence[DrillPlan], now: dt.datetime) -> None:
         """Run each plan that is due at `now`.
@@ -88,8 +92,8 @@ class DrillSchedule:
             name, schedule = plan.metadata.name, plan.spec.schedule
             if schedule is None or not is_due(schedule, now, None):
                 continue
-            today = await self._attempts(name, now.date())
-            if any(state.phase for state in today):
+            attempts_today = await self._attempts(name, now.date())
+            if any(state.phase for state in attempts_today):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
             control = LocalControl(self._manager, plan.spec, actor, name)
@@ -101,7 +105,7 @@ class DrillSchedule:
                 raise
             except GtmError as error:
                 _log.warning("drill_refused", plan=name, reason=str(error))
-                if not today:
+                if not attempts_today:
                     await DrillRepository(self._manager).note_refusal(plan.spec, name, actor, str(error))
 
     async def _attempts(self, name: str, day: dt.date) -> list[State]:

@@ -41,52 +41,57 @@ class DrillRetention:
     ) -> None:
         self._store, self._retention, self._clock = store, retention, clock
         self._index = DrillIndex(store)
-        self._newest = ""
+        self._newest_key = ""
         """The last drill key when the limits were last met; empty while there is a backlog."""
 
     async def prune(self) -> bool:
         """Delete one batch of drills beyond the limits. Return False if the next call has more to do."""
         store = self._store
-        if self._newest:
+        if self._newest_key:
             later = await store.list(
-                keys.drill(DRILL_PREFIX), start=key_after(self._newest), limit=1, keys_only=True
+                keys.drill(DRILL_PREFIX), start=key_after(self._newest_key), limit=1, keys_only=True
             )
             if not later.entries:
                 return True
-        self._newest = ""
-        stored = await entry_at(store, keys.DRILLS_CHECKPOINT)
+        self._newest_key = ""
+        stored_checkpoint = await entry_at(store, keys.DRILLS_CHECKPOINT)
         if not await self._index.refresh(_DRILL_BYTES_PER_CHECK):
             return False
-        summaries, lock = self._index.summaries, read(await entry_at(store, LOCK), DrillLock)
+        summaries = self._index.summaries
+        lock = read(await entry_at(store, LOCK), DrillLock)
         drills = self._prunable(summaries, lock.drill if lock else "")[: DELETES_PER_TRANSACTION // 2]
         if not drills:
-            self._newest = max(summaries, default=keys.drill(DRILL_PREFIX))
+            self._newest_key = max(summaries, default=keys.drill(DRILL_PREFIX))
             return True
-        deleted = [
+        deleted_keys = [
             key for drill in drills for key in (state_key(drill), report_key(drill)) if key in summaries
         ]
-        operations: list[Put | Delete] = [*map(Delete, deleted)]
+        operations: list[Put | Delete] = [*map(Delete, deleted_keys)]
         if reports := [(link, drill) for drill in drills if (link := _link(summaries, drill))]:
             link, drill = reports[-1]
             checkpoint = ReportChainHead(link.sequence, drill, link.digest)
             operations.append(Put(keys.DRILLS_CHECKPOINT, msgspec.json.encode(checkpoint)))
-        compares = [Compare(key, summaries[key].mod_revision) for key in deleted]
-        compares.append(Compare(keys.DRILLS_CHECKPOINT, stored.mod_revision if stored else 0))
+        compares = [Compare(key, summaries[key].mod_revision) for key in deleted_keys]
+        compares.append(
+            Compare(keys.DRILLS_CHECKPOINT, stored_checkpoint.mod_revision if stored_checkpoint else 0)
+        )
         await store.commit(compares, operations)
         _log.info("drills_pruned", count=len(drills))
         return False
 
-    def _prunable(self, summaries: Mapping[str, Summary], locked: str) -> list[str]:
+    def _prunable(self, summaries: Mapping[str, Summary], locked_drill: str) -> list[str]:
         """The drills beyond the limits, in the order of their reports."""
         sizes: dict[str, int] = {}
         for key in sorted(summaries, reverse=True):
             drill = key.removeprefix(keys.drill("")).rpartition("/")[0]
             sizes[drill] = sizes.get(drill, 0) + summaries[key].size
-        kept = count_kept(list(sizes.values()), self._retention.drill_records, self._retention.drill_bytes)
+        keep_count = count_kept(
+            list(sizes.values()), self._retention.drill_records, self._retention.drill_bytes
+        )
         old = {
             drill
-            for drill in list(sizes)[kept:]
-            if drill != locked and not self._marks_schedule(summaries.get(state_key(drill)))
+            for drill in list(sizes)[keep_count:]
+            if drill != locked_drill and not self._marks_schedule(summaries.get(state_key(drill)))
         }
         # Reports leave only from the start of their chain, and a drill can end after one that began later.
         order = {drill: link.sequence for drill in sizes if (link := _link(summaries, drill))}

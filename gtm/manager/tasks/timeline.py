@@ -14,7 +14,8 @@ _MAX_DEFERRALS = 10
 
 async def record_timeline(manager: Manager) -> None:
     """Record changes until cancelled. While the manager is moving traffic, wait for up to five seconds."""
-    recorder, deferrals = TimelineRecorder(manager.store), 0
+    recorder = TimelineRecorder(manager.store)
+    deferrals = 0
     while True:
         await asyncio.sleep(POLL_INTERVAL_S)
         if not (manager.connected and manager.ready):

@@ -22,7 +22,7 @@ from gtm.waiting import wait_for_event
 ACKNOWLEDGED_WITHIN_S = 15.0
 """How long a trace waits for gateways. Gateways that a change does not affect never acknowledge it."""
 MAX_OPEN_TRACES = 50
-_LOOK_EVERY_S = 0.02
+_POLL_INTERVAL_S = 0.02
 
 
 _Gateways = Mapping[str, tuple[str, str]]
@@ -39,7 +39,7 @@ class Planning(Protocol):
 
 @dataclass(slots=True, kw_only=True)
 class TracedChange:
-    """One plan change. Times are Unix ns, or 0 if pending. `before` has the gateways' earlier digests."""
+    """One plan change. Times are Unix ns, or 0 if pending. The mappings are keyed by gateway."""
 
     position: str
     digest: str
@@ -57,62 +57,63 @@ class TracedChange:
 
     def is_over(self, gateways: _Gateways, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
-        late = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
-        return late or (self.published_ns > 0 and gateways.keys() <= self.acknowledged.keys())
+        has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
+        return has_timed_out or (self.published_ns > 0 and gateways.keys() <= self.acknowledged.keys())
 
 
 class ChangeTraces:
-    """Traces a planner's changes. `served` returns whether all local consumers have the latest plan."""
+    """Traces a planner's changes. `is_served` returns whether all local consumers have the latest plan."""
 
     def __init__(self, planner: Planning, served: Callable[[], bool], exporter: Exporter) -> None:
-        self._planner, self._served, self._exporter = planner, served, exporter
+        self._planner, self._is_served, self._exporter = planner, served, exporter
         self._gateways: _Gateways = {}
-        self._noted: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
-        self._open: list[TracedChange] = []
-        self._before = Cycle()
+        self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
+        self._open_changes: list[TracedChange] = []
+        self._previous_cycle = Cycle()
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
-        unsubscribe = self._planner.subscribe(self._note)
+        unsubscribe = self._planner.subscribe(self._queue_cycle)
         try:
             while True:
-                await wait_for_event(self._wake, _LOOK_EVERY_S if self._open else None)
+                await wait_for_event(self._wake, _POLL_INTERVAL_S if self._open_changes else None)
                 self._wake.clear()
-                if spans := [span for change in self._look() for span in spans_of(change)]:
+                if spans := [span for change in self._collect_finished() for span in spans_of(change)]:
                     await self._exporter.send(spans)
         finally:
             unsubscribe()
 
-    def _note(self, cycle: Cycle) -> None:
-        self._noted.append((time.time_ns(), self._planner.heard_ns, cycle))
+    def _queue_cycle(self, cycle: Cycle) -> None:
+        self._queued_cycles.append((time.time_ns(), self._planner.heard_ns, cycle))
         self._wake.set()
 
-    def _look(self) -> list[TracedChange]:
+    def _collect_finished(self) -> list[TracedChange]:
         """Process the queued cycles and return the changes that have finished."""
-        while self._noted:
-            planned_ns, heard_ns, cycle = self._noted.popleft()
+        while self._queued_cycles:
+            planned_ns, received_ns, cycle = self._queued_cycles.popleft()
             self._gateways = _gateways(cycle.world)
-            if cycle.digest != self._before.digest and self._before.digest:
-                self._open.append(
+            if cycle.digest != self._previous_cycle.digest and self._previous_cycle.digest:
+                self._open_changes.append(
                     TracedChange(
                         position=str(cycle.world.position),
                         digest=cycle.digest,
-                        heard_ns=min(heard_ns or planned_ns, planned_ns),
+                        heard_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
                         before={name: applied for name, (applied, _) in self._gateways.items()},
                     )
                 )
-            for change in self._open:
+            for change in self._open_changes:
                 change.look(self._gateways, planned_ns)
-            self._before = cycle
-        now_ns, served = time.time_ns(), self._served()
-        for change in self._open:
-            change.published_ns = change.published_ns or (now_ns if served else 0)
-        over = [change for change in self._open if change.is_over(self._gateways, now_ns)] or self._open[
-            :-MAX_OPEN_TRACES
-        ]
-        self._open = [change for change in self._open if change not in over]
-        return over
+            self._previous_cycle = cycle
+        now_ns, is_served = time.time_ns(), self._is_served()
+        for change in self._open_changes:
+            if is_served and not change.published_ns:
+                change.published_ns = now_ns
+        finished = [change for change in self._open_changes if change.is_over(self._gateways, now_ns)]
+        if not finished:
+            finished = self._open_changes[:-MAX_OPEN_TRACES]
+        self._open_changes = [change for change in self._open_changes if change not in finished]
+        return finished
 
 
 def spans_of(change: TracedChange) -> list[TraceSpan]:
@@ -124,27 +125,27 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
         ("acknowledge", change.planned_ns, at_ns, gateway)
         for gateway, at_ns in sorted(change.acknowledged.items())
     ]
-    about = {"gtm.position": change.position, "gtm.plan": change.digest}
+    attributes = {"gtm.position": change.position, "gtm.plan": change.digest}
     trace_id = hashlib.blake2b(change.position.encode(), digest_size=16).hexdigest()
-    whole = TraceSpan(
+    root_span = TraceSpan(
         trace_id=trace_id,
         span_id=secrets.token_hex(8),
         name="change",
         start_ns=change.heard_ns,
         end_ns=max(until_ns for _, _, until_ns, _ in steps),
-        attributes=about,
+        attributes=attributes,
     )
     return [
-        whole,
+        root_span,
         *(
             TraceSpan(
                 trace_id=trace_id,
                 span_id=secrets.token_hex(8),
-                parent_id=whole.span_id,
+                parent_id=root_span.span_id,
                 name=name,
                 start_ns=since_ns,
                 end_ns=until_ns,
-                attributes={**about, "gtm.gateway": gateway} if gateway else about,
+                attributes={**attributes, "gtm.gateway": gateway} if gateway else attributes,
             )
             for name, since_ns, until_ns, gateway in steps
         ),
@@ -160,7 +161,7 @@ def make_traces(name: str, planner: Planning, served: Callable[[], bool]) -> Cha
 def _gateways(world: World) -> _Gateways:
     return {
         f"{cluster}/{name}": (status.applied_digest, status.wanted_digest)
-        for cluster, found in world.gateways.items()
-        for name, status in found.items()
+        for cluster, statuses in world.gateways.items()
+        for name, status in statuses.items()
         if status.connected
     }

@@ -34,9 +34,9 @@ class TraceSpan:
 
 def endpoint(environment: Mapping[str, str] = os.environ) -> str:
     """Return the traces URL from the standard OTEL_* variables, or an empty string."""
-    own = environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "")
-    base = environment.get("OTEL_EXPORTER_OTLP_ENDPOINT", "")
-    return own or (f"{base.rstrip('/')}/v1/traces" if base else "")
+    traces_url = environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "")
+    base_url = environment.get("OTEL_EXPORTER_OTLP_ENDPOINT", "")
+    return traces_url or (f"{base_url.rstrip('/')}/v1/traces" if base_url else "")
 
 
 def headers(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
@@ -74,7 +74,7 @@ class Exporter:
 
     def __init__(self, url: str, instance: str) -> None:
         self._url, self._instance = url, instance
-        self._taken = True
+        self._last_send_succeeded = True
 
     async def send(self, spans: Sequence[TraceSpan]) -> None:
         """Send spans immediately. Receiver errors are logged, not raised."""
@@ -82,11 +82,11 @@ class Exporter:
         try:
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session,
-                session.post(self._url, json=render(self._instance, spans), headers=headers()) as answer,
+                session.post(self._url, json=render(self._instance, spans), headers=headers()) as response,
             ):
-                reason = "" if answer.ok else f"HTTP {answer.status}"
+                reason = "" if response.ok else f"HTTP {response.status}"
         except (TimeoutError, aiohttp.ClientError, ValueError) as error:
             reason = str(error) or type(error).__name__
-        if reason and self._taken:
+        if reason and self._last_send_succeeded:
             _log.warning("traces_not_taken", url=self._url, reason=reason)
-        self._taken = not reason
+        self._last_send_succeeded = not reason

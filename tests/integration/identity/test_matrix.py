@@ -263,5 +263,5 @@ async def test_no_private_key_is_in_etcd_or_with_a_manager(world: World) -> None
     saved = world.state / "world"
     await eventually(saved.exists, "the manager has saved what it knows")
     own = [path.read_bytes() for path in world.state.rglob("*") if path.is_file()]
-    assignments = [str(world.app._board.get(f"assignment/{name}")).encode() for name in ("eu", "us")]
+    assignments = [str(world.app._snapshots.get(f"assignment/{name}")).encode() for name in ("eu", "us")]
     assert not [text for text in (*own, *assignments, *(e.value for e in stored)) if b"PRIVATE KEY" in text]

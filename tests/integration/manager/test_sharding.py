@@ -68,7 +68,7 @@ async def test_an_agent_finds_its_manager_behind_a_load_balancer(stage):
     ):
         await line.first()
         async with running(owner) as own:
-            await until(lambda: own._board.is_watched(view) and not other._board.is_watched(view))
+            await until(lambda: own._snapshots.is_watched(view) and not other._snapshots.is_watched(view))
             await follows_a_change(stage, line, 0)
 
 
@@ -95,7 +95,7 @@ async def test_an_agent_does_not_move_to_a_manager_that_cannot_build_for_it(stag
     owner, second = manager(stage, OWNER, witness={"heartbeat": "1s"}), manager(stage, SECOND)
     async with running(second) as other, running(owner) as own, TcpProxy(owner.xds) as door:
         door.refuse = True
-        own._assignments._build_one = lambda *_: (None, ("a bug",))
+        own._assignments._build_assignment = lambda *_: (None, ("a bug",))
         async with agent(stage, "us", [replace(owner, xds=door.endpoint), second], rebalance_s=0.05) as line:
             await line.first()
             await follows_a_change(stage, line, 0)

@@ -304,7 +304,7 @@ async def dns_publication(outage):
 @scenario(cap_s=30)
 async def dns_answer_table(outage):
     output = AnswerOutput(None, CollectorRegistry(), state_age_s=float)
-    output._bring_up = outage.raising(OSError)
+    output._compile_and_publish = outage.raising(OSError)
     output.publish(Cycle())
     await output.run()
 

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Describes the state of a DnsPublication for the API. Pure."""
+
+from gtm.api.handlers.publications import PublicationView
+from gtm.dns.publish.report import Proposal
+from gtm.model.document import DnsPublication, DnsPublicationSpec
+from gtm.model.document.dns.publication import CLOUDFLARE_MIN_TTL_S
+
+
+def publication_view(
+    publication: DnsPublication,
+    leader: str,
+    *,
+    state: str,
+    error: str,
+    age_s: float | None = None,
+    proposal: Proposal | None = None,
+) -> PublicationView:
+    spec = publication.spec
+    return PublicationView(
+        name=publication.metadata.name,
+        zone=spec.zone,
+        target=_describe_target(spec),
+        owner=spec.owner,
+        leader=leader,
+        state=state,
+        fault=error,
+        age_s=age_s,
+        proposal=proposal or Proposal(),
+        min_ttl_s=int(spec.ttl or (CLOUDFLARE_MIN_TTL_S if spec.cloudflare else 0)),
+    )
+
+
+def _describe_target(spec: DnsPublicationSpec) -> str:
+    if spec.hosted is not None:
+        return "Route 53" if spec.route53 else "Cloudflare"
+    endpoint = spec.dns_endpoint
+    if endpoint is None:
+        return f"server {spec.rfc2136.server}" if spec.rfc2136 else ""
+    return (
+        f"folder {endpoint.folder}"
+        if endpoint.kubernetes is None
+        else f"Kubernetes namespace {endpoint.namespace}"
+    )
