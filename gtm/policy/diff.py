@@ -12,9 +12,9 @@ from gtm.model.ids import DocumentKey
 from gtm.settings.validation_errors import render_path
 from gtm.settings.yaml_parser import Path, Raw
 
-_LONGEST = 120
+_MAX_VALUE_CHARS = 120
 """The most characters of a value that are shown."""
-_CONTEXT = 30
+_CONTEXT_CHARS = 30
 """The number of characters shown before the first difference."""
 _MAX_FIELDS = 1000
 """The most changed fields that are listed for one resource."""
@@ -37,7 +37,9 @@ class FieldChange:
     def __str__(self) -> str:
         old, new = _text(self.old), _text(self.new)
         start = (
-            max(0, _common_prefix_length(old, new) - _CONTEXT) if max(len(old), len(new)) > _LONGEST else 0
+            max(0, _common_prefix_length(old, new) - _CONTEXT_CHARS)
+            if max(len(old), len(new)) > _MAX_VALUE_CHARS
+            else 0
         )
         return f"{self.path}: {_truncate(old, start)} -> {_truncate(new, start)}"
 
@@ -77,10 +79,13 @@ def diff(old: Sequence[Document], new: Sequence[Document]) -> list[DocumentChang
         elif key not in after:
             changes.append(DocumentChange(verb=ChangeType.REMOVED, document=key))
         elif before[key] is not after[key] and before[key] != after[key]:
-            found = _diff_fields((), _to_json(before[key]), _to_json(after[key]))
-            fields, more = tuple(islice(found, _MAX_FIELDS)), next(found, None) is not None
+            field_changes = _diff_fields((), _to_json(before[key]), _to_json(after[key]))
+            fields, has_more = (
+                tuple(islice(field_changes, _MAX_FIELDS)),
+                next(field_changes, None) is not None,
+            )
             changes.append(
-                DocumentChange(verb=ChangeType.CHANGED, document=key, fields=fields, truncated=more)
+                DocumentChange(verb=ChangeType.CHANGED, document=key, fields=fields, truncated=has_more)
             )
     return changes
 
@@ -105,23 +110,29 @@ def _diff_fields(path: Path, old: Raw, new: Raw) -> Iterator[FieldChange]:
 
 def _is_brief(items: list[Raw]) -> bool:
     """Return whether a list is a few scalars, which are easier to read as one value."""
-    return not any(isinstance(item, dict | list) for item in items) and len(_text(items)) <= _LONGEST
+    return not any(isinstance(item, dict | list) for item in items) and len(_text(items)) <= _MAX_VALUE_CHARS
 
 
 def _diff_by_index(path: Path, old: list[Raw], new: list[Raw]) -> Iterator[FieldChange]:
     """Compare lists by index. Skip their common suffix so that an insertion is only one change."""
-    shared = _common_prefix_length(old[::-1], new[::-1])
-    for index, (before, after) in enumerate(zip_longest(old[: len(old) - shared], new[: len(new) - shared])):
+    suffix_length = _common_prefix_length(old[::-1], new[::-1])
+    for index, (before, after) in enumerate(
+        zip_longest(old[: len(old) - suffix_length], new[: len(new) - suffix_length])
+    ):
         yield from _diff_fields((*path, index), before, after)
 
 
 def _common_prefix_length(old: Sequence[object], new: Sequence[object]) -> int:
-    differing = (index for index, (one, other) in enumerate(zip(old, new, strict=False)) if one != other)
+    differing = (
+        index
+        for index, (old_item, new_item) in enumerate(zip(old, new, strict=False))
+        if old_item != new_item
+    )
     return next(differing, min(len(old), len(new)))
 
 
 def _truncate(text: str, start: int) -> str:
-    end = start + _LONGEST
+    end = start + _MAX_VALUE_CHARS
     return ("..." if start else "") + text[start:end] + ("..." if len(text) > end else "")
 
 
@@ -151,8 +162,8 @@ def _text(value: Raw) -> str:
     if value is None:
         return "absent"
     if isinstance(value, dict):
-        told = [f"{key}: {_text(item)}" for key, item in value.items() if item not in (None, "", [])]
-        return "{" + ", ".join(told) + "}"
+        entries = [f"{key}: {_text(item)}" for key, item in value.items() if item not in (None, "", [])]
+        return "{" + ", ".join(entries) + "}"
     if isinstance(value, list):
         return "[" + ", ".join(_text(item) for item in value) + "]"
     return str(value).lower() if isinstance(value, bool) else str(value).replace("\n", "\\n")

@@ -38,10 +38,10 @@ class Finding:
 
     def __str__(self) -> str:
         """`error: GlobalService/shop/web: spec.ports[0].port: 70000 is above 65535 (…) [line 9]`."""
-        where = "".join(f"{part}: " for part in (self.document, self.path) if part)
+        location = "".join(f"{name}: " for name in (self.document, self.path) if name)
         hint = f" ({self.hint})" if self.hint else ""
         line = f" [line {self.line}]" if self.line is not None else ""
-        return f"{self.severity}: {where}{self.message}{hint}{line}"
+        return f"{self.severity}: {location}{self.message}{hint}{line}"
 
 
 def finding_on(
@@ -90,5 +90,5 @@ def with_dead_ends_as_errors(findings: Iterable[Finding]) -> list[Finding]:
     A broken mirror fails no request, so it stays a warning. The result has errors first.
     """
     return sort_by_severity(
-        replace(each, severity=Severity.ERROR) if each.dead_end else each for each in findings
+        replace(finding, severity=Severity.ERROR) if finding.dead_end else finding for finding in findings
     )

@@ -38,7 +38,7 @@ SKIPPED_KINDS: Mapping[tuple[str, str], str] = {
     ("networking.istio.io", "WorkloadGroup"): "list the endpoints in an agent's services.yaml",
 }
 """Kinds that gateways don't need. They are skipped with a warning."""
-_KUBERNETES = frozenset(
+_KUBERNETES_GROUPS = frozenset(
     {
         *("v1", "apps", "batch", "autoscaling", "policy", "rbac.authorization.k8s.io", "networking.k8s.io"),
         *("apiextensions.k8s.io", "storage.k8s.io", "discovery.k8s.io", "multicluster.x-k8s.io"),
@@ -99,99 +99,100 @@ class LoadedManifest:
 
     def locate(self, finding: Finding) -> Finding:
         """Return the finding with the line number of its field, or of the nearest parent that is present."""
-        part = self.places.get(finding.document)
-        if finding.line is not None or part is None:
+        source = self.places.get(finding.document)
+        if finding.line is not None or source is None:
             return finding
         if finding.document not in self._lines:
-            self._lines[finding.document] = {render_path(path): line for path, line in part.lines.items()}
+            self._lines[finding.document] = {render_path(path): line for path, line in source.lines.items()}
         lines, path = self._lines[finding.document], finding.path
         while path and path not in lines:
             path = path[: max(path.rfind("."), path.rfind("["), 0)]
-        return replace(finding, line=lines[path] if path else part.line)
+        return replace(finding, line=lines[path] if path else source.line)
 
 
 def load_text(text: str) -> LoadedManifest:
     """Like `load_documents`, but keep the positions so that later findings can get line numbers."""
-    read, faults = read_text(text)
-    findings = [_error("", fault.reason, fault.remedy, fault.line) for fault in faults]
+    text_documents, errors = read_text(text)
+    findings = [_error("", error.reason, error.remedy, error.line) for error in errors]
     documents: list[Document] = []
-    places: dict[str, TextDocument] = {}
+    sources: dict[str, TextDocument] = {}
     count = 0
-    for count, part in enumerate(_items(read), start=1):
+    for count, source in enumerate(_items(text_documents), start=1):
         if count > MAX_DOCUMENTS:
             findings.append(_error("", f"the manifest has more than {MAX_DOCUMENTS} resources", "split it"))
             break
-        document, told = _load_document(part, count)
-        findings += told
+        document, document_findings = _load_document(source, count)
+        findings += document_findings
         if document is None:
             continue
         key = str(document.key)
-        if key in places:
-            message = f"is defined twice in this manifest, first on line {places[key].line}"
-            findings.append(_error(key, message, "keep one", part.line))
+        if key in sources:
+            message = f"is defined twice in this manifest, first on line {sources[key].line}"
+            findings.append(_error(key, message, "keep one", source.line))
             continue
-        places[key] = part
+        sources[key] = source
         documents.append(document)
     if not count and not findings:
         findings.append(_error("", "the manifest has no resources", "add at least one"))
-    return LoadedManifest(documents, findings, places)
+    return LoadedManifest(documents, findings, sources)
 
 
 def _error(document: str, message: str, hint: str, line: int | None = None) -> Finding:
     return Finding(severity=Severity.ERROR, document=document, path="", message=message, hint=hint, line=line)
 
 
-def _items(read: Iterable[TextDocument]) -> Iterator[TextDocument]:
+def _items(text_documents: Iterable[TextDocument]) -> Iterator[TextDocument]:
     """Yield each YAML document, expanding a `kind: List` (or GlobalServiceList, …) into its items."""
-    for part in read:
-        value = part.value
+    for source in text_documents:
+        value = source.value
         if value == {}:
             continue  # Helm and Kustomize write this for a disabled resource.
         items = value.get("items") if isinstance(value, dict) else None
         if not (
             isinstance(value, dict) and str(value.get("kind")).endswith("List") and isinstance(items, list)
         ):
-            yield part
+            yield source
             continue
-        below: dict[int, dict[Path, int]] = {}
-        for path, line in part.lines.items():
+        lines_by_item: dict[int, dict[Path, int]] = {}
+        for path, line in source.lines.items():
             if len(path) > 1 and path[0] == "items" and isinstance(path[1], int):
-                below.setdefault(path[1], {})[path[2:]] = line
+                lines_by_item.setdefault(path[1], {})[path[2:]] = line
         for index, item in enumerate(items):
-            lines = below.get(index, {})
-            yield TextDocument(value=item, line=lines.get((), part.line), lines=lines)
+            lines = lines_by_item.get(index, {})
+            yield TextDocument(value=item, line=lines.get((), source.line), lines=lines)
 
 
-def _load_document(part: TextDocument, number: int) -> tuple[Document | None, list[Finding]]:
-    value = part.value
+def _load_document(source: TextDocument, number: int) -> tuple[Document | None, list[Finding]]:
+    value = source.value
     if not isinstance(value, dict):
         message = f"is {'a list' if isinstance(value, list) else 'a plain value'}, not a mapping"
         hint = "a resource needs apiVersion, kind, metadata and spec"
-        return None, [_error(f"document {number}", message, hint, part.line)]
+        return None, [_error(f"document {number}", message, hint, source.line)]
     value = _with_default_namespace(with_current_spelling(value))
     name = _name(value, number)
-    needless = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
-    if needless is not None:
-        return None, [_to_finding(needless, name, part, Severity.WARNING)]
-    refused = _kind_fault(value)
-    if refused is not None:
-        return None, [_to_finding(refused, name, part)]
+    skip_warning = _skip_warning(str(value.get("apiVersion")).partition("/")[0], str(value.get("kind")))
+    if skip_warning is not None:
+        return None, [_to_finding(skip_warning, name, source, Severity.WARNING)]
+    kind_error = _kind_error(value)
+    if kind_error is not None:
+        return None, [_to_finding(kind_error, name, source)]
     model = KINDS[str(value["kind"])]
-    value, told = without_server_fields(value), []
+    value = without_server_fields(value)
+    warnings: list[Finding] = []
     if model is DestinationRule:
-        value, left_out = strip_unsupported_rule_fields(value)
-        told = [_to_finding(fault, name, part, Severity.WARNING) for fault in left_out]
-    kept, left_out, refusals = strip_unsupported_fields(value, model.__name__)
-    told += [_to_finding(fault, name, part, Severity.WARNING) for fault in left_out]
-    faults = [_to_finding(fault, name, part) for fault in refusals]
-    document, invalid = _validate(model, kept)
-    faults += [_to_finding(fault, name, part) for fault in invalid]
+        value, ignored = strip_unsupported_rule_fields(value)
+        warnings = [_to_finding(error, name, source, Severity.WARNING) for error in ignored]
+    supported, ignored, rejections = strip_unsupported_fields(value, model.__name__)
+    warnings += [_to_finding(error, name, source, Severity.WARNING) for error in ignored]
+    errors = [_to_finding(error, name, source) for error in rejections]
+    document, invalid = _validate(model, supported)
+    errors += [_to_finding(error, name, source) for error in invalid]
     if isinstance(document, EnvoyFilter):
-        faults += [_to_finding(fault, name, part) for fault in validate_envoy_filter(document)]
-        told += [
-            _to_finding(fault, name, part, Severity.WARNING) for fault in find_ineffective_patches(document)
+        errors += [_to_finding(error, name, source) for error in validate_envoy_filter(document)]
+        warnings += [
+            _to_finding(error, name, source, Severity.WARNING) for error in find_ineffective_patches(document)
         ]
-    return (None if faults else document), [*told, *faults]
+    return (None if errors else document), [*warnings, *errors]
 
 
 def _validate(model: type[Document], value: Raw) -> tuple[Document | None, list[FieldError]]:
@@ -199,7 +200,7 @@ def _validate(model: type[Document], value: Raw) -> tuple[Document | None, list[
     try:
         return model.model_validate(value, context=APPLY_CONTEXT), []
     except ValidationError as error:
-        unknown = {each["loc"][-1] for each in error.errors() if each["type"] == "extra_forbidden"}
+        unknown = {detail["loc"][-1] for detail in error.errors() if detail["type"] == "extra_forbidden"}
         pruned = without_nulls(value, unknown)
         if pruned != value:
             return _validate(model, pruned)
@@ -208,14 +209,14 @@ def _validate(model: type[Document], value: Raw) -> tuple[Document | None, list[
 
 def _is_foreign(group: str, kind: str) -> bool:
     """Return whether a kind belongs to an unrelated controller, such as cert-manager's Certificate."""
-    meant = any(group == end or group.endswith(f".{end}") for end in _TRAFFIC_GROUPS)
-    namesake = kind in KINDS and (group, kind) != ("argoproj.io", "Rollout")
-    return "." in group and not meant and not namesake and kind not in _REPLACEMENTS
+    is_traffic_group = any(group == suffix or group.endswith(f".{suffix}") for suffix in _TRAFFIC_GROUPS)
+    has_known_name = kind in KINDS and (group, kind) != ("argoproj.io", "Rollout")
+    return "." in group and not is_traffic_group and not has_known_name and kind not in _REPLACEMENTS
 
 
 def _skip_warning(group: str, kind: str) -> FieldError | None:
     """Return the warning for a kind that gtm skips instead of rejecting, or None."""
-    if group in _KUBERNETES and kind not in KINDS:
+    if group in _KUBERNETES_GROUPS and kind not in KINDS:
         remedy = _REPLACEMENTS.get(kind, "apply it with kubectl")
         return FieldError(
             path=("kind",), reason=f"{kind} is a built-in Kubernetes kind, so it is skipped", remedy=remedy
@@ -224,9 +225,9 @@ def _skip_warning(group: str, kind: str) -> FieldError | None:
         reason = f"{kind} of {group} doesn't configure gateways, so it is skipped"
         unrelated = FieldError(path=("kind",), reason=reason, remedy="apply it with kubectl")
         return other_product_notice(group, kind) or unrelated
-    told = SKIPPED_KINDS.get((group, kind))
+    hint = SKIPPED_KINDS.get((group, kind))
     reason = "isn't needed by gtm, so it is skipped"
-    return FieldError(path=("kind",), reason=reason, remedy=told) if told is not None else None
+    return FieldError(path=("kind",), reason=reason, remedy=hint) if hint is not None else None
 
 
 def _with_default_namespace(value: dict[str, Raw]) -> dict[str, Raw]:
@@ -247,7 +248,7 @@ def _name(value: dict[str, Raw], number: int) -> str:
     )
 
 
-def _kind_fault(value: dict[str, Raw]) -> FieldError | None:
+def _kind_error(value: dict[str, Raw]) -> FieldError | None:
     """Return the error in a resource's kind or apiVersion, or None if both are supported."""
     kind, version = value.get("kind"), value.get("apiVersion")
     if kind is None:
@@ -260,42 +261,46 @@ def _kind_fault(value: dict[str, Raw]) -> FieldError | None:
     if str(kind) in UNSUPPORTED_KINDS.get(group, ()):
         return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported yet", remedy="remove it")
     versions = VERSIONS.get(str(kind), ())
-    if any(each.partition("/")[0] == group for each in versions):
-        known = suggest_name(str(version), list(versions))
-        fault = FieldError(path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=known)
-        return None if version in versions else fault
+    if any(accepted.partition("/")[0] == group for accepted in versions):
+        suggestion = suggest_name(str(version), list(versions))
+        error = FieldError(
+            path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=suggestion
+        )
+        return None if version in versions else error
     if version != API_VERSION:
         if group != "gtm.internal" and (group in UNSUPPORTED_KINDS or str(kind) not in KINDS):
             remedy = _REPLACEMENTS.get(str(kind)) or _suggest_kind(str(kind), group) or "remove it"
             return FieldError(path=("kind",), reason=f"{kind} of {group} isn't supported", remedy=remedy)
-        known = suggest_name(str(version), [API_VERSION])
-        return FieldError(path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=known)
+        suggestion = suggest_name(str(version), [API_VERSION])
+        return FieldError(
+            path=("apiVersion",), reason=f"{version!r} is not a known version", remedy=suggestion
+        )
     if str(kind) not in KINDS or str(kind) in VERSIONS:
-        known = suggest_name(str(kind), list(KINDS))
-        return FieldError(path=("kind",), reason=f"{kind!r} is not a known kind", remedy=known)
+        suggestion = suggest_name(str(kind), list(KINDS))
+        return FieldError(path=("kind",), reason=f"{kind!r} is not a known kind", remedy=suggestion)
     return None
 
 
 def _suggest_kind(kind: str, group: str) -> str:
     """Suggest the API group's kind that `kind` misspells, or return an empty string."""
-    known = {name.lower(): name for name, versions in VERSIONS.items() if versions[0].startswith(f"{group}/")}
-    close = get_close_matches(kind.lower(), known, n=1, cutoff=0.9)
-    return f"did you mean {known[close[0]]}?" if close else ""
+    kinds = {name.lower(): name for name, versions in VERSIONS.items() if versions[0].startswith(f"{group}/")}
+    close = get_close_matches(kind.lower(), kinds, n=1, cutoff=0.9)
+    return f"did you mean {kinds[close[0]]}?" if close else ""
 
 
 def _to_finding(
-    fault: FieldError, name: str, part: TextDocument, severity: Severity = Severity.ERROR
+    error: FieldError, name: str, source: TextDocument, severity: Severity = Severity.ERROR
 ) -> Finding:
-    known = (
-        part.lines[fault.path[:depth]]
-        for depth in range(len(fault.path), -1, -1)
-        if fault.path[:depth] in part.lines
+    lines = (
+        source.lines[error.path[:depth]]
+        for depth in range(len(error.path), -1, -1)
+        if error.path[:depth] in source.lines
     )
     return Finding(
         severity=severity,
         document=name,
-        path=render_path(fault.path),
-        message=fault.reason,
-        hint=fault.remedy,
-        line=next(known, part.line),
+        path=render_path(error.path),
+        message=error.reason,
+        hint=error.remedy,
+        line=next(lines, source.line),
     )

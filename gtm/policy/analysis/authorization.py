@@ -46,81 +46,115 @@ def check_policy_bypasses(
     """Report removed JWT headers, mirrors that policies suppress, and routes that bypass rate limits."""
     documents = tuple(documents)
     yield from _check_rate_limit_bypasses(documents, directory, services)
-    access, checks, near = by_target(policies), by_target(tokens), by_target(peers)
+    policy_index, jwt_index, peer_index = by_target(policies), by_target(tokens), by_target(peers)
     yield from _check_plugin_mirrors(documents, directory, services, plugins)
 
     @cache
-    def held(key: ServiceKey | None) -> ServiceSecurity:
+    def security_for(key: ServiceKey | None) -> ServiceSecurity:
         service = services.get(key) if key is not None else None
         if service is None:
             return ServiceSecurity()
-        strict = is_strict(service, service.spec.ports[0].port, near.of(service))
-        return replace(security_of(service, access.of(service), checks.of(service)), strict=strict)
+        strict = is_strict(service, service.spec.ports[0].port, peer_index.of(service))
+        return replace(security_of(service, policy_index.of(service), jwt_index.of(service)), strict=strict)
 
-    for document in documents if policies or tokens or peers else ():
-        for path, taken, key in _destinations(document, directory):
-            if taken and tokens and held(key).without_token_headers(taken) != held(key):
-                names = sorted(taken & {name for each in held(key).tokens for name in each.header_names})
+    if not (policies or tokens or peers):
+        return
+    for document in documents:
+        for path, replaced_headers, key in _destinations(document, directory):
+            if (
+                replaced_headers
+                and tokens
+                and security_for(key).without_token_headers(replaced_headers) != security_for(key)
+            ):
+                names = sorted(
+                    replaced_headers
+                    & {name for issuer in security_for(key).tokens for name in issuer.header_names}
+                )
                 message = f"removes {', '.join(names)}, which the policies of {key} need to identify callers"
                 hint = "all requests are denied; check JWTs in policies that select istio: ingressgateway"
                 yield Severity.WARNING, document, path, message, hint
-        for path, key, ways in _mirrors(document, directory):
-            public = any(each in services and services[each].spec.hosts for each in ways)
-            if whose := _unmirrored_requests(
-                document, held(key), [held(each) for each in ways], trust, public=public
+        for path, key, destinations in _mirrors(document, directory):
+            public = any(
+                destination in services and services[destination].spec.hosts for destination in destinations
+            )
+            if affected := _unmirrored_requests(
+                document,
+                security_for(key),
+                [security_for(destination) for destination in destinations],
+                trust,
+                public=public,
             ):
-                message = f"{whose} aren't mirrored to {key}, because it has different policies"
+                message = f"{affected} aren't mirrored to {key}, because it has different policies"
                 yield Severity.WARNING, document, path, message, "apply the same policies to both services"
 
 
 def _unmirrored_requests(
     document: VirtualService | RouteDocument,
-    there: ServiceSecurity,
-    ways: Sequence[ServiceSecurity],
+    mirror_security: ServiceSecurity,
+    destinations: Sequence[ServiceSecurity],
     trust: WorkloadTrust | None = None,
     *,
     public: bool,
 ) -> str:
-    """Describe the requests that aren't mirrored to a service with policies `there`, or return ''."""
-    if not all(for_egress(there, trust).admits_all_of(for_egress(each, trust)) for each in ways):
+    """Describe the requests that aren't mirrored to a service with `mirror_security`, or return ''."""
+    if not all(
+        for_egress(mirror_security, trust).admits_all_of(for_egress(destination, trust))
+        for destination in destinations
+    ):
         return "requests"
-    inside = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
-    return "clients' requests" if public and not inside and not all(map(there.admits_all_of, ways)) else ""
+    is_internal = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
+    return (
+        "clients' requests"
+        if public and not is_internal and not all(map(mirror_security.admits_all_of, destinations))
+        else ""
+    )
 
 
 def _check_plugin_mirrors(
     documents: Iterable[VirtualService | RouteDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     plugins: Sequence[WasmPlugin],
 ) -> Iterator[PolicyBypassFinding]:
     """Report the mirrors that gateways remove, because they would bypass a fail-closed WasmPlugin."""
-    index = by_target([each for each in plugins if each.spec.fail_strategy != "FAIL_OPEN"])
-    for document in documents if plugins else ():
-        for path, key, ways in _mirrors(document, directory):
-            for plugin in index.of(services[key]) if key is not None and key in services else ():
-                if any(plugin not in index.of(services[way]) for way in ways if way in services):
+    plugin_index = by_target([plugin for plugin in plugins if plugin.spec.fail_strategy != "FAIL_OPEN"])
+    if not plugins:
+        return
+    for document in documents:
+        for path, key, destinations in _mirrors(document, host_index):
+            if key is None or key not in services:
+                continue
+            for plugin in plugin_index.of(services[key]):
+                if any(
+                    plugin not in plugin_index.of(services[destination])
+                    for destination in destinations
+                    if destination in services
+                ):
                     message = f"requests aren't mirrored to {key}, because they would bypass {plugin.key}"
                     yield Severity.WARNING, document, path, message, "select both services in the plugin"
 
 
 def _check_rate_limit_bypasses(
     documents: Iterable[VirtualService | RouteDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
 ) -> Iterator[PolicyBypassFinding]:
     """Report routes from one service's hosts to another service, whose rate limits don't apply there."""
     limited = {key for key, service in services.items() if _counts_at_entry(service)}
-    for document in documents if limited else ():
+    if not limited:
+        return
+    for document in documents:
         if isinstance(document, VirtualService):
-            path, homes = "spec.http", set(matched_services(document, directory))
+            path, owners = "spec.http", set(matched_services(document, host_index))
         else:
-            path, homes = "spec.rules", {key for key, _, _ in route_attachments(document, directory)}
-        for key in directory.backends_of(document) if homes else ():
-            if key in limited and key not in homes:
-                home = min(homes)
-                message = f"the rateLimits of {key} don't apply to requests routed from the hosts of {home}"
-                yield Severity.WARNING, document, path, message, f"also add them to GlobalService/{home}"
+            path, owners = "spec.rules", {key for key, _, _ in route_attachments(document, host_index)}
+        if not owners:
+            continue
+        for key in host_index.backends_of(document):
+            if key in limited and key not in owners:
+                owner = min(owners)
+                message = f"the rateLimits of {key} don't apply to requests routed from the hosts of {owner}"
+                yield Severity.WARNING, document, path, message, f"also add them to GlobalService/{owner}"
 
 
 def _counts_at_entry(service: GlobalService) -> bool:
@@ -129,43 +163,51 @@ def _counts_at_entry(service: GlobalService) -> bool:
 
 
 def _destinations(
-    document: VirtualService | RouteDocument, directory: HostIndex
+    document: VirtualService | RouteDocument, host_index: HostIndex
 ) -> Iterator[_RouteDestination]:
     if isinstance(document, VirtualService):
         for index, route in enumerate(document.spec.http):
-            taken = _replaced_headers(route.headers.request)
-            for number, to in enumerate(route.route):
-                path = f"spec.http[{index}]" if taken else f"spec.http[{index}].route[{number}]"
-                key = directory.find(to.destination.host, document.metadata.namespace or "")
-                yield f"{path}.headers.request", taken | _replaced_headers(to.headers.request), key
+            replaced = _replaced_headers(route.headers.request)
+            for number, target in enumerate(route.route):
+                path = f"spec.http[{index}]" if replaced else f"spec.http[{index}].route[{number}]"
+                key = host_index.find(target.destination.host, document.metadata.namespace or "")
+                yield f"{path}.headers.request", replaced | _replaced_headers(target.headers.request), key
         return
     for index, rule in enumerate(document.spec.rules):
-        taken = _headers_replaced_by_filters(rule.filters)
-        for number, each in enumerate(rule.backend_refs):
-            path = f"spec.rules[{index}]" if taken else f"spec.rules[{index}].backendRefs[{number}]"
+        replaced = _headers_replaced_by_filters(rule.filters)
+        for number, backend in enumerate(rule.backend_refs):
+            path = f"spec.rules[{index}]" if replaced else f"spec.rules[{index}].backendRefs[{number}]"
             yield (
                 f"{path}.filters",
-                taken | _headers_replaced_by_filters(each.filters),
-                directory.backend_key(document, each),
+                replaced | _headers_replaced_by_filters(backend.filters),
+                host_index.backend_key(document, backend),
             )
 
 
-def _mirrors(document: VirtualService | RouteDocument, directory: HostIndex) -> Iterator[_RouteMirror]:
+def _mirrors(document: VirtualService | RouteDocument, host_index: HostIndex) -> Iterator[_RouteMirror]:
     if isinstance(document, VirtualService):
         namespace = document.metadata.namespace or ""
         for index, route in enumerate(document.spec.http):
-            found = (directory.find(each.destination.host, namespace) for each in route.route)
-            ways = tuple(key for key in found if key is not None)
-            for each in (
+            keys = (host_index.find(target.destination.host, namespace) for target in route.route)
+            destinations = tuple(key for key in keys if key is not None)
+            for mirror in (
                 *([route.mirror] if route.mirror else []),
-                *(one.destination for one in route.mirrors),
+                *(entry.destination for entry in route.mirrors),
             ):
-                yield f"spec.http[{index}].mirror", directory.find(each.host, namespace), ways
+                yield f"spec.http[{index}].mirror", host_index.find(mirror.host, namespace), destinations
         return
     for index, rule in enumerate(document.spec.rules):
-        ways = tuple(directory.backend_key(document, each) for each in rule.backend_refs)
-        for part in (each.request_mirror for each in rule.filters if each.request_mirror is not None):
-            yield f"spec.rules[{index}].filters", directory.backend_key(document, part.backend_ref), ways
+        destinations = tuple(host_index.backend_key(document, backend) for backend in rule.backend_refs)
+        for request_mirror in (
+            route_filter.request_mirror
+            for route_filter in rule.filters
+            if route_filter.request_mirror is not None
+        ):
+            yield (
+                f"spec.rules[{index}].filters",
+                host_index.backend_key(document, request_mirror.backend_ref),
+                destinations,
+            )
 
 
 def _replaced_headers(change: HeaderOperationsPart) -> frozenset[str]:
@@ -173,7 +215,13 @@ def _replaced_headers(change: HeaderOperationsPart) -> frozenset[str]:
 
 
 def _headers_replaced_by_filters(filters: Iterable[FilterPart]) -> frozenset[str]:
-    changes = [each.request_header_modifier for each in filters if each.request_header_modifier is not None]
+    changes = [
+        route_filter.request_header_modifier
+        for route_filter in filters
+        if route_filter.request_header_modifier is not None
+    ]
     return frozenset(
-        name for change in changes for name in (*change.remove, *(each.name.lower() for each in change.set))
+        name
+        for change in changes
+        for name in (*change.remove, *(header.name.lower() for header in change.set))
     )

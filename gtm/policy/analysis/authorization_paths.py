@@ -9,9 +9,9 @@ from gtm.policy.envoy_filter.validate import is_merge_patch, patch_has_effect
 from gtm.policy.index.gateway_sides import GATEWAY_KINDS, listener_for_labels
 from gtm.policy.translate.authorization import SecurityFinding, selects_ingress_gateway
 
-_SIDES = {"GATEWAY": "public", "SIDECAR_OUTBOUND": "egress", "SIDECAR_INBOUND": "ingress"}
-_SAFE = ("REJECT_REQUEST", "UNESCAPE_AND_REDIRECT", "UNESCAPE_AND_FORWARD")
-_EVERY = {"*", "/*", "/{**}"}
+_LISTENER_BY_CONTEXT = {"GATEWAY": "public", "SIDECAR_OUTBOUND": "egress", "SIDECAR_INBOUND": "ingress"}
+_SAFE_SLASH_ACTIONS = ("REJECT_REQUEST", "UNESCAPE_AND_REDIRECT", "UNESCAPE_AND_FORWARD")
+_MATCH_ALL_PATHS = {"*", "/*", "/{**}"}
 _MESSAGE = "can be bypassed: //a and /x/..%2fa don't match /a here, but many servers treat them as /a"
 _HINT = (
     "set merge_slashes and path_with_escaped_slashes_action in an EnvoyFilter; "
@@ -23,27 +23,35 @@ def check_path_bypasses(
     policies: Sequence[AuthorizationPolicy], filters: Sequence[EnvoyFilter]
 ) -> Iterator[SecurityFinding]:
     """Report path restrictions, unless every listener that enforces the policy normalizes slashes."""
-    settings = [each for document in filters for each in _settings(document)]
-    merged = {side for side, name, value in settings if name == "mergeslashes" and value is True}
-    safe = {
-        side for side, name, value in settings if name == "pathwithescapedslashesaction" and value in _SAFE
+    settings = [setting for document in filters for setting in _settings(document)]
+    merging_listeners = {
+        listener for listener, name, value in settings if name == "mergeslashes" and value is True
+    }
+    safe_listeners = {
+        listener
+        for listener, name, value in settings
+        if name == "pathwithescapedslashesaction" and value in _SAFE_SLASH_ACTIONS
     }
     for policy in policies:
-        sides = {"public"} if selects_ingress_gateway(policy) else set(_SIDES.values())
-        if policy.action not in {"DENY", "ALLOW"} or sides <= merged & safe:
+        listeners = {"public"} if selects_ingress_gateway(policy) else set(_LISTENER_BY_CONTEXT.values())
+        if policy.action not in {"DENY", "ALLOW"} or listeners <= merging_listeners & safe_listeners:
             continue
         for index, rule in enumerate(policy.spec.rules):
-            for number, part in enumerate(each.operation for each in rule.to):
+            for number, operation in enumerate(target.operation for target in rule.to):
                 field, paths = (
-                    ("paths", part.paths) if policy.action == "DENY" else ("notPaths", part.not_paths)
+                    ("paths", operation.paths)
+                    if policy.action == "DENY"
+                    else ("notPaths", operation.not_paths)
                 )
-                if paths and _EVERY.isdisjoint(paths):
+                if paths and _MATCH_ALL_PATHS.isdisjoint(paths):
                     yield policy, f"spec.rules[{index}].to[{number}].operation.{field}", _MESSAGE, _HINT
 
 
 def _settings(document: EnvoyFilter) -> Iterator[tuple[str, str, object]]:
     """Yield (listener, field, value) merged into network filters. Fields are lowercase, without `_`."""
-    for patch in document.spec.config_patches if document.metadata.namespace == ROOT_NAMESPACE else ():
+    if document.metadata.namespace != ROOT_NAMESPACE:
+        return
+    for patch in document.spec.config_patches:
         value = patch.patch.value or {}
         config = value.get("typed_config", value.get("typedConfig"))
         fields = config.get("value", config) if isinstance(config, dict) else None
@@ -53,17 +61,22 @@ def _settings(document: EnvoyFilter) -> Iterator[tuple[str, str, object]]:
             and patch_has_effect(patch)
             and isinstance(fields, dict)
         ):
-            for side in _sides(document, patch.match.context):
-                yield from ((side, name.replace("_", "").lower(), each) for name, each in fields.items())
+            for listener in _patched_listeners(document, patch.match.context):
+                yield from (
+                    (listener, name.replace("_", "").lower(), field_value)
+                    for name, field_value in fields.items()
+                )
 
 
-def _sides(document: EnvoyFilter, context: str) -> set[str]:
+def _patched_listeners(document: EnvoyFilter, context: str) -> set[str]:
     """Return the listeners that a patch changes, or none if it applies only to some services."""
     spec = document.spec
-    named = {side for name, side in _SIDES.items() if context in {name, "ANY"}}
+    listeners = {listener for name, listener in _LISTENER_BY_CONTEXT.items() if context in {name, "ANY"}}
     if spec.workload_selector is not None and spec.workload_selector.labels:
-        side = listener_for_labels(spec.workload_selector.labels)
-        return {side} if side is not None and (context == "GATEWAY" or side in named) else set()
+        selected = listener_for_labels(spec.workload_selector.labels)
+        return (
+            {selected} if selected is not None and (context == "GATEWAY" or selected in listeners) else set()
+        )
     if spec.target_refs:
-        return named & {"public"} if all(ref.kind in GATEWAY_KINDS for ref in spec.target_refs) else set()
-    return named
+        return listeners & {"public"} if all(ref.kind in GATEWAY_KINDS for ref in spec.target_refs) else set()
+    return listeners

@@ -7,7 +7,7 @@ from gtm.model.document import AuthorizationPolicy
 from gtm.model.document.istio.security import AccessRulePart
 from gtm.policy.translate.authorization import SecurityFinding
 
-_EVERY = {"paths": {"*", "/*", "/{**}"}, "methods": {"*"}, "hosts": {"*"}}
+_MATCH_ALL_VALUES = {"paths": {"*", "/*", "/{**}"}, "methods": {"*"}, "hosts": {"*"}}
 """The values that match every request, by operation field."""
 
 
@@ -21,8 +21,11 @@ def check_wildcard_denies(policies: Sequence[AuthorizationPolicy]) -> Iterator[S
 
 
 def _matches_everything(rule: AccessRulePart) -> bool:
-    operations = [{field: values for field, values in part.operation if values} for part in rule.to]
+    operations = [{field: values for field, values in target.operation if values} for target in rule.to]
     return not (rule.source or rule.when) and any(
-        asked and all(_EVERY.get(field, set()).intersection(values) for field, values in asked.items())
-        for asked in operations
+        operation
+        and all(
+            _MATCH_ALL_VALUES.get(field, set()).intersection(values) for field, values in operation.items()
+        )
+        for operation in operations
     )

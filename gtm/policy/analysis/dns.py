@@ -24,8 +24,8 @@ _RECORD_ERRORS: WeakKeyDictionary[DnsZoneSpec, list[tuple[str, str, str]]] = Wea
 
 def zone_of(host: str, zones: Sequence[DnsZone]) -> DnsZone | None:
     """Return the most specific zone that contains `host`."""
-    fitting = [zone for zone in zones if is_within(host, zone.spec.origin)]
-    return max(fitting, key=lambda zone: len(zone.spec.origin), default=None)
+    containing = [zone for zone in zones if is_within(host, zone.spec.origin)]
+    return max(containing, key=lambda zone: len(zone.spec.origin), default=None)
 
 
 def check_host_zones(
@@ -37,7 +37,7 @@ def check_host_zones(
         for index, host in enumerate(service.spec.hosts):
             path, zone = f"spec.hosts[{index}]", zone_of(host, zones)
             if zone is None:
-                if any(is_within(host, each.spec.zone) for each in publications):
+                if any(is_within(host, publication.spec.zone) for publication in publications):
                     continue  # External DNS servers answer for this host.
                 origins = ", ".join(sorted(zone.spec.origin for zone in zones)) or "none"
                 message = f"{host} is in no DnsZone, so DNS doesn't answer it"
@@ -88,14 +88,14 @@ def check_hidden_wildcards(
     for zone in zones:
         origin = zone.spec.origin
         records = [(_absolute(record.name, origin), record.type.upper()) for record in zone.spec.records]
-        settled = {name for name, rtype in records if rtype in {"A", "AAAA", "CNAME", "ALIAS", "NS"}}
+        covered = {name for name, rtype in records if rtype in {"A", "AAAA", "CNAME", "ALIAS", "NS"}}
         for index, (name, _) in enumerate(records):
             while name.endswith("." + origin):
                 parent = name.partition(".")[2]
                 service = hosts.get(f"*.{parent}")
                 is_hostname = not name.startswith(("_", "*"))
-                if service and is_hostname and name not in hosts and name not in settled:
-                    settled.add(name)
+                if service and is_hostname and name not in hosts and name not in covered:
+                    covered.add(name)
                     message = f"this record makes {name} exist, so the host *.{parent} no longer matches it"
                     hint = f"add {name} to the hosts of {service.service}"
                     yield Severity.WARNING, zone, f"spec.records[{index}]", message, hint
@@ -111,13 +111,17 @@ def check_address_families(services: Sequence[GlobalService]) -> Iterator[ZoneFi
         spec, families = service.spec, defaultdict[str, set[str]](set)
         if spec.routing.strategy not in (Strategy.WEIGHTED, Strategy.SPRAY, Strategy.ZONE):
             continue
-        unknown = {target.cluster for target in spec.targets or () if not target.is_ip}
+        clusters_with_names = {target.cluster for target in spec.targets or () if not target.is_ip}
         for target in spec.targets or ():
-            shares = spec.routing.strategy != Strategy.WEIGHTED or spec.routing.weights.get(target.cluster)
-            if shares and target.cluster not in unknown:
+            gets_traffic = spec.routing.strategy != Strategy.WEIGHTED or spec.routing.weights.get(
+                target.cluster
+            )
+            if gets_traffic and target.cluster not in clusters_with_names:
                 families[target.cluster].add("IPv6" if ":" in target.name else "IPv4")
         for family, rtype in (("IPv4", "A"), ("IPv6", "AAAA")):
-            lacking = sorted(name for name, found in families.items() if family not in found)
+            lacking = sorted(
+                name for name, cluster_families in families.items() if family not in cluster_families
+            )
             if not lacking or len(lacking) == len(families):
                 continue
             effect = (
@@ -149,15 +153,15 @@ def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
         if record.type.upper() == "CNAME" and (len(kinds[name]) > 1 or name == spec.origin):
             message = f"CNAME at {name} can't coexist with other records (RFC 1034, section 3.6.2)"
             yield path, message, "use addresses instead"
-        for number, fault in _address_errors(record):
-            yield f"{path}.values[{number}]", fault, ""
+        for number, reason in _address_errors(record):
+            yield f"{path}.values[{number}]", reason, ""
 
 
 def check_publication_names(
     publications: Sequence[DnsPublication], clusters: Collection[str], client_maps: Sequence[ClientMap]
 ) -> Iterator[ZoneFinding]:
     """Report unknown clusters and client localities in publications."""
-    known = {part.name for each in client_maps for part in each.spec.localities}
+    localities = {locality.name for client_map in client_maps for locality in client_map.spec.localities}
     for document in publications:
         spec = document.spec
         for index, name in enumerate(spec.clusters):
@@ -165,9 +169,9 @@ def check_publication_names(
                 hint = suggest_name(name, list(clusters))
                 message = f"there is no Cluster named {name}"
                 yield Severity.WARNING, document, f"spec.clusters[{index}]", message, hint
-        if spec.client_locality is not None and spec.client_locality not in known:
+        if spec.client_locality is not None and spec.client_locality not in localities:
             message = f"no ClientMap has a locality {spec.client_locality}, so the default is published"
-            hint = suggest_name(spec.client_locality, sorted(known))
+            hint = suggest_name(spec.client_locality, sorted(localities))
             yield Severity.ERROR, document, "spec.clientLocality", message, hint
 
 
@@ -185,14 +189,16 @@ def _absolute(name: str, origin: str) -> str:
 
 
 def _address_errors(record: DnsRecordPart) -> Iterator[tuple[int, str]]:
-    wanted = {"A": 4, "AAAA": 6}.get(record.type.upper())
-    for index, value in enumerate(record.values if wanted else ()):
+    ip_version = {"A": 4, "AAAA": 6}.get(record.type.upper())
+    if not ip_version:
+        return
+    for index, value in enumerate(record.values):
         try:
-            fits = ip_address(value).version == wanted
+            is_valid = ip_address(value).version == ip_version
         except ValueError:
-            fits = False
-        if not fits:
-            yield index, f"{value!r} is not an IPv{wanted} address"
+            is_valid = False
+        if not is_valid:
+            yield index, f"{value!r} is not an IPv{ip_version} address"
 
 
 def conflicting_publications(publications: Iterable[DnsPublication]) -> dict[str, str]:
@@ -200,19 +206,19 @@ def conflicting_publications(publications: Iterable[DnsPublication]) -> dict[str
 
     Two publications with the same owner and target would keep deleting each other's names.
     """
-    first: dict[tuple[str, ...], str] = {}
-    found = {}
+    owners: dict[tuple[str, ...], str] = {}
+    conflicts = {}
     for document in publications:
         spec, name = document.spec, document.metadata.name
         if spec.rfc2136 is not None:
-            place = ("server", spec.rfc2136.server.lower(), spec.zone, spec.owner, spec.registry_label)
+            target = ("server", spec.rfc2136.server.lower(), spec.zone, spec.owner, spec.registry_label)
         elif spec.route53 is not None:
-            place = ("route53", spec.route53.hosted_zone_id or "", spec.zone, spec.owner, "")
+            target = ("route53", spec.route53.hosted_zone_id or "", spec.zone, spec.owner, "")
         elif spec.cloudflare is not None:
-            place = ("cloudflare", "", spec.zone, spec.owner, "")
+            target = ("cloudflare", "", spec.zone, spec.owner, "")
         else:
             continue  # Each file or object is labeled with its own publication.
-        owner = first.setdefault(place, name)
+        owner = owners.setdefault(target, name)
         if owner != name:
-            found[name] = owner
-    return found
+            conflicts[name] = owner
+    return conflicts

@@ -27,32 +27,33 @@ def check_federations(
     federations: Sequence[Federation], clusters: Mapping[str, Cluster], services: Sequence[GlobalService]
 ) -> Iterator[FederationFinding]:
     """Check each Federation. `federations` must be oldest first, because the oldest gets a trust domain."""
-    bound = {cluster.spec.trust_domain: name for name, cluster in clusters.items()}
+    cluster_by_domain = {cluster.spec.trust_domain: name for name, cluster in clusters.items()}
     domains = {document.spec.trust_domain for document in federations}
-    first: dict[str, str] = {}
+    owners: dict[str, str] = {}
     for document in federations:
         domain, name = document.spec.trust_domain, document.metadata.name
-        owner = first.setdefault(domain, name)
-        if domain in bound:
+        owner = owners.setdefault(domain, name)
+        if domain in cluster_by_domain:
             message = (
-                f"{domain} is the trust domain of Cluster {bound[domain]}, so this Federation is ignored"
+                f"{domain} is the trust domain of Cluster {cluster_by_domain[domain]}, "
+                "so this Federation is ignored"
             )
             yield Severity.ERROR, document, "spec.trustDomain", message, "use the partner's trust domain"
         elif owner != name:
             message = f"{domain} is already federated by {owner}, so this Federation is ignored"
             yield Severity.ERROR, document, "spec.trustDomain", message, "merge them into one"
-        yield from _check_bundle_endpoint(document, {*bound, *domains})
+        yield from _check_bundle_endpoint(document, {*cluster_by_domain, *domains})
         yield from _check_inbound(document, services)
         yield from _check_outbound(document, clusters, services)
 
 
-def _check_bundle_endpoint(document: Federation, known: set[str]) -> Iterator[FederationFinding]:
+def _check_bundle_endpoint(document: Federation, known_domains: set[str]) -> Iterator[FederationFinding]:
     endpoint = document.spec.bundle_endpoint
     if endpoint is None:
         message = "without a bundle endpoint, calls will fail when the partner rotates its CA"
         hint = "ask the partner for its bundle endpoint"
         yield Severity.INFO, document, "spec.bundleEndpoint", message, hint
-    elif endpoint.spiffe_id is not None and spiffe_trust_domain(endpoint.spiffe_id) not in known:
+    elif endpoint.spiffe_id is not None and spiffe_trust_domain(endpoint.spiffe_id) not in known_domains:
         domain = spiffe_trust_domain(endpoint.spiffe_id)
         message = f"the endpoint authenticates with trust domain {domain}, whose bundle is unknown"
         hint = f"add a Federation for {domain}"
@@ -60,23 +61,23 @@ def _check_bundle_endpoint(document: Federation, known: set[str]) -> Iterator[Fe
 
 
 def _check_inbound(document: Federation, services: Sequence[GlobalService]) -> Iterator[FederationFinding]:
-    known = {str(service.service): service for service in services}
+    services_by_name = {str(service.service): service for service in services}
     namespaces = sorted({service.service.namespace for service in services})
-    for index, part in enumerate(document.spec.inbound):
+    for index, inbound in enumerate(document.spec.inbound):
         path = f"spec.inbound[{index}]"
-        for place, name in enumerate(part.services):
-            if name not in known:
+        for position, name in enumerate(inbound.services):
+            if name not in services_by_name:
                 message = f"there is no GlobalService {name}"
-                hint = suggest_name(name, list(known))
-                yield Severity.WARNING, document, f"{path}.services[{place}]", message, hint
-            elif all(port.protocol in _NOT_HTTP for port in known[name].spec.ports):
+                hint = suggest_name(name, list(services_by_name))
+                yield Severity.WARNING, document, f"{path}.services[{position}]", message, hint
+            elif all(port.protocol in _NOT_HTTP for port in services_by_name[name].spec.ports):
                 message = f"{name} isn't HTTP, and federated callers can only reach HTTP services"
-                yield Severity.WARNING, document, f"{path}.services[{place}]", message, "remove it"
-        for place, name in enumerate(part.namespaces):
+                yield Severity.WARNING, document, f"{path}.services[{position}]", message, "remove it"
+        for position, name in enumerate(inbound.namespaces):
             if name not in namespaces:
                 message = f"no GlobalService is in namespace {name}"
                 hint = suggest_name(name, namespaces)
-                yield Severity.WARNING, document, f"{path}.namespaces[{place}]", message, hint
+                yield Severity.WARNING, document, f"{path}.namespaces[{position}]", message, hint
     if not document.spec.inbound and document.spec.outbound is None:
         message = "allows no calls in either direction; only the partner's trust bundle is stored"
         yield Severity.INFO, document, "spec", message, "add inbound or outbound"
@@ -92,12 +93,13 @@ def _check_outbound(
         if name not in clusters:
             path, message = f"spec.outbound.clusters[{index}]", f"there is no Cluster named {name}"
             yield Severity.WARNING, document, path, message, suggest_name(name, list(clusters))
-    taken = {host: str(service.service) for service in services for host in service.spec.hosts}
+    host_owners = {host: str(service.service) for service in services for host in service.spec.hosts}
     for index, remote in enumerate(outbound.services):
         host = document.local_host(remote)
-        if host in taken:
+        if host in host_owners:
             message = (
-                f"{host} belongs to {taken[host]}, so callers reach that service instead of the partner's"
+                f"{host} belongs to {host_owners[host]}, "
+                "so callers reach that service instead of the partner's"
             )
             path = f"spec.outbound.services[{index}]"
             yield Severity.ERROR, document, path, message, "rename this Federation, or remove the host"

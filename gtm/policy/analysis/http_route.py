@@ -34,26 +34,35 @@ def check_http_routes(
     yield from _check_shadowed_rules(documents, directory, owners)
     for document in documents:
         yield from _check_parents_and_hosts(document, directory)
-        found = {
+        owners_by_host = {
             host: owner
-            for _, host, callers in route_attachments(document, directory)
-            if (owner := owners.owner(host, inside=callers.inside, breadth=callers.breadth)) is not None
+            for _, host, scope in route_attachments(document, directory)
+            if (owner := owners.owner(host, inside=scope.inside, breadth=scope.breadth)) is not None
         }
-        if lost := sorted(found):
+        if lost_hosts := sorted(owners_by_host):
             message = (
-                f"{found[lost[0]].key} already routes {', '.join(lost[:5])}, so this route is ignored there"
+                f"{owners_by_host[lost_hosts[0]].key} already routes {', '.join(lost_hosts[:5])}, "
+                "so this route is ignored there"
             )
             yield Severity.ERROR, document, "spec", message, "use only one of the two kinds"
         for index, rule in enumerate(document.spec.rules):
             path = f"spec.rules[{index}]"
-            if isinstance(rule, HttpRouteRulePart) and any(m.method == "CONNECT" for m in rule.matches):
+            if isinstance(rule, HttpRouteRulePart) and any(
+                match.method == "CONNECT" for match in rule.matches
+            ):
                 message = "gateways don't accept CONNECT requests, so this never matches"
                 yield Severity.WARNING, document, f"{path}.matches", message, ""
             session = rule.session_persistence
             if session is not None and session.absolute_timeout and not session.is_permanent:
-                where = f"{path}.sessionPersistence.absoluteTimeout"
+                field_path = f"{path}.sessionPersistence.absoluteTimeout"
                 message = "is ignored, because gateways don't track sessions"
-                yield Severity.WARNING, document, where, message, "use a cookie with lifetimeType: Permanent"
+                yield (
+                    Severity.WARNING,
+                    document,
+                    field_path,
+                    message,
+                    "use a cookie with lifetimeType: Permanent",
+                )
             if session is not None:
                 message = "keeps a session in one cluster, but not on one endpoint"
                 hint = "for endpoint affinity, add consistentHash to a DestinationRule"
@@ -62,86 +71,90 @@ def check_http_routes(
                 message = "does not keep a session on one backend: the weights apply to every request"
                 hint = "give each backend its own rule, and select it with a header or cookie match"
                 yield Severity.WARNING, document, f"{path}.sessionPersistence", message, hint
-            for number, each in enumerate(rule.backend_refs):
-                where = f"{path}.backendRefs[{number}]"
-                yield from _check_backend(document, each, where, directory)
-            for number, part in enumerate(rule.filters):
-                mirror, where = part.request_mirror, f"{path}.filters[{number}].requestMirror.backendRef"
+            for number, backend in enumerate(rule.backend_refs):
+                field_path = f"{path}.backendRefs[{number}]"
+                yield from _check_backend(document, backend, field_path, directory)
+            for number, route_filter in enumerate(rule.filters):
+                mirror, field_path = (
+                    route_filter.request_mirror,
+                    f"{path}.filters[{number}].requestMirror.backendRef",
+                )
                 if mirror is not None:
-                    yield from _check_backend(document, mirror.backend_ref, where, directory, copies=True)
+                    yield from _check_backend(
+                        document, mirror.backend_ref, field_path, directory, copies=True
+                    )
 
 
 def _check_shadowed_rules(
-    documents: Sequence[RouteDocument], directory: HostIndex, owners: HostOwners
+    documents: Sequence[RouteDocument], host_index: HostIndex, owners: HostOwners
 ) -> Iterator[HttpRouteFinding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
     hosts: dict[str, dict[int, RouteScope]] = {}
     for number, document in enumerate(documents):
-        for _, host, callers in route_attachments(document, directory):
-            if owners.owner(host, inside=callers.inside, breadth=callers.breadth) is None:
-                hosts.setdefault(host, {})[number] = callers
-    met: set[_MatchIndex] = set()
-    hidden: dict[_MatchIndex, str] = {}
-    for group in dict.fromkeys(tuple(found.items()) for found in hosts.values()):
-        rules = [
-            (callers.breadth, rule, (number, index, match))
-            for number, callers in group
-            for index, alone in enumerate(_rule_by_rule(documents[number]))
-            for match, rule in enumerate(translate_route(alone, callers, directory))
-        ]
+        for _, host, scope in route_attachments(document, host_index):
+            if owners.owner(host, inside=scope.inside, breadth=scope.breadth) is None:
+                hosts.setdefault(host, {})[number] = scope
+    reachable: set[_MatchIndex] = set()
+    shadowed: dict[_MatchIndex, str] = {}
+    for group in dict.fromkeys(tuple(scopes.items()) for scopes in hosts.values()):
+        rules = []
+        for number, scope in group:
+            for index, single_rule_route in enumerate(_rule_by_rule(documents[number])):
+                for match, rule in enumerate(translate_route(single_rule_route, scope, host_index)):
+                    rules.append((scope.breadth, rule, (number, index, match)))
         seen = MatchIndex()
-        for _, rule, place in sorted(rules, key=lambda each: (each[0], precedence(each[1]))):
+        for _, rule, position in sorted(rules, key=lambda entry: (entry[0], precedence(entry[1]))):
             earlier = seen.covers(rule.matches[0])
             if earlier:
-                hidden.setdefault(place, earlier)
+                shadowed.setdefault(position, earlier)
             else:
-                met.add(place)
-                seen.add(rule.matches[0], f"{documents[place[0]].key} spec.rules[{place[1]}]")
-    for place, earlier in hidden.items():
-        if place not in met:
+                reachable.add(position)
+                seen.add(rule.matches[0], f"{documents[position[0]].key} spec.rules[{position[1]}]")
+    for position, earlier in shadowed.items():
+        if position not in reachable:
             message = f"never matches: shadowed by {earlier}"
-            path = f"spec.rules[{place[1]}]"
-            yield Severity.WARNING, documents[place[0]], path, message, "remove one of them"
+            path = f"spec.rules[{position[1]}]"
+            yield Severity.WARNING, documents[position[0]], path, message, "remove one of them"
 
 
 def _rule_by_rule(document: RouteDocument) -> Iterator[RouteDocument]:
     """Yield one copy of the route for each of its rules."""
-    for part in document.spec.rules:
-        yield document.model_copy(update={"spec": document.spec.model_copy(update={"rules": (part,)})})
+    for rule in document.spec.rules:
+        yield document.model_copy(update={"spec": document.spec.model_copy(update={"rules": (rule,)})})
 
 
-def _check_parents_and_hosts(document: RouteDocument, directory: HostIndex) -> Iterator[HttpRouteFinding]:
-    spec, own = document.spec, document.metadata.namespace or ""
+def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> Iterator[HttpRouteFinding]:
+    spec, namespace = document.spec, document.metadata.namespace or ""
     if not spec.parent_refs:
         yield Severity.WARNING, document, "spec.parentRefs", "is empty, so the route is ignored", ""
     for index, parent in enumerate(spec.parent_refs):
         path = f"spec.parentRefs[{index}]"
-        key = ServiceKey(parent.namespace or own, parent.name)
+        key = ServiceKey(parent.namespace or namespace, parent.name)
         if parent.kind == "Gateway":
-            if str(key) in directory.doors and not directory.attached_listeners(
+            if str(key) in host_index.doors and not host_index.attached_listeners(
                 _attached_to(document, parent)
             ):
                 message = f"Gateway {key} has no matching listener that allows this route, so it is ignored"
                 yield Severity.WARNING, document, path, message, ""
-        elif key in directory.hosts and key.namespace != own:
-            message = f"is ignored: it applies only to callers in {own}, which gateways can't identify"
+        elif key in host_index.hosts and key.namespace != namespace:
+            message = f"is ignored: it applies only to callers in {namespace}, which gateways can't identify"
             yield Severity.WARNING, document, path, message, f"move the route to namespace {key.namespace}"
-        elif key not in directory.hosts:
+        elif key not in host_index.hosts:
             message = f"{key} names no GlobalService"
-            yield Severity.WARNING, document, path, message, _hint(parent.name, directory)
-        elif parent.port and parent.port not in directory.ports[key]:
+            yield Severity.WARNING, document, path, message, _hint(parent.name, host_index)
+        elif parent.port and parent.port not in host_index.ports[key]:
             message = f"{parent.port} is not a port of {key}"
             yield Severity.WARNING, document, f"{path}.port", message, ""
-    if directory.is_catch_all_without_backend(document):
+    if host_index.is_catch_all_without_backend(document):
         yield Severity.INFO, document, "spec.hostnames", NO_BACKEND_MESSAGE, "list the hosts explicitly"
     for index, name in enumerate(spec.hostnames):
         path = f"spec.hostnames[{index}]"
-        if not directory.match_hosts(document, name):
+        if not host_index.match_hosts(document, name):
             message = f"{name} is not a host of any GlobalService, so it is ignored"
             yield Severity.WARNING, document, path, message, ""
-        elif name in directory.guests:
+        elif name in host_index.guests:
             message = f"{name} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            yield Severity.INFO, document, path, message, f"add it to the hosts of {directory.guests[name]}"
+            yield Severity.INFO, document, path, message, f"add it to the hosts of {host_index.guests[name]}"
 
 
 def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocument:
@@ -150,25 +163,30 @@ def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocumen
 
 
 def _check_backend(
-    document: RouteDocument, part: BackendRefPart, path: str, directory: HostIndex, *, copies: bool = False
+    document: RouteDocument,
+    backend: BackendRefPart,
+    path: str,
+    host_index: HostIndex,
+    *,
+    copies: bool = False,
 ) -> Iterator[HttpRouteFinding | Finding]:
     failure = "its calls get UNAVAILABLE" if document.kind == "GRPCRoute" else "its requests get a 500"
     effect = "no requests are mirrored" if copies else failure
-    key = directory.backend_key(document, part)
-    if not part.has_known_kind:
-        message = f"gateways can't route to a {part.kind}: {effect}"
+    key = host_index.backend_key(document, backend)
+    if not backend.has_known_kind:
+        message = f"gateways can't route to a {backend.kind}: {effect}"
         yield undefined_destination(document, f"{path}.kind", message, "use kind: Service", copies=copies)
-    elif key not in directory.hosts:
+    elif key not in host_index.hosts:
         message = f"{key} names no GlobalService: {effect}"
-        yield undefined_destination(document, path, message, _hint(part.name, directory), copies=copies)
-    elif not directory.may_refer(document, key):
+        yield undefined_destination(document, path, message, _hint(backend.name, host_index), copies=copies)
+    elif not host_index.may_refer(document, key):
         message = f"no ReferenceGrant allows a reference to {key}: {effect}"
         yield Severity.WARNING, document, path, message, f"add one in {key.namespace}"
-    elif part.port is not None and part.port not in directory.ports[key]:
-        message = f"{part.port} is not a port of {key}, so its first port is used"
+    elif backend.port is not None and backend.port not in host_index.ports[key]:
+        message = f"{backend.port} is not a port of {key}, so its first port is used"
         yield Severity.WARNING, document, f"{path}.port", message, ""
 
 
-def _hint(name: str, directory: HostIndex) -> str:
-    known = sorted({key.name for key in directory.hosts})
-    return suggest_name(name, known) if known else "create the GlobalService"
+def _hint(name: str, host_index: HostIndex) -> str:
+    service_names = sorted({key.name for key in host_index.hosts})
+    return suggest_name(name, service_names) if service_names else "create the GlobalService"

@@ -16,36 +16,36 @@ from gtm.policy.analysis.dns import is_within, zone_of
 def check_ingress_hosts(world: World) -> Iterator[str]:
     """Yield a message for each host that DNS doesn't serve, or that a cluster with traffic doesn't serve."""
     services, zones = world.global_services(), world.dns_zones()
-    published = [document.spec.zone for document in world.dns_publications()]
+    published_zones = [document.spec.zone for document in world.dns_publications()]
     for key, reports in sorted(world.services.items()):
         exposed = {name: report for name, report in reports.items() if report.exposure}
         document = services.get(key) if exposed else None
         if document is not None:
             yield from _check_service(
-                key, document.spec.hosts, dict(sorted(exposed.items())), zones, published
+                key, document.spec.hosts, dict(sorted(exposed.items())), zones, published_zones
             )
 
 
 def _check_service(
     key: ServiceKey,
-    written: tuple[str, ...],
+    declared_hosts: tuple[str, ...],
     exposed: Mapping[ClusterName, ServiceReport],
     zones: Sequence[DnsZone],
-    published: Sequence[str],
+    published_zones: Sequence[str],
 ) -> Iterator[str]:
-    told = sorted({host for report in exposed.values() for host in report.hosts})
-    for host in written or told:
+    reported_hosts = sorted({host for report in exposed.values() for host in report.hosts})
+    for host in declared_hosts or reported_hosts:
         missing = [name for name, report in exposed.items() if not _covers(report.hosts, host)]
         if missing:
             yield (
                 f"{key}: {host}: clients are also sent to {', '.join(missing)}, whose Ingress or "
                 "route lacks this host; add the host there"
             )
-    for host in told:
-        if written and not _covers(written, host):
-            why = "is not in the GlobalService, so DNS doesn't answer it; add it to spec.hosts"
-            yield f"{key}: {host}: {why}"
-        elif zone_of(host, zones) is None and not any(is_within(host, zone) for zone in published):
+    for host in reported_hosts:
+        if declared_hosts and not _covers(declared_hosts, host):
+            reason = "is not in the GlobalService, so DNS doesn't answer it; add it to spec.hosts"
+            yield f"{key}: {host}: {reason}"
+        elif zone_of(host, zones) is None and not any(is_within(host, zone) for zone in published_zones):
             origins = ", ".join(sorted(zone.spec.origin for zone in zones)) or "none"
             yield f"{key}: {host}: is in no DnsZone, so DNS doesn't answer it; zones: {origins}"
 
@@ -53,5 +53,6 @@ def _check_service(
 def _covers(hosts: Sequence[str], host: str) -> bool:
     """Return whether `hosts` include a host. As in Gateway API, `*` matches one or more labels."""
     return any(
-        host == each or (each.startswith("*.") and host.endswith(each.removeprefix("*"))) for each in hosts
+        host == pattern or (pattern.startswith("*.") and host.endswith(pattern.removeprefix("*")))
+        for pattern in hosts
     )

@@ -40,8 +40,8 @@ _RETIRED = "Mixer is retired (Istio 1.5): "
 
 def check_mixer_quotas(services: Sequence[GlobalService], mixer: MixerResources) -> Iterator[MixerFinding]:
     """Yield a deprecation warning for each Mixer resource, and a warning for each part without effect."""
-    for binding, bound in mixer.bound.among(services):
-        yield from _check_binding(binding, bound, mixer)
+    for binding, bound_services in mixer.bound.among(services):
+        yield from _check_binding(binding, bound_services, mixer)
     for spec in mixer.specs:
         yield from _check_spec(spec, mixer)
     for instance in mixer.instances:
@@ -58,8 +58,8 @@ def _check_spec(spec: QuotaSpec, mixer: MixerResources) -> Iterator[MixerFinding
     for number, rule in enumerate(spec.spec.rules):
         for index, charge in enumerate(rule.quotas):
             if all(
-                charge.quota.partition(".")[0] != each.metadata.name
-                for each in mixer.instances_named.of([charge.quota])
+                charge.quota.partition(".")[0] != instance.metadata.name
+                for instance in mixer.instances_named.of([charge.quota])
             ):
                 path = f"spec.rules[{number}].quotas[{index}].quota"
                 yield spec, path, f"there is no instance {charge.quota}, so it limits nothing", ""
@@ -70,45 +70,49 @@ def _check_handler(
 ) -> Iterator[MixerFinding]:
     message = f"{_RETIRED}quota amounts belong in the GlobalService"
     yield handler, "", message, "use spec.rateLimits in the GlobalService: requests, per, burst"
-    own = handler.metadata.namespace or ""
+    namespace = handler.metadata.namespace or ""
     root = "spec.params.quotas" if handler.kind == "handler" else "spec.quotas"
     for number, quota in enumerate(handler_quotas(handler)):
-        named = [
-            each for each in mixer.instances_named.of([quota.name]) if refers_to(quota.name, own, each.place)
+        instances = [
+            instance
+            for instance in mixer.instances_named.of([quota.name])
+            if refers_to(quota.name, namespace, instance.place)
         ]
-        if not named:
+        if not instances:
             yield handler, f"{root}[{number}].name", f"there is no instance {quota.name}", ""
             continue
-        known = {key for each in named for key in dimensions(each)}
-        for index, part in enumerate(quota.overrides):
-            for unknown in sorted(part.dimensions.keys() - known):
+        known_dimensions = {key for instance in instances for key in dimensions(instance)}
+        for index, override in enumerate(quota.overrides):
+            for unknown in sorted(override.dimensions.keys() - known_dimensions):
                 path = f"{root}[{number}].overrides[{index}].dimensions.{unknown}"
                 yield handler, path, f"{quota.name} has no such dimension, so this never matches", ""
 
 
 def _check_binding(
-    binding: QuotaSpecBinding, bound: Sequence[GlobalService], mixer: MixerResources
+    binding: QuotaSpecBinding, bound_services: Sequence[GlobalService], mixer: MixerResources
 ) -> Iterator[MixerFinding]:
-    for number, part in enumerate(binding.spec.services):
-        alone = binding.model_copy(update={"spec": binding.spec.model_copy(update={"services": (part,)})})
-        if not any(binds(alone, service) for service in bound):
-            name = part.name or part.service
+    for number, service_ref in enumerate(binding.spec.services):
+        single_binding = binding.model_copy(
+            update={"spec": binding.spec.model_copy(update={"services": (service_ref,)})}
+        )
+        if not any(binds(single_binding, service) for service in bound_services):
+            name = service_ref.name or service_ref.service
             message = f"{name} names no GlobalService, so it limits nothing"
             yield binding, f"spec.services[{number}]", message, "create it, or set its namespace"
     for number, reference in enumerate(binding.spec.quota_specs):
-        wanted = (reference.name, reference.namespace or binding.metadata.namespace)
-        if all(spec.place != wanted for spec in specs_of(binding, mixer)):
-            message = f"there is no QuotaSpec {wanted[1]}/{wanted[0]}, so it limits nothing"
+        spec_key = (reference.name, reference.namespace or binding.metadata.namespace)
+        if all(spec.place != spec_key for spec in specs_of(binding, mixer)):
+            message = f"there is no QuotaSpec {spec_key[1]}/{spec_key[0]}, so it limits nothing"
             yield binding, f"spec.quotaSpecs[{number}]", message, ""
     message = f"{_RETIRED}rate limits belong in the GlobalService"
-    told = False
-    for service in bound:
+    has_limits = False
+    for service in bound_services:
         limits = bound_limits(service, [binding], mixer)
         if limits:
-            told = True
-            written = ", ".join(_format_limit(limit, index) for index, limit in enumerate(limits))
-            yield binding, "", message, f"in {service.key}: spec.rateLimits.rules: [{written}]"
-    if not told:
+            has_limits = True
+            rules_text = ", ".join(_format_limit(limit, index) for index, limit in enumerate(limits))
+            yield binding, "", message, f"in {service.key}: spec.rateLimits.rules: [{rules_text}]"
+    if not has_limits:
         yield binding, "", f"{message}; this binding limits nothing", "use spec.rateLimits there"
 
 
@@ -136,26 +140,32 @@ def _check_instance(instance: MixerInstance | MixerQuota, mixer: MixerResources)
         yield instance, "", "no rule sends it to a memquota or redisquota, so it limits nothing", ""
     root = "spec.params.dimensions" if instance.kind == "instance" else "spec.dimensions"
     for name, text in dimensions(instance).items():
-        for part in parse_value(text):
-            if isinstance(part, str) or (
-                part.name.startswith("destination.") and is_supported_attribute(part)
+        for alternative in parse_value(text):
+            if isinstance(alternative, str) or (
+                alternative.name.startswith("destination.") and is_supported_attribute(alternative)
             ):
                 break
-            if not is_supported_attribute(part):
-                message = f"gateways don't know {part.name}, so the next alternative is used"
+            if not is_supported_attribute(alternative):
+                message = f"gateways don't know {alternative.name}, so the next alternative is used"
                 yield instance, f"{root}.{name}", message, "requests that differ only in it share a quota"
 
 
 def _check_rule(rule: MixerRule, mixer: MixerResources) -> Iterator[MixerFinding]:
     yield rule, "", f"{_RETIRED}a rate limit's `match` replaces conditions", "use spec.rateLimits"
-    own = rule.metadata.namespace or ""
-    for test in parse_condition(rule.spec.match):
-        for part in test.value:
-            if isinstance(part, Attribute) and not is_supported_attribute(part):
-                yield rule, "spec.match", f"gateways don't know {part.name}, so it is treated as missing", ""
+    namespace = rule.metadata.namespace or ""
+    for comparison in parse_condition(rule.spec.match):
+        for alternative in comparison.value:
+            if isinstance(alternative, Attribute) and not is_supported_attribute(alternative):
+                yield (
+                    rule,
+                    "spec.match",
+                    f"gateways don't know {alternative.name}, so it is treated as missing",
+                    "",
+                )
     for number, action in enumerate(rule.spec.actions):
         if not any(
-            refers_to(action.handler, own, each.place) for each in mixer.handlers_named.of([action.handler])
+            refers_to(action.handler, namespace, handler.place)
+            for handler in mixer.handlers_named.of([action.handler])
         ):
             path = f"spec.actions[{number}].handler"
             yield rule, path, f"there is no memquota or redisquota {action.handler}", ""

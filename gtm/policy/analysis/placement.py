@@ -17,24 +17,40 @@ def check_routing_policies(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster], places: Iterable[str]
 ) -> Iterator[PlacementFinding]:
     """Report policies with unknown names or no eligible cluster. `places` are the known regions."""
-    active = {name: each for name, each in clusters.items() if each.spec.state == "active"}
-    known = sorted(set(places))
+    active = {name: cluster for name, cluster in clusters.items() if cluster.spec.state == "active"}
+    sorted_regions = sorted(set(places))
     for service in services:
         policy = service.spec.routing.policy
         if policy is None:
             continue
         for path, kind, name in _policy_names(policy):
-            where = f"spec.routing.policy.{path}"
+            field_path = f"spec.routing.policy.{path}"
             if kind == "Cluster" and name not in clusters:
-                yield service, where, f"there is no Cluster named {name}", suggest_name(name, list(clusters))
-            elif kind == "region" and name not in known:
-                yield service, where, f"no cluster or client is in region {name}", suggest_name(name, known)
-        serving = {n: c for n, c in active.items() if not policy.forbids(n, c.spec.locality.region)}
-        if active and not serving:
+                yield (
+                    service,
+                    field_path,
+                    f"there is no Cluster named {name}",
+                    suggest_name(name, list(clusters)),
+                )
+            elif kind == "region" and name not in sorted_regions:
+                yield (
+                    service,
+                    field_path,
+                    f"no cluster or client is in region {name}",
+                    suggest_name(name, sorted_regions),
+                )
+        eligible = {
+            name: cluster
+            for name, cluster in active.items()
+            if not policy.forbids(name, cluster.spec.locality.region)
+        }
+        if active and not eligible:
             message = "excludes every active cluster, so the service gets no traffic"
             yield service, "spec.routing.policy", message, f"active clusters: {', '.join(sorted(active))}"
-        for source, homes in policy.residency.items() if serving else ():
-            if not any(each.spec.locality.region in homes for each in serving.values()):
+        if not eligible:
+            continue
+        for source, allowed_regions in policy.residency.items():
+            if not any(cluster.spec.locality.region in allowed_regions for cluster in eligible.values()):
                 message = f"no active cluster may serve callers in {source}"
                 hint = "add a region that has an active cluster"
                 yield service, f"spec.routing.policy.residency.{source}", message, hint
@@ -44,12 +60,13 @@ def check_minimum_clusters(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster]
 ) -> Iterator[PlacementFinding]:
     """Report services whose `minimumClusters` exceeds the number of active clusters."""
-    active = sum(each.spec.state == "active" for each in clusters.values())
+    active_count = sum(cluster.spec.state == "active" for cluster in clusters.values())
     for service in services:
-        wanted = service.spec.routing.minimum_clusters
-        if wanted is not None and active < wanted:
+        minimum = service.spec.routing.minimum_clusters
+        if minimum is not None and active_count < minimum:
             message = (
-                f"requires {wanted} clusters, but only {active} are active: most overrides will be rejected"
+                f"requires {minimum} clusters, but only {active_count} are active: "
+                "most overrides will be rejected"
             )
             yield service, "spec.routing.minimumClusters", message, ""
 
@@ -57,7 +74,7 @@ def check_minimum_clusters(
 def check_region_tables(tables: Sequence[RegionTable], places: Iterable[str]) -> Iterator[PlacementFinding]:
     """Report RegionTables after the first, and pairs that name an unknown region."""
     ordered = sorted(tables, key=lambda document: document.metadata.name)
-    known = sorted(set(places))
+    sorted_regions = sorted(set(places))
     for extra in ordered[1:]:
         message = f"isn't used: RegionTable {ordered[0].metadata.name} comes first by name"
         yield extra, "", message, "merge them into one"
@@ -65,33 +82,38 @@ def check_region_tables(tables: Sequence[RegionTable], places: Iterable[str]) ->
         for index, pair in enumerate(table.spec.pairs):
             for field, name in (("source", pair.source), ("destination", pair.destination)):
                 region = name.partition("/")[0]
-                if region != "*" and region not in known:
+                if region != "*" and region not in sorted_regions:
                     path = f"spec.pairs[{index}].{field}"
                     message = f"no cluster or client is in region {region}"
-                    yield table, path, message, suggest_name(region, known)
+                    yield table, path, message, suggest_name(region, sorted_regions)
 
 
 def check_unused_limits(
     services: Sequence[GlobalService], clusters: Mapping[str, Cluster]
 ) -> Iterator[PlacementFinding]:
     """Report unused cluster limits. They need a service capacity; bandwidth also needs a request size."""
-    known = [service.spec.capacity for service in services if service.spec.capacity is not None]
-    weighed = any(capacity.kilobytes_per_request for capacity in known)
-    for cluster in clusters.values() if known and not weighed else ():
-        if cluster.spec.limits is not None and cluster.spec.limits.ingress_megabits_per_second is not None:
-            message = "has no effect, because no service declares its request size"
-            remedy = "add capacity.kilobytesPerRequest to the services"
-            yield cluster, "spec.limits.ingressMegabitsPerSecond", message, remedy
-    for cluster in clusters.values() if not known else ():
-        if cluster.spec.limits is not None:
-            message = "has no effect, because no service has a capacity, so demand isn't planned"
-            yield cluster, "spec.limits", message, "add capacity to the services"
+    capacities = [service.spec.capacity for service in services if service.spec.capacity is not None]
+    has_request_size = any(capacity.kilobytes_per_request for capacity in capacities)
+    if capacities and not has_request_size:
+        for cluster in clusters.values():
+            if (
+                cluster.spec.limits is not None
+                and cluster.spec.limits.ingress_megabits_per_second is not None
+            ):
+                message = "has no effect, because no service declares its request size"
+                hint = "add capacity.kilobytesPerRequest to the services"
+                yield cluster, "spec.limits.ingressMegabitsPerSecond", message, hint
+    if not capacities:
+        for cluster in clusters.values():
+            if cluster.spec.limits is not None:
+                message = "has no effect, because no service has a capacity, so demand isn't planned"
+                yield cluster, "spec.limits", message, "add capacity to the services"
 
 
 def known_regions(clusters: Iterable[Cluster], maps: Iterable[ClientMap]) -> set[str]:
     """Return the regions that contain a cluster or a client locality."""
-    found = {cluster.spec.locality.region for cluster in clusters}
-    return found | {part.locality.region for each in maps for part in each.spec.localities}
+    regions = {cluster.spec.locality.region for cluster in clusters}
+    return regions | {client.locality.region for client_map in maps for client in client_map.spec.localities}
 
 
 def _policy_names(policy: PolicyPart) -> Iterator[tuple[str, str, str]]:
@@ -103,6 +125,8 @@ def _policy_names(policy: PolicyPart) -> Iterator[tuple[str, str, str]]:
         ("forbiddenRegions", "region", policy.forbidden_regions),
     ):
         yield from ((f"{field}[{index}]", kind, name) for index, name in enumerate(names))
-    for source, homes in policy.residency.items():
+    for source, allowed_regions in policy.residency.items():
         yield f"residency.{source}", "region", source
-        yield from ((f"residency.{source}[{index}]", "region", name) for index, name in enumerate(homes))
+        yield from (
+            (f"residency.{source}[{index}]", "region", name) for index, name in enumerate(allowed_regions)
+        )

@@ -12,8 +12,8 @@ from gtm.policy.analysis.destination_rule import traffic_policies
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import DocumentSet
 
-_DEFAULT = ServiceRetryBudget()
-_HIGH_FLOOR = 20
+_DEFAULT_BUDGET = ServiceRetryBudget()
+_HIGH_MIN_CONCURRENCY = 20
 _HIGH_MAX_RETRIES = 100
 _NOT_SENT = frozenset({"connect-failure", "refused-stream", "reset-before-request"})
 _WITHIN_BUDGET = "which adds load when the service is overloaded, up to its retry budget"
@@ -22,25 +22,30 @@ _warning = partial(finding_on, Severity.WARNING)
 
 def load_amplification(fleet: DocumentSet) -> Iterator[Finding]:
     """Hedging, retries of requests that reached the application, and large retry budgets can amplify load."""
-    retries = [
-        *(found for service in fleet.services for found in _hedging(service)),
-        *(found for document in fleet.virtual_services for found in _virtual_service(document)),
-        *(found for each in fleet.gateway_routes if isinstance(each, HTTPRoute) for found in _route(each)),
-    ]
-    yield from retries
+    retry_findings: list[Finding] = []
     for service in fleet.services:
-        yield from _budget(service, "spec.retryBudget", service.spec.retry_budget)
-    yield from _shedding(fleet)
-    for rule in fleet.rules if retries else ():
+        retry_findings += _check_hedging(service)
+    for document in fleet.virtual_services:
+        retry_findings += _check_virtual_service(document)
+    for route in fleet.gateway_routes:
+        if isinstance(route, HTTPRoute):
+            retry_findings += _check_http_route(route)
+    yield from retry_findings
+    for service in fleet.services:
+        yield from _check_budget(service, "spec.retryBudget", service.spec.retry_budget)
+    yield from _check_load_shedding(fleet)
+    if not retry_findings:
+        return
+    for rule in fleet.rules:
         for path, policy in traffic_policies(rule):
-            yield from _budget(rule, f"{path}.retryBudget", policy.retry_budget)
+            yield from _check_budget(rule, f"{path}.retryBudget", policy.retry_budget)
             http = policy.connection_pool.http if policy.connection_pool is not None else None
             if policy.retry_budget is None and http and (http.max_retries or 0) > _HIGH_MAX_RETRIES:
                 message = f"can amplify load: {http.max_retries} concurrent retries replace the retry budget"
                 yield _warning(rule, f"{path}.connectionPool.http.maxRetries", message, "remove it")
 
 
-def _shedding(fleet: DocumentSet) -> Iterator[Finding]:
+def _check_load_shedding(fleet: DocumentSet) -> Iterator[Finding]:
     """Warn where an adaptive concurrency limit would spread an overload, or reject calls without one."""
     limited = [service for service in fleet.services if service.spec.adaptive_concurrency is not None]
     for service in limited:
@@ -51,10 +56,18 @@ def _shedding(fleet: DocumentSet) -> Iterator[Finding]:
             )
             hint = "set minConcurrency above the number of streams that one gateway keeps open"
             yield _warning(service, "spec.adaptiveConcurrency", message, hint)
-    for rule, services in index_rules_by_host(fleet.rules).among(limited) if limited else ():
-        for path, policy in traffic_policies(rule) if services else ():
-            part = policy.outlier_detection
-            if part is not None and part.counts_responses and not part.outlier_detection_http_error_codes:
+    if not limited:
+        return
+    for rule, services in index_rules_by_host(fleet.rules).among(limited):
+        if not services:
+            continue
+        for path, policy in traffic_policies(rule):
+            outlier = policy.outlier_detection
+            if (
+                outlier is not None
+                and outlier.counts_responses
+                and not outlier.outlier_detection_http_error_codes
+            ):
                 message = (
                     f"counts the requests that {services[0].service} sheds as errors, so an overload "
                     "ejects healthy endpoints and spreads to other clusters"
@@ -63,7 +76,7 @@ def _shedding(fleet: DocumentSet) -> Iterator[Finding]:
                 yield _warning(rule, f"{path}.outlierDetection", message, hint)
 
 
-def _hedging(service: GlobalService) -> Iterator[Finding]:
+def _check_hedging(service: GlobalService) -> Iterator[Finding]:
     timeouts = service.spec.timeouts
     if timeouts.per_try is not None and service.has_requests:
         message = (
@@ -71,12 +84,12 @@ def _hedging(service: GlobalService) -> Iterator[Finding]:
         )
         hint = "failover does not need it; remove it unless you want hedging"
         yield _warning(service, "spec.timeouts.perTry", message, hint)
-    if writes := sorted(set(timeouts.hedge_methods or ()) - SAFE_METHODS):
-        message = f"a slow {' or '.join(writes)} request can run several times, in different clusters"
+    if unsafe_methods := sorted(set(timeouts.hedge_methods or ()) - SAFE_METHODS):
+        message = f"a slow {' or '.join(unsafe_methods)} request can run several times, in different clusters"
         yield _warning(service, "spec.timeouts.hedgeMethods", message, "hedge only GET, HEAD and OPTIONS")
 
 
-def _virtual_service(document: VirtualService) -> Iterator[Finding]:
+def _check_virtual_service(document: VirtualService) -> Iterator[Finding]:
     for index, route in enumerate(document.spec.http):
         if route.retries is None or not route.retries.attempts:
             continue
@@ -88,7 +101,7 @@ def _virtual_service(document: VirtualService) -> Iterator[Finding]:
             yield _warning(document, f"spec.http[{index}].retries", message, hint)
 
 
-def _route(document: HTTPRoute) -> Iterator[Finding]:
+def _check_http_route(document: HTTPRoute) -> Iterator[Finding]:
     for index, rule in enumerate(document.spec.rules):
         if rule.retry and rule.retry.attempts and (rule.retry.codes or rule.timeouts.backend_request):
             message = f"retries requests after they reached the application, {_WITHIN_BUDGET}"
@@ -96,16 +109,18 @@ def _route(document: HTTPRoute) -> Iterator[Finding]:
             yield _warning(document, f"spec.rules[{index}].retry", message, hint)
 
 
-def _budget(
+def _check_budget(
     document: Document, path: str, budget: ServiceRetryBudget | RetryBudgetPart | None
 ) -> Iterator[Finding]:
     if budget is None:
         return
-    if (budget.percent or 0) > _DEFAULT.percent:
+    if (budget.percent or 0) > _DEFAULT_BUDGET.percent:
         message = (
             f"lets retries make up {budget.percent:g} % of the requests in flight, which can amplify load"
         )
-        yield _warning(document, f"{path}.percent", message, f"use {_DEFAULT.percent:g} or less")
-    if (budget.min_retry_concurrency or 0) > _HIGH_FLOOR:
+        yield _warning(document, f"{path}.percent", message, f"use {_DEFAULT_BUDGET.percent:g} or less")
+    if (budget.min_retry_concurrency or 0) > _HIGH_MIN_CONCURRENCY:
         message = f"always allows {budget.min_retry_concurrency} concurrent retries, which can amplify load"
-        yield _warning(document, f"{path}.minRetryConcurrency", message, f"use {_HIGH_FLOOR} or less")
+        yield _warning(
+            document, f"{path}.minRetryConcurrency", message, f"use {_HIGH_MIN_CONCURRENCY} or less"
+        )

@@ -13,13 +13,13 @@ from gtm.settings.validation_errors import suggest_name
 
 def invalid_rollouts(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a Rollout that names an unknown service, subset or cluster, and two Rollouts of one service."""
-    services = {each.service: each for each in fleet.services} if fleet.rollouts else {}
-    first: dict[ServiceKey, Rollout] = {}
+    services = {service.service: service for service in fleet.services} if fleet.rollouts else {}
+    oldest_by_service: dict[ServiceKey, Rollout] = {}
     for rollout in fleet.rollouts:
         yield from check_rollout(rollout, services.get(rollout.service), fleet.rules, fleet.serving)
-        other = first.setdefault(rollout.service, rollout)
-        if other is not rollout:
-            message = f"Rollout {other.metadata.name} also moves {rollout.service}; one runs at a time"
+        oldest = oldest_by_service.setdefault(rollout.service, rollout)
+        if oldest is not rollout:
+            message = f"Rollout {oldest.metadata.name} also moves {rollout.service}; one runs at a time"
             yield _finding(rollout, "service", message, "delete the one that has ended", Severity.WARNING)
 
 
@@ -31,10 +31,10 @@ def check_rollout(
 ) -> Iterator[Finding]:
     """Check one Rollout against its service, which is None if unknown, and the fleet's clusters."""
     spec = rollout.spec
-    named = {f"waves[{index}].clusters": wave.clusters for index, wave in enumerate(spec.waves)}
+    clusters_by_path = {f"waves[{index}].clusters": wave.clusters for index, wave in enumerate(spec.waves)}
     if spec.clusters is not None:
-        named = {"clusters.from": spec.clusters.old, "clusters.to": spec.clusters.new}
-    for path, names in named.items():
+        clusters_by_path = {"clusters.from": spec.clusters.old, "clusters.to": spec.clusters.new}
+    for path, names in clusters_by_path.items():
         for name in names:
             if name not in clusters:
                 hint = suggest_name(name, sorted(clusters)) if clusters else ""
@@ -47,10 +47,14 @@ def check_rollout(
         yield _finding(rollout, "subsets", message, "move traffic between clusters instead")
     elif spec.subsets is not None:
         merged = merge_traffic_policies(service, index_rules_by_host(rules).of(service))
-        known = [subset.name for subset in merged.subsets]
+        subset_names = [subset.name for subset in merged.subsets]
         for path, name in (("subsets.from", spec.subsets.old), ("subsets.to", spec.subsets.new)):
-            if name not in known:
-                hint = suggest_name(name, known) if known else "define it in the service's DestinationRule"
+            if name not in subset_names:
+                hint = (
+                    suggest_name(name, subset_names)
+                    if subset_names
+                    else "define it in the service's DestinationRule"
+                )
                 yield _finding(rollout, path, f"{rollout.service} has no subset {name}", hint)
         if not all(port.is_http for port in service.spec.ports):
             message = f"the TCP and TLS ports of {rollout.service} are not split between subsets"

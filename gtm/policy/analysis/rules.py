@@ -73,8 +73,8 @@ def analyze(documents: Sequence[Document], created: Mapping[DocumentKey, int] | 
     `created` maps each stored resource to its create revision, and the oldest resource wins a conflict.
     Resources without a revision come last, ordered by kind, namespace and name.
     """
-    age = created or {}
-    ordered = sorted(documents, key=lambda document: (age.get(document.key, 1 << 62), document.key))
+    revisions = created or {}
+    ordered = sorted(documents, key=lambda document: (revisions.get(document.key, 1 << 62), document.key))
     fleet = build_document_set(ordered)
     return sort_by_severity(replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet))
 
@@ -107,12 +107,12 @@ def server_names_shared(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a TLS port that gets less traffic or none because SNI selects another port of the service."""
     for service in fleet.services:
         for index, port in enumerate(service.spec.ports):
-            taken = listeners_without_sni(service, port) if port.protocol == "TLS" else frozenset()
-            if "egress" in taken:
+            lost_listeners = listeners_without_sni(service, port) if port.protocol == "TLS" else frozenset()
+            if "egress" in lost_listeners:
                 message = f"the service's SNI names route to another port, so port {port.port} is unreachable"
                 hint = "use protocol TCP, which gets its own gateway port"
                 yield finding_on(Severity.WARNING, service, f"spec.ports[{index}].protocol", message, hint)
-            elif taken and service.spec.hosts:
+            elif lost_listeners and service.spec.hosts:
                 message = (
                     f"public TLS traffic goes to another port, so only internal callers reach {port.port}"
                 )
@@ -124,14 +124,14 @@ def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
     clusters = fleet.serving
     for service in fleet.services:
         routing = service.spec.routing
-        named = [(f"spec.routing.weights.{name}", name) for name in routing.weights]
-        named += [(f"spec.routing.order[{index}]", name) for index, name in enumerate(routing.order)]
+        references = [(f"spec.routing.weights.{name}", name) for name in routing.weights]
+        references += [(f"spec.routing.order[{index}]", name) for index, name in enumerate(routing.order)]
         if service.spec.capacity is not None:
             capacity = service.spec.capacity
-            named += [(f"spec.capacity.limits.{name}", name) for name in capacity.limits]
+            references += [(f"spec.capacity.limits.{name}", name) for name in capacity.limits]
             rates = capacity.requests_per_second or {}
-            named += [(f"spec.capacity.requestsPerSecond.{name}", name) for name in rates]
-        for path, name in named:
+            references += [(f"spec.capacity.requestsPerSecond.{name}", name) for name in rates]
+        for path, name in references:
             cluster = clusters.get(name)
             if cluster is None:
                 hint = suggest_name(name, list(clusters))
@@ -144,10 +144,10 @@ def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
 def weights_leave_out(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that have no weight under strategy weighted. They are used only as fallbacks."""
     serving = {name for name, cluster in fleet.serving.items() if cluster.spec.state == "active"}
-    agents = {name for name, cluster in fleet.clusters.items() if cluster.spec.state == "active"}
+    with_agents = {name for name, cluster in fleet.clusters.items() if cluster.spec.state == "active"}
     for service in fleet.services:
         active = serving & {target.cluster for target in service.spec.targets or ()}
-        active |= agents if service.spec.ports else set()
+        active |= with_agents if service.spec.ports else set()
         routing = service.spec.routing
         if routing.strategy != "weighted":
             continue
@@ -156,9 +156,9 @@ def weights_leave_out(fleet: DocumentSet) -> Iterator[Finding]:
             yield finding_on(
                 Severity.ERROR, service, "spec.routing.weights", message, "give an active cluster a weight"
             )
-        left_out = sorted(active - routing.weights.keys())
-        if left_out:
-            message = f"no weight for {', '.join(left_out)}: fallback only"
+        unweighted = sorted(active - routing.weights.keys())
+        if unweighted:
+            message = f"no weight for {', '.join(unweighted)}: fallback only"
             yield finding_on(Severity.INFO, service, "spec.routing.weights", message)
 
 
@@ -185,8 +185,8 @@ def groups_of_one(fleet: DocumentSet) -> Iterator[Finding]:
 
 def trust_domains_shared(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that share a trust domain. Only one cluster's agent may publish its bundle."""
-    for told in find_shared_trust_domains(fleet.clusters.values()):
-        yield finding_on(Severity.ERROR, *told)
+    for finding in find_shared_trust_domains(fleet.clusters.values()):
+        yield finding_on(Severity.ERROR, *finding)
 
 
 def witness_names(fleet: DocumentSet) -> Iterator[Finding]:
@@ -227,26 +227,33 @@ def destination_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
 
 def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports routes with unknown hosts or subsets, conflicting hosts, or matches that no request reaches."""
-    whole = [each.document for each in merge_all_delegates(fleet.virtual_services)]
-    routes = [*whole, *fleet.gateway_routes]
+    merged_routes = [merged.document for merged in merge_all_delegates(fleet.virtual_services)]
+    routes = [*merged_routes, *fleet.gateway_routes]
     services = _with_external_services(fleet)
-    directory = build_analysis_host_index(services, fleet.rules, fleet.gateways, routes, fleet.grants)
-    owners = assign_host_owners(whole, directory)
-    known = {service.service: service for service in services}
-    taken = connection_rules(fleet.virtual_services, directory, known)
-    written = [*fleet.virtual_services, *fleet.gateway_routes]
-    for told in (
-        *check_virtual_services(fleet.virtual_services, directory, owners),
-        *check_connection_routes(fleet.virtual_services, directory, known),
-        *check_tcp_and_tls_routes(fleet.gateway_connections, directory, known, taken),
-        *check_jwt_claim_matches(whole, directory, known, fleet.tokens),
-        *check_route_matches(fleet.virtual_services, directory),
-        *check_http_routes(fleet.gateway_routes, directory, owners),
+    host_index = build_analysis_host_index(services, fleet.rules, fleet.gateways, routes, fleet.grants)
+    owners = assign_host_owners(merged_routes, host_index)
+    services_by_key = {service.service: service for service in services}
+    routed_ports = connection_rules(fleet.virtual_services, host_index, services_by_key)
+    declared_routes = [*fleet.virtual_services, *fleet.gateway_routes]
+    for finding in (
+        *check_virtual_services(fleet.virtual_services, host_index, owners),
+        *check_connection_routes(fleet.virtual_services, host_index, services_by_key),
+        *check_tcp_and_tls_routes(fleet.gateway_connections, host_index, services_by_key, routed_ports),
+        *check_jwt_claim_matches(merged_routes, host_index, services_by_key, fleet.tokens),
+        *check_route_matches(fleet.virtual_services, host_index),
+        *check_http_routes(fleet.gateway_routes, host_index, owners),
         *check_policy_bypasses(
-            written, directory, known, fleet.policies, fleet.tokens, fleet.trust, fleet.peers, fleet.plugins
+            declared_routes,
+            host_index,
+            services_by_key,
+            fleet.policies,
+            fleet.tokens,
+            fleet.trust,
+            fleet.peers,
+            fleet.plugins,
         ),
     ):
-        yield told if isinstance(told, Finding) else finding_on(*told)
+        yield finding if isinstance(finding, Finding) else finding_on(*finding)
 
 
 def service_entries_unfit(fleet: DocumentSet) -> Iterator[Finding]:
@@ -263,7 +270,7 @@ def security_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports security policies that match no service, can't work at a gateway, or deny all traffic."""
     clusters = fleet.clusters.values()
     aliases = dict(fleet.trust.aliases if fleet.trust else ())
-    for told in (
+    for finding in (
         *check_security_policies(
             fleet.proxied, fleet.policies, fleet.tokens, clusters, fleet.federations, aliases
         ),
@@ -274,55 +281,57 @@ def security_unfit(fleet: DocumentSet) -> Iterator[Finding]:
         *check_strict_mtls_conflicts(fleet.proxied, fleet.peers, fleet.rules, istio_mutual=bool(aliases)),
         *check_connection_policies(fleet.proxied, fleet.policies, fleet.tokens),
     ):
-        yield finding_on(Severity.WARNING, *told)
+        yield finding_on(Severity.WARNING, *finding)
 
 
 def slashes_unmerged(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports path restrictions that doubled or escaped slashes bypass unless an EnvoyFilter handles them."""
-    for told in check_path_bypasses(fleet.policies, fleet.filters):
-        yield finding_on(Severity.INFO, *told)
+    for finding in check_path_bypasses(fleet.policies, fleet.filters):
+        yield finding_on(Severity.INFO, *finding)
 
 
 def quotas_retired(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports deprecated Mixer quota resources, their replacements, and the parts that have no effect."""
-    for told in check_mixer_quotas(fleet.proxied, fleet.mixer):
-        yield finding_on(Severity.WARNING, *told)
+    for finding in check_mixer_quotas(fleet.proxied, fleet.mixer):
+        yield finding_on(Severity.WARNING, *finding)
 
 
 def telemetry_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports Telemetry that matches no service or names a provider that gateways can't send to."""
-    for told in check_telemetry(fleet.proxied, fleet.telemetries, fleet.providers):
-        yield finding_on(Severity.WARNING, *told)
+    for finding in check_telemetry(fleet.proxied, fleet.telemetries, fleet.providers):
+        yield finding_on(Severity.WARNING, *finding)
 
 
 def routing_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports routing policies with unknown names or no eligible cluster, unmet minima and idle limits."""
     regions = known_regions(fleet.clusters.values(), fleet.client_maps)
-    for told in (
+    for finding in (
         *check_routing_policies(fleet.services, fleet.serving, regions),
         *check_minimum_clusters(fleet.services, fleet.serving),
         *check_unused_limits(fleet.services, fleet.clusters),
     ):
-        yield finding_on(Severity.WARNING, *told)
+        yield finding_on(Severity.WARNING, *finding)
 
 
 def region_tables(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports extra RegionTables (only the first by name is used) and pairs that name an unknown region."""
-    for told in check_region_tables(fleet.tables, known_regions(fleet.clusters.values(), fleet.client_maps)):
-        yield finding_on(Severity.WARNING, *told)
+    for finding in check_region_tables(
+        fleet.tables, known_regions(fleet.clusters.values(), fleet.client_maps)
+    ):
+        yield finding_on(Severity.WARNING, *finding)
 
 
 def federations(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a Federation with a local or duplicate trust domain, or with an unknown service or cluster."""
-    for told in check_federations(fleet.federations, fleet.clusters, fleet.proxied):
-        yield finding_on(*told)
+    for finding in check_federations(fleet.federations, fleet.clusters, fleet.proxied):
+        yield finding_on(*finding)
 
 
 def publications_rival(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports DnsPublications with the same server, zone and owner. They would delete each other's names."""
     by_name = {document.metadata.name: document for document in fleet.publications}
-    for name, first in conflicting_publications(fleet.publications).items():
-        message = f"the older DnsPublication {first} already uses this server, zone and owner"
+    for name, older in conflicting_publications(fleet.publications).items():
+        message = f"the older DnsPublication {older} already uses this server, zone and owner"
         yield finding_on(Severity.ERROR, by_name[name], "spec.owner", message, "use a different owner")
 
 
@@ -393,35 +402,39 @@ def sites_too_few(fleet: DocumentSet) -> Iterator[Finding]:
             message = "no Cluster is active, so no service gets traffic"
             yield finding_on(Severity.WARNING, None, "", message, "set spec.state: active")
         return
-    sites = {cluster.site for cluster in active} | {w.spec.site for w in fleet.witnesses.values()}
+    sites = {cluster.site for cluster in active} | {witness.spec.site for witness in fleet.witnesses.values()}
     for cluster in active:
-        others = sites - {cluster.site}
-        if len(others) < 2:
+        other_sites = sites - {cluster.site}
+        if len(other_sites) < 2:
             message = (
                 f"no automatic failover if site {cluster.site} goes down: it needs witnesses at 2 "
-                f"other sites and has {len(others)}"
+                f"other sites and has {len(other_sites)}"
             )
             hint = "add a Witness at another site"
-            if fleet.zones and any(each.spec.without_quorum != "hold" for each in fleet.services):
+            if fleet.zones and any(service.spec.without_quorum != "hold" for service in fleet.services):
                 hint += "; until then only DNS answers move, for services with withoutQuorum: localChecks"
             yield finding_on(Severity.WARNING, cluster, "", message, hint)
 
 
 def regions_too_few(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a region without automatic failover. The quorum needs witnesses in two other regions."""
-    regions = Counter(each.spec.locality.region for each in fleet.with_agents if each.spec.state == "active")
+    regions = Counter(
+        cluster.spec.locality.region for cluster in fleet.with_agents if cluster.spec.state == "active"
+    )
     witnessed = regions.keys() | {witness.spec.region for witness in fleet.witnesses.values()}
     for region, count in sorted(regions.items()):
-        others = len(witnessed - {region})
-        if others < 2:
+        other_regions = len(witnessed - {region})
+        if other_regions < 2:
             message = f"no automatic failover if region {region} goes down ({count} active)"
-            hint = f"it needs witnesses in 2 other regions and has {others}"
+            hint = f"it needs witnesses in 2 other regions and has {other_regions}"
             yield finding_on(Severity.INFO, None, "", message, hint)
 
 
 def client_localities(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports services that use strategy nearest without a ClientMap to locate their clients."""
-    if not fleet.client_maps and any(each.spec.routing.strategy == "nearest" for each in fleet.services):
+    if not fleet.client_maps and any(
+        service.spec.routing.strategy == "nearest" for service in fleet.services
+    ):
         message = "there is no ClientMap, so `nearest` can't locate clients"
         yield finding_on(Severity.INFO, None, "", message, "add a ClientMap")
 

@@ -20,43 +20,43 @@ from gtm.policy.translate.document_set import DocumentSet
 
 _SHARED = "has no effect, because callers in all namespaces share the gateways"
 _LIST_CALLERS = "list each cluster's callers in imports.callerNamespaces of its Cluster"
-_EXAMPLES = 3
+_MAX_EXAMPLES = 3
 
 
 def scoping(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports the services that a cluster cannot call, and Sidecars and `exportTo` that have no effect."""
     egress = read_egress_hosts(fleet.sidecars)
     scopes = [cluster_scope(cluster, egress) for cluster in fleet.clusters.values()]
-    yield from _without_effect(fleet, knows_callers=any(each.callers is not None for each in scopes))
-    if not (restricted := [each for each in scopes if each.is_restricted]):
+    yield from _without_effect(fleet, knows_callers=any(scope.callers is not None for scope in scopes))
+    if not (restricted := [scope for scope in scopes if scope.is_restricted]):
         return
     yield from _sidecars_without_egress(fleet, restricted)
-    declared = {str(each.service): [service_declaration(each)] for each in fleet.proxied}
+    declared = {str(service.service): [service_declaration(service)] for service in fleet.proxied}
     declared |= entry_declarations(fleet.entries)
-    namespaces = {each.namespace for found in declared.values() for each in found}
+    namespaces = {declaration.namespace for declarations in declared.values() for declaration in declarations}
     for scope in restricted:
         cluster = fleet.clusters[scope.name]
         if unknown := sorted((scope.imports or frozenset()) - namespaces):
-            message = f"no GlobalService or ServiceEntry is in {_some(unknown)}"
+            message = f"no GlobalService or ServiceEntry is in {_format_examples(unknown)}"
             yield _finding(
                 Severity.WARNING, cluster, "spec.imports.namespaces", message, "check the spelling"
             )
-        for reason, names in _hidden(scope, declared).items():
-            message = f"its callers cannot call {_some(names)}: {reason}"
+        for reason, names in _hidden_services(scope, declared).items():
+            message = f"its callers cannot call {_format_examples(names)}: {reason}"
             yield _finding(Severity.INFO, cluster, "spec.imports", message, "")
 
 
-def _hidden(scope: ClusterScope, declared: dict[str, list[Declaration]]) -> dict[str, list[str]]:
+def _hidden_services(scope: ClusterScope, declared: dict[str, list[Declaration]]) -> dict[str, list[str]]:
     """Group the hidden services by reason. All namespaces that are not imported count as one reason."""
-    found: dict[str, list[str]] = {}
+    by_reason: dict[str, list[str]] = {}
     for name, declarations in sorted(declared.items()):
-        if all(reasons := [scope.why_hidden(each) for each in declarations]):
+        if all(reasons := [scope.why_hidden(declaration) for declaration in declarations]):
             is_imported = scope.imports_namespace(declarations[0].namespace)
             reason = (
                 reasons[0] if is_imported else "not in imports.namespaces; only its own exports are exempt"
             )
-            found.setdefault(reason, []).append(name)
-    return found
+            by_reason.setdefault(reason, []).append(name)
+    return by_reason
 
 
 def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Finding]:
@@ -66,11 +66,15 @@ def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Find
         exported_to = exported_namespaces(document.spec.export_to, document.metadata.namespace or "")
         if exported_to is None:
             continue
-        if isinstance(document, VirtualService | DestinationRule) and (why := why_always_applied(document)):
-            yield _finding(Severity.WARNING, document, "spec.exportTo", f"has no effect: {why}", "remove it")
+        if isinstance(document, VirtualService | DestinationRule) and (
+            reason := why_always_applied(document)
+        ):
+            yield _finding(
+                Severity.WARNING, document, "spec.exportTo", f"has no effect: {reason}", "remove it"
+            )
         elif exported_to and not knows_callers:
             yield _finding(Severity.WARNING, document, "spec.exportTo", _SHARED, _LIST_CALLERS)
-    defaults = {each.metadata.namespace for each in fleet.sidecars if not each.spec.labels}
+    defaults = {sidecar.metadata.namespace for sidecar in fleet.sidecars if not sidecar.spec.labels}
     for sidecar in fleet.sidecars:
         if not sidecar.spec.egress or ROOT_NAMESPACE in defaults:
             continue
@@ -84,20 +88,20 @@ def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Find
 
 def _sidecars_without_egress(fleet: DocumentSet, scopes: Sequence[ClusterScope]) -> Iterator[Finding]:
     """Report each workload's Sidecar that cancels a default Sidecar's hosts by listing none of its own."""
-    defaults = {each.metadata.namespace: each for each in fleet.sidecars if not each.spec.labels}
+    defaults = {sidecar.metadata.namespace: sidecar for sidecar in fleet.sidecars if not sidecar.spec.labels}
     for sidecar in fleet.sidecars:
         namespace = sidecar.metadata.namespace
         default = defaults.get(namespace) or defaults.get(ROOT_NAMESPACE)
         if sidecar.spec.egress or not sidecar.spec.labels or default is None or not default.spec.egress:
             continue
-        if any(each.callers is None or namespace in each.callers for each in scopes):
+        if any(scope.callers is None or namespace in scope.callers for scope in scopes):
             message = f"is missing, so the gateways receive every service despite {default.key}"
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, "list the workload's hosts")
 
 
-def _some(names: Sequence[str]) -> str:
-    more = len(names) - _EXAMPLES
-    return ", ".join(names[:_EXAMPLES]) + (f" and {more} more" if more > 0 else "")
+def _format_examples(names: Sequence[str]) -> str:
+    more = len(names) - _MAX_EXAMPLES
+    return ", ".join(names[:_MAX_EXAMPLES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _finding(severity: Severity, document: Document, path: str, message: str, hint: str) -> Finding:

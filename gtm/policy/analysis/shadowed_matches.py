@@ -18,7 +18,7 @@ _MAX_CONDITIONS = 6
 """Above this many conditions, only earlier matches with all of them or at most two of them are found."""
 _MAX_COMPARED_SETS = 50
 """The most earlier condition sets on the same headers that are compared one by one."""
-_SPECIAL = frozenset("\\.^$|?*+()[]{}")
+_REGEX_METACHARACTERS = frozenset("\\.^$|?*+()[]{}")
 Conditions = frozenset[tuple[str, FieldMatch]]
 
 
@@ -48,14 +48,14 @@ class _Paths:
 
     def covers(self, path: TextMatch) -> str:
         """Return the location of a path that covers `path`, or '' if there is none."""
-        same = (path.kind, path.value.rstrip("/") if path.kind == "segments" else path.value)
-        if same in self.others:
-            return self.others[same]
+        key = (path.kind, path.value.rstrip("/") if path.kind == "segments" else path.value)
+        if key in self.others:
+            return self.others[key]
         kind, value = _over_approximate(path)
         if kind == "exact" and value in self.exact:
             return self.exact[value]
-        found = (value[:size] for size in sorted(self.lengths) if size <= len(value))
-        return next((self.prefixes[each] for each in found if each in self.prefixes), "")
+        candidates = (value[:size] for size in sorted(self.lengths) if size <= len(value))
+        return next((self.prefixes[prefix] for prefix in candidates if prefix in self.prefixes), "")
 
 
 class MatchIndex:
@@ -63,7 +63,7 @@ class MatchIndex:
 
     def __init__(self) -> None:
         self._paths: dict[tuple[Conditions, bool], _Paths] = {}
-        self._wide: dict[frozenset[tuple[str, str]], dict[Conditions, None]] = {}
+        self._inexact_sets: dict[frozenset[tuple[str, str]], dict[Conditions, None]] = {}
 
     def add(self, match: Match, place: str) -> None:
         """Add a match. `place` is its location in the manifest."""
@@ -71,44 +71,46 @@ class MatchIndex:
         ignore_case = _ignores_case(match)
         paths = self._paths.setdefault((conditions, ignore_case), _Paths())
         paths.add(_folded(match, ignore_case=ignore_case), place)
-        if any(each.text.kind != "exact" for _, each in conditions):
-            similar = self._wide.setdefault(_names(conditions), {})
+        if any(condition.text.kind != "exact" for _, condition in conditions):
+            similar = self._inexact_sets.setdefault(_names(conditions), {})
             if len(similar) < _MAX_COMPARED_SETS:
                 similar[conditions] = None
 
     def covers(self, match: Match) -> str:
         """Return the location of an earlier match that shadows this one, or '' if there is none."""
-        own = _conditions(match)
-        for conditions in self._wider(own):
+        match_conditions = _conditions(match)
+        for conditions in self._implied_sets(match_conditions):
             for ignore_case in (True, False):
                 paths = self._paths.get((conditions, ignore_case))
                 if paths is None or (_ignores_case(match) and not ignore_case):
                     continue
-                place = paths.covers(_folded(match, ignore_case=ignore_case))
-                if place:
-                    return place
+                location = paths.covers(_folded(match, ignore_case=ignore_case))
+                if location:
+                    return location
         return ""
 
-    def _wider(self, own: Conditions) -> Iterator[Conditions]:
-        """Yield the condition sets that are true whenever `own` is true."""
-        for part in _subsets(own):
-            yield part
-            for earlier in self._wide.get(_names(part), ()):
-                if earlier != part and all(any(_implies(mine, each) for mine in part) for each in earlier):
+    def _implied_sets(self, conditions: Conditions) -> Iterator[Conditions]:
+        """Yield the condition sets that are true whenever `conditions` is true."""
+        for subset in _subsets(conditions):
+            yield subset
+            for earlier in self._inexact_sets.get(_names(subset), ()):
+                if earlier != subset and all(
+                    any(_implies(condition, required) for condition in subset) for required in earlier
+                ):
                     yield earlier
 
 
 def _conditions(match: Match) -> Conditions:
     """Return a match's conditions other than the path. An excluded listener is also a condition."""
-    sides = [
+    excluded_listeners = [
         FieldMatch(name, TextMatch("present")) for name in ("egress", "public") if not getattr(match, name)
     ]
     return frozenset(
         [
-            *(("header", each) for each in match.headers),
-            *(("query", each) for each in match.queries),
-            *(("claim", FieldMatch(str(each.path), each.text, each.invert)) for each in match.claims),
-            *(("not at", each) for each in sides),
+            *(("header", header) for header in match.headers),
+            *(("query", query) for query in match.queries),
+            *(("claim", FieldMatch(str(claim.path), claim.text, claim.invert)) for claim in match.claims),
+            *(("not at", listener) for listener in excluded_listeners),
             *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc else []),
             *([("ports", FieldMatch(str(sorted(match.ports)), TextMatch("present")))] if match.ports else []),
         ]
@@ -116,26 +118,33 @@ def _conditions(match: Match) -> Conditions:
 
 
 def _names(conditions: Conditions) -> frozenset[tuple[str, str]]:
-    return frozenset((kind, each.name) for kind, each in conditions)
+    return frozenset((kind, condition.name) for kind, condition in conditions)
 
 
-def _subsets(own: Conditions) -> Iterator[Conditions]:
+def _subsets(conditions: Conditions) -> Iterator[Conditions]:
     """Yield subsets of the conditions, starting with the empty set."""
-    sizes = range(len(own) + 1) if len(own) <= _MAX_CONDITIONS else (0, 1, 2, len(own))
+    sizes = range(len(conditions) + 1) if len(conditions) <= _MAX_CONDITIONS else (0, 1, 2, len(conditions))
     for size in sizes:
-        yield from (frozenset(each) for each in combinations(own, size))
+        yield from (frozenset(combination) for combination in combinations(conditions, size))
 
 
-def _implies(mine: tuple[str, FieldMatch], other: tuple[str, FieldMatch]) -> bool:
-    if mine == other:
+def _implies(premise: tuple[str, FieldMatch], conclusion: tuple[str, FieldMatch]) -> bool:
+    if premise == conclusion:
         return True
-    (kind, narrow), (other_kind, wide) = mine, other
-    if (kind, narrow.name) != (other_kind, wide.name) or narrow.invert or wide.invert:
+    (kind, narrow), (wide_kind, wide) = premise, conclusion
+    if (kind, narrow.name) != (wide_kind, wide.name) or narrow.invert or wide.invert:
         return False
     if wide.text.kind == "present":
         return True
-    (have, value), (want, begin) = _over_approximate(narrow.text), _under_approximate(wide.text)
-    return value.startswith(begin) if want == "prefix" else have == want == "exact" and value == begin
+    (narrow_match, narrow_value), (wide_match, wide_value) = (
+        _over_approximate(narrow.text),
+        _under_approximate(wide.text),
+    )
+    return (
+        narrow_value.startswith(wide_value)
+        if wide_match == "prefix"
+        else narrow_match == wide_match == "exact" and narrow_value == wide_value
+    )
 
 
 def _ignores_case(match: Match) -> bool:
@@ -156,10 +165,10 @@ def _under_approximate(text: TextMatch) -> tuple[str, str]:
     if text.kind == "regex":
         body = text.value.removeprefix("^").removesuffix("$")
         if body.endswith(".*") and not body.endswith("\\.*"):
-            plain = _regex_literal(body[:-2])
-            return ("prefix", plain) if plain is not None else ("regex", text.value)
-        plain = _regex_literal(body)
-        return ("exact", plain) if plain is not None else ("regex", text.value)
+            literal = _regex_literal(body[:-2])
+            return ("prefix", literal) if literal is not None else ("regex", text.value)
+        literal = _regex_literal(body)
+        return ("exact", literal) if literal is not None else ("regex", text.value)
     return text.kind, text.value
 
 
@@ -175,7 +184,7 @@ def _over_approximate(text: TextMatch) -> tuple[str, str]:
         return "prefix", ""
     letters: list[str] = []
     for letter in text.value.removeprefix("^"):
-        if letter in _SPECIAL:
+        if letter in _REGEX_METACHARACTERS:
             # A quantifier applies to the preceding character.
             return "prefix", "".join(letters[:-1] if letter in "?*{" else letters)
         letters.append(letter)
@@ -184,6 +193,6 @@ def _over_approximate(text: TextMatch) -> tuple[str, str]:
 
 def _regex_literal(expression: str) -> str | None:
     """Return the only string that a regex matches, or None if it can match several."""
-    text = re.sub(r"\\([^A-Za-z0-9])|\[([.])\]", lambda found: "\0" + (found[1] or found[2]), expression)
-    bare = re.sub("\0.", "", text, flags=re.DOTALL)
-    return None if _SPECIAL & set(bare) else text.replace("\0", "")
+    text = re.sub(r"\\([^A-Za-z0-9])|\[([.])\]", lambda match: "\0" + (match[1] or match[2]), expression)
+    unescaped = re.sub("\0.", "", text, flags=re.DOTALL)
+    return None if _REGEX_METACHARACTERS & set(unescaped) else text.replace("\0", "")

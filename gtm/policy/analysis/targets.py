@@ -14,7 +14,7 @@ _NEARLY_IPV4 = re.compile(r"\d{1,3}([.-]\d{1,3}){2}([.-]\w{1,4}|[a-z_-]\w{0,4})"
 
 def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports targets whose loss would not be detected, that lack a host or location, or look mistyped."""
-    sites = {each.site for each in fleet.with_agents if each.spec.state == "active"}
+    sites = {cluster.site for cluster in fleet.with_agents if cluster.spec.state == "active"}
     sites |= {witness.spec.site for witness in fleet.witnesses.values()}
     for service in fleet.services:
         spec = service.spec
@@ -32,19 +32,24 @@ def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
         if spec.health_check is None:
             message = "is missing, so the loss of a target would not be detected"
             yield finding_on(Severity.WARNING, service, "spec.healthCheck", message, "add a health check")
-        for name in clusters if spec.health_check is not None else ():
+        checked_clusters = clusters if spec.health_check is not None else []
+        for name in checked_clusters:
             site = fleet.clusters[name].site if name in fleet.clusters else name
             # Without any Witness, the resources are for `gtm up`, which is its own witness.
-            why = undetected_loss(spec, name, len(sites - {site}), len(sites) or 1)
-            if why is not None:
-                chosen = any(not target.check for target in spec.targets if target.cluster == name)
-                message = f"the loss of {name} would not be detected: {why}"
-                hint = "" if chosen else "add a Witness at another site, or use withoutQuorum: localChecks"
-                severity = Severity.INFO if chosen else Severity.WARNING
+            reason = undetected_loss(spec, name, len(sites - {site}), len(sites) or 1)
+            if reason is not None:
+                is_intentional = any(not target.check for target in spec.targets if target.cluster == name)
+                message = f"the loss of {name} would not be detected: {reason}"
+                hint = (
+                    ""
+                    if is_intentional
+                    else "add a Witness at another site, or use withoutQuorum: localChecks"
+                )
+                severity = Severity.INFO if is_intentional else Severity.WARNING
                 yield finding_on(severity, service, "spec.targets", message, hint)
-        nowhere = [name for name in clusters if name not in fleet.clusters]
-        if spec.routing.strategy == "nearest" and fleet.client_maps and nowhere and len(clusters) > 1:
-            message = f"`nearest` cannot locate {', '.join(nowhere)}"
+        unlocated = [name for name in clusters if name not in fleet.clusters]
+        if spec.routing.strategy == "nearest" and fleet.client_maps and unlocated and len(clusters) > 1:
+            message = f"`nearest` cannot locate {', '.join(unlocated)}"
             yield finding_on(
                 Severity.WARNING, service, "spec.targets", message, "add a Cluster resource with a locality"
             )

@@ -27,30 +27,34 @@ def check_telemetry(
 ) -> Iterator[TelemetryFinding]:
     """Report unsupported settings and unknown names. `documents` must be sorted oldest first."""
     providers = read_providers(listed)
-    asked = {ref.name for each in documents for part in each.spec.metrics for ref in part.providers}
-    uses_istio = providers.istio_metrics & {*asked, *providers.default_metrics}
+    metric_settings = [metrics for document in documents for metrics in document.spec.metrics]
+    metric_providers = {ref.name for metrics in metric_settings for ref in metrics.providers}
+    uses_istio = providers.istio_metrics & {*metric_providers, *providers.default_metrics}
     labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
     yield from _check_duplicate_providers(listed)
     yield from _check_overridden(documents, services)
-    for document, named in by_target(documents).among(services):
-        if scope_level(document) and not named:
+    for document, matched in by_target(documents).among(services):
+        if scope_level(document) and not matched:
             yield document, "spec", "matches no GlobalService", "select one by its labels or name"
-        for service in named if scope_level(document) else ():
-            if not service.has_requests:
-                message = f"{service.service} isn't HTTP, so Telemetry doesn't apply to its connections"
-                yield document, "spec", message, "use Envoy's built-in metrics"
+        if scope_level(document):
+            for service in matched:
+                if not service.has_requests:
+                    message = f"{service.service} isn't HTTP, so Telemetry doesn't apply to its connections"
+                    yield document, "spec", message, "use Envoy's built-in metrics"
         yield from _check_providers(document, providers)
         yield from _check_metrics(document, labels)
     yield from _check_tracing(documents, providers)
 
 
-def _check_duplicate_providers(listed: Sequence[TelemetryProviders]) -> Iterator[TelemetryFinding]:
+def _check_duplicate_providers(
+    provider_documents: Sequence[TelemetryProviders],
+) -> Iterator[TelemetryFinding]:
     owners: dict[str, TelemetryProviders] = {}
-    for document in listed:
-        for index, part in enumerate(document.spec.extension_providers):
-            owner = owners.setdefault(part.name, document)
+    for document in provider_documents:
+        for index, provider in enumerate(document.spec.extension_providers):
+            owner = owners.setdefault(provider.name, document)
             if owner is not document:
-                message = f"is ignored, because {owner.key} already defines provider {part.name}"
+                message = f"is ignored, because {owner.key} already defines provider {provider.name}"
                 yield document, f"spec.extensionProviders[{index}].name", message, "rename the provider"
 
 
@@ -58,47 +62,48 @@ def _check_overridden(
     documents: Sequence[Telemetry], services: Sequence[GlobalService]
 ) -> Iterator[TelemetryFinding]:
     """Report resources that an older one at the same level overrides for some service."""
-    hidden: dict[str, tuple[Telemetry, Telemetry]] = {}
-    near = by_target(documents)
+    overridden: dict[str, tuple[Telemetry, Telemetry]] = {}
+    telemetry_index = by_target(documents)
     for service in (None, *services):
-        for first, others in telemetry_levels(documents if service is None else near.of(service), service):
-            hidden |= {str(other.key): (other, first) for other in others}
-    for other, first in hidden.values():
+        candidates = documents if service is None else telemetry_index.of(service)
+        for winner, losers in telemetry_levels(candidates, service):
+            overridden |= {str(loser.key): (loser, winner) for loser in losers}
+    for loser, first in overridden.values():
         message = f"the older {first.key} has the same scope, so it wins where both apply"
-        yield other, "spec", message, "merge them"
+        yield loser, "spec", message, "merge them"
 
 
 def _check_providers(document: Telemetry, providers: Providers) -> Iterator[TelemetryFinding]:
     spec = document.spec
-    parts = [
-        *(("accessLogging", index, part.providers) for index, part in enumerate(spec.access_logging)),
-        *(("tracing", index, part.providers) for index, part in enumerate(spec.tracing)),
-        *(("metrics", index, part.providers) for index, part in enumerate(spec.metrics)),
+    references = [
+        *(("accessLogging", index, entry.providers) for index, entry in enumerate(spec.access_logging)),
+        *(("tracing", index, entry.providers) for index, entry in enumerate(spec.tracing)),
+        *(("metrics", index, entry.providers) for index, entry in enumerate(spec.metrics)),
     ]
-    fitting = {
+    accepted = {
         "accessLogging": (providers.logs.keys(), "doesn't accept access logs"),
         "tracing": (providers.tracers.keys(), "doesn't accept spans"),
         "metrics": (providers.metrics | providers.istio_metrics, "doesn't accept metrics"),
     }
-    for field, index, refs in parts:
-        known, unable = fitting[field]
-        for place, ref in enumerate(refs):
-            if ref.name not in known:
-                path = f"spec.{field}[{index}].providers[{place}].name"
-                hint = suggest_name(ref.name, sorted(known))
-                yield document, path, _provider_message(ref, providers, unable), hint
+    for field, index, refs in references:
+        names, mismatch = accepted[field]
+        for position, ref in enumerate(refs):
+            if ref.name not in names:
+                path = f"spec.{field}[{index}].providers[{position}].name"
+                hint = suggest_name(ref.name, sorted(names))
+                yield document, path, _provider_message(ref, providers, mismatch), hint
 
 
-def _provider_message(ref: ProviderRefPart, providers: Providers, unable: str) -> str:
+def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch: str) -> str:
     if ref.name in providers.named:
-        return f"{ref.name} {unable}, so nothing is sent to it"
+        return f"{ref.name} {mismatch}, so nothing is sent to it"
     return f"no TelemetryProviders defines provider {ref.name}, so nothing is sent to it"
 
 
 def _check_metrics(document: Telemetry, labels: Sequence[str]) -> Iterator[TelemetryFinding]:
-    for index, part in enumerate(document.spec.metrics):
-        for place, override in enumerate(part.overrides):
-            path, match = f"spec.metrics[{index}].overrides[{place}]", override.match
+    for index, metrics in enumerate(document.spec.metrics):
+        for position, override in enumerate(metrics.overrides):
+            path, match = f"spec.metrics[{index}].overrides[{position}]", override.match
             if match.custom_metric or match.metric not in {"ALL_METRICS", *METRICS}:
                 name = match.custom_metric or match.metric
                 hint = f"known: {', '.join(METRICS)}"
@@ -111,16 +116,16 @@ def _check_metrics(document: Telemetry, labels: Sequence[str]) -> Iterator[Telem
 
 def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iterator[TelemetryFinding]:
     tracer = tracer_of(documents, providers)
-    for document, index, part in tracing_parts(documents):
+    for document, index, tracing in tracing_parts(documents):
         path = f"spec.tracing[{index}]"
         if tracer is None:
             message = "no provider accepts spans, so nothing is traced"
             yield document, path, message, ("name a provider, or set a tracing default in TelemetryProviders")
-        for ref in part.providers:
+        for ref in tracing.providers:
             if tracer is not None and ref.name in providers.tracers and ref.name != tracer.provider:
                 message = f"a gateway sends spans to only one provider, which is {tracer.provider}"
                 yield document, f"{path}.providers", message, "configure that collector to forward them"
-        if part.use_request_id_for_trace_sampling is not None and scope_level(document):
+        if tracing.use_request_id_for_trace_sampling is not None and scope_level(document):
             message = "applies to all services, so it is ignored except in a mesh-wide Telemetry"
             hint = "move it to namespace istio-system"
             yield document, f"{path}.useRequestIdForTraceSampling", message, hint

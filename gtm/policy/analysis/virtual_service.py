@@ -54,17 +54,17 @@ def check_virtual_services(
 ) -> Iterator[VirtualServiceFinding | Finding]:
     """Report likely mistakes in VirtualServices. `owners` says which of them owns each host."""
     yield from check_delegates(documents)
-    companies = owners.merge_groups
-    together = {key for keys in companies for key in keys}
+    merge_groups = owners.merge_groups
+    merged_keys = {key for keys in merge_groups for key in keys}
     for document in documents:
         for index, route in enumerate(document.spec.http):
             yield from _check_route(document, route, f"spec.http[{index}]", directory)
-    found = {whole.document.key: whole for whole in merge_all_delegates(documents)}
-    for key, whole in found.items():
-        yield from _check_hosts(whole.document, directory, owners)
-        yield from _check_shadowed_matches(whole, directory, alone=key not in together)
-    for keys in companies:
-        yield from _check_merged_matches([found[key] for key in keys], directory)
+    by_key = {merged.document.key: merged for merged in merge_all_delegates(documents)}
+    for key, merged in by_key.items():
+        yield from _check_hosts(merged.document, directory, owners)
+        yield from _check_shadowed_matches(merged, directory, alone=key not in merged_keys)
+    for keys in merge_groups:
+        yield from _check_merged_matches([by_key[key] for key in keys], directory)
 
 
 def check_jwt_claim_matches(
@@ -76,18 +76,19 @@ def check_jwt_claim_matches(
     """Report matches on JWT claims for services that have no RequestAuthentication."""
     if any(map(selects_ingress_gateway, tokens)):
         return
-    checks = by_target(tokens)
+    jwt_index = by_target(tokens)
     for document in documents:
-        asking = [
+        claim_paths = [
             f"spec.http[{index}].match[{number}].headers"
             for index, route in enumerate(document.spec.http)
             for number, match in enumerate(route.match)
             if any(map(claim_path, match.headers))
         ]
-        unchecked = [key for key in matched_services(document, directory) if not checks.of(services[key])]
-        for path in asking if unchecked else ():
-            message = f"no RequestAuthentication applies to {unchecked[0]}, so no JWT claim can match"
-            yield Severity.WARNING, document, path, message, "add a RequestAuthentication"
+        unchecked = [key for key in matched_services(document, directory) if not jwt_index.of(services[key])]
+        if unchecked:
+            for path in claim_paths:
+                message = f"no RequestAuthentication applies to {unchecked[0]}, so no JWT claim can match"
+                yield Severity.WARNING, document, path, message, "add a RequestAuthentication"
 
 
 def build_analysis_host_index(
@@ -98,14 +99,15 @@ def build_analysis_host_index(
     grants: Iterable[ReferenceGrant] = (),
 ) -> HostIndex:
     """Build the host index as gateways see it, with each host assigned to the oldest service."""
-    named, taken = index_rules_by_host(rules), set[str]()
+    rule_index = index_rules_by_host(rules)
+    claimed_hosts: set[str] = set()
     hosts: dict[ServiceKey, list[str]] = {}
     for service in services:
-        hosts[service.service] = [host for host in service.spec.hosts if host not in taken]
-        taken.update(service.spec.hosts)
+        hosts[service.service] = [host for host in service.spec.hosts if host not in claimed_hosts]
+        claimed_hosts.update(service.spec.hosts)
     subsets = {
         service.service: frozenset(
-            part.name for part in merge_traffic_policies(service, named.of(service)).subsets
+            subset.name for subset in merge_traffic_policies(service, rule_index.of(service)).subsets
         )
         for service in services
     }
@@ -113,56 +115,62 @@ def build_analysis_host_index(
 
 
 def _check_hosts(
-    document: VirtualService, directory: HostIndex, owners: HostOwners
+    document: VirtualService, host_index: HostIndex, owners: HostOwners
 ) -> Iterator[VirtualServiceFinding]:
-    if directory.is_catch_all_without_backend(document):
+    if host_index.is_catch_all_without_backend(document):
         yield Severity.INFO, document, "spec.hosts", NO_BACKEND_MESSAGE, "list the hosts explicitly"
     for index, host in enumerate(document.spec.hosts):
         path = f"spec.hosts[{index}]"
-        named = directory.match_hosts(document, host)
-        if not named:
+        matched = host_index.match_hosts(document, host)
+        if not matched:
             message = f"{host} names no GlobalService, so it is ignored"
-            yield Severity.WARNING, document, path, message, _hint(host, directory)
-        elif host in directory.guests and host != ANY_HOST:
+            yield Severity.WARNING, document, path, message, _hint(host, host_index)
+        elif host in host_index.guests and host != ANY_HOST:
             message = f"{host} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            hint = f"add it to the hosts of {directory.guests[host]}"
+            hint = f"add it to the hosts of {host_index.guests[host]}"
             yield Severity.INFO, document, path, message, hint if "*" not in host else ""
         elif "*" not in host and document.spec.http:
-            others = {name: owners.lost(document, name) for names in named.values() for name in names}
-            lost = sorted(name for name, other in others.items() if other is not None)
-            if lost and (other := others[lost[0]]):
+            owners_by_name = {
+                name: owners.lost(document, name) for names in matched.values() for name in names
+            }
+            lost_hosts = sorted(name for name, host_owner in owners_by_name.items() if host_owner is not None)
+            if lost_hosts and (owner := owners_by_name[lost_hosts[0]]):
                 message = (
-                    f"the older {other.key} already routes {', '.join(lost[:5])}, so this one is "
+                    f"the older {owner.key} already routes {', '.join(lost_hosts[:5])}, so this one is "
                     "ignored there"
                 )
-                severity, hint = conflict_advice(other, document)
+                severity, hint = conflict_advice(owner, document)
                 yield severity, document, path, message, hint
 
 
-def _hint(host: str, directory: HostIndex) -> str:
+def _hint(host: str, host_index: HostIndex) -> str:
     if "*" in host:
         return ""
-    return suggest_name(host, sorted(directory.by_name)) if directory.by_name else "create the GlobalService"
+    return (
+        suggest_name(host, sorted(host_index.by_name)) if host_index.by_name else "create the GlobalService"
+    )
 
 
 def _check_route(
-    document: VirtualService, route: HttpRoutePart, path: str, directory: HostIndex
+    document: VirtualService, route: HttpRoutePart, path: str, host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding | Finding]:
-    parts = [(f"{path}.route[{index}]", each.destination) for index, each in enumerate(route.route)]
-    copies = [(f"{path}.mirrors[{index}]", each.destination) for index, each in enumerate(route.mirrors)]
+    destinations = [
+        (f"{path}.route[{index}]", target.destination) for index, target in enumerate(route.route)
+    ]
+    mirrors = [(f"{path}.mirrors[{index}]", mirror.destination) for index, mirror in enumerate(route.mirrors)]
     if route.mirror is not None:
-        copies.append((f"{path}.mirror", route.mirror))
-    for where, destination in parts:
-        yield from _check_destination(document, destination, where, directory)
-    for where, destination in copies:
-        yield from _check_destination(document, destination, where, directory, copies=True)
+        mirrors.append((f"{path}.mirror", route.mirror))
+    for field_path, destination in destinations:
+        yield from _check_destination(document, destination, field_path, host_index)
+    for field_path, destination in mirrors:
+        yield from _check_destination(document, destination, field_path, host_index, copies=True)
     yield from _check_fault_percentages(document, route.fault or FaultPart(), f"{path}.fault")
-    yield from check_weights(document, [each.weight for each in route.route], path)
-    tries = route.retries
-    if tries is not None and tries.attempts is None:
+    yield from check_weights(document, [target.weight for target in route.route], path)
+    retries = route.retries
+    if retries is not None and retries.attempts is None:
         message = "has no attempts, so nothing is retried, as in Istio"
         yield Severity.WARNING, document, f"{path}.retries", message, "set attempts: 2"
-    if tries is not None and route.timeout and (tries.per_try_timeout or 0) > route.timeout:
+    if retries is not None and route.timeout and (retries.per_try_timeout or 0) > route.timeout:
         message = "is longer than timeout, so slow requests are never retried"
         yield Severity.WARNING, document, f"{path}.retries.perTryTimeout", message, ""
 
@@ -177,40 +185,45 @@ def check_weights(
 
 
 def _check_fault_percentages(
-    document: VirtualService, part: FaultPart, path: str
+    document: VirtualService, fault: FaultPart, path: str
 ) -> Iterator[VirtualServiceFinding]:
     """Report injected faults that affect no requests because they have no percentage."""
-    if part.delay is not None and part.delay.percentage is None and part.delay.percent is None:
+    if fault.delay is not None and fault.delay.percentage is None and fault.delay.percent is None:
         yield Severity.WARNING, document, f"{path}.delay", _NO_PERCENTAGE, "percentage: {value: 100}"
-    if part.abort is not None and part.abort.percentage is None:
+    if fault.abort is not None and fault.abort.percentage is None:
         yield Severity.WARNING, document, f"{path}.abort", _NO_PERCENTAGE, "percentage: {value: 100}"
 
 
 def _check_destination(
-    document: VirtualService, part: DestinationPart, path: str, directory: HostIndex, *, copies: bool = False
+    document: VirtualService,
+    destination: DestinationPart,
+    path: str,
+    host_index: HostIndex,
+    *,
+    copies: bool = False,
 ) -> Iterator[VirtualServiceFinding | Finding]:
     effect = "no requests are mirrored" if copies else "its requests get a 503"
-    key = directory.find(part.host, document.metadata.namespace or "")
+    key = host_index.find(destination.host, document.metadata.namespace or "")
     if key is None:
-        message = f"{part.host} names no GlobalService: {effect}"
-        hint = _hint(part.host, directory)
+        message = f"{destination.host} names no GlobalService: {effect}"
+        hint = _hint(destination.host, host_index)
         yield undefined_destination(document, f"{path}.destination.host", message, hint, copies=copies)
         return
-    known = directory.subsets.get(key, frozenset())
-    if part.subset and part.subset not in known:
-        message = f"no DestinationRule defines subset {part.subset} of {key}: {effect}"
-        hint = suggest_name(part.subset, sorted(known))
+    subsets = host_index.subsets.get(key, frozenset())
+    if destination.subset and destination.subset not in subsets:
+        message = f"no DestinationRule defines subset {destination.subset} of {key}: {effect}"
+        hint = suggest_name(destination.subset, sorted(subsets))
         yield undefined_destination(document, f"{path}.destination.subset", message, hint, copies=copies)
-    if part.port is not None and part.port.number not in directory.ports[key]:
-        message = f"{part.port.number} is not a port of {key}, so its first port is used"
+    if destination.port is not None and destination.port.number not in host_index.ports[key]:
+        message = f"{destination.port.number} is not a port of {key}, so its first port is used"
         yield Severity.WARNING, document, f"{path}.destination.port.number", message, ""
-    elif part.port is not None and part.port.number in directory.closed.get(key, ()):
-        message = f"port {part.port.number} of {key} isn't HTTP, so requests can't be routed to it"
+    elif destination.port is not None and destination.port.number in host_index.closed.get(key, ()):
+        message = f"port {destination.port.number} of {key} isn't HTTP, so requests can't be routed to it"
         hint = "use an HTTP port; for a ServiceEntry, originate TLS with portLevelSettings[].tls"
         yield Severity.WARNING, document, f"{path}.destination.port.number", message, hint
 
 
-_SIDES = (
+_CATCH_ALLS = (
     Match(path=TextMatch("prefix", "/"), public=False),
     Match(path=TextMatch("prefix", "/"), egress=False),
 )
@@ -218,73 +231,81 @@ _SIDES = (
 
 
 def _check_shadowed_matches(
-    whole: MergedVirtualService, directory: HostIndex, *, alone: bool
+    merged: MergedVirtualService, host_index: HostIndex, *, alone: bool
 ) -> Iterator[VirtualServiceFinding]:
-    """Report shadowed matches. Also report a missing catch-all if no other resource shares the host
-    (`alone`).
-    """
-    document, seen, asked = whole.document, MatchIndex(), set[Match]()
-    named = matched_services(document, directory)
+    """Report shadowed matches. Also report a missing catch-all if no other resource shares the host."""
+    document = merged.document
+    seen = MatchIndex()
+    expected_catch_alls: set[Match] = set()
+    matched = matched_services(document, host_index)
     if not document.spec.http:
         return
-    port, guests = directory.ports[min(named)][0] if named else _ASSUMED_PORT, directory.guests.keys()
-    bare = bool(named) and all(
-        directory.hosts[key] == directory.inner[key] and not names & guests for key, names in named.items()
+    port = host_index.ports[min(matched)][0] if matched else _ASSUMED_PORT
+    unowned_hosts = host_index.guests.keys()
+    lacks_public_host = bool(matched) and all(
+        host_index.hosts[key] == host_index.inner[key] and not names & unowned_hosts
+        for key, names in matched.items()
     )
-    if bare and not _applies_internally(document, port):
-        hidden = ", ".join(map(str, sorted(named)[:5]))
-        message = f"has no effect: it applies only to public clients, and {hidden} has no public host"
+    if lacks_public_host and not _applies_internally(document, port):
+        service_names = ", ".join(map(str, sorted(matched)[:5]))
+        message = f"has no effect: it applies only to public clients, and {service_names} has no public host"
         hint = "add hosts to the GlobalService, or add mesh"
         yield Severity.WARNING, document, "spec.gateways", message, hint
         return
-    for match, written, path in _matches(whole, port):
+    for match, origin, path in _matches(merged, port):
         earlier = seen.covers(match)
         if earlier:
             message = f"never matches: shadowed by {earlier}"
-            yield Severity.WARNING, written, path, message, "put the more specific match first"
+            yield Severity.WARNING, origin, path, message, "put the more specific match first"
             continue
-        seen.add(match, path if written is document else f"{written.key} {path}")
-        asked |= {side for side in _SIDES if (side.egress and match.egress) or (side.public and match.public)}
-    if alone and named and not all(map(seen.covers, asked or _SIDES)):
+        seen.add(match, path if origin is document else f"{origin.key} {path}")
+        expected_catch_alls |= {
+            catch_all
+            for catch_all in _CATCH_ALLS
+            if (catch_all.egress and match.egress) or (catch_all.public and match.public)
+        }
+    if alone and matched and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS)):
         message = "requests that match no route get a 404"
         hint = "if this is unintended, add a route without match"
         yield Severity.INFO, document, "spec.http", message, hint
 
 
-def _matches(whole: MergedVirtualService, port: int) -> Iterator[tuple[Match, VirtualService, str]]:
+def _matches(merged: MergedVirtualService, port: int) -> Iterator[tuple[Match, VirtualService, str]]:
     """Yield each usable match with the VirtualService and field path that define it."""
-    document = whole.document
-    for route, (written, index) in zip(document.spec.http, whole.origins, strict=True):
-        own = f"spec.http[{index}]"
+    document = merged.document
+    for route, (origin, index) in zip(document.spec.http, merged.origins, strict=True):
+        path = f"spec.http[{index}]"
         for number, match in enumerate(matches_of(route, document.spec.gateways, port)):
             if match is not None:
-                yield match, written, f"{own}.match[{number}]" if route.match and written is document else own
+                yield match, origin, f"{path}.match[{number}]" if route.match and origin is document else path
 
 
 def _check_merged_matches(
-    company: Sequence[MergedVirtualService], directory: HostIndex
+    group: Sequence[MergedVirtualService], host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding]:
     """Report matches for public clients that another VirtualService for the same host shadows."""
-    port = directory.ports[min(matched_services(company[0].document, directory))][0]
-    found = [(each, *rest) for each in company for rest in _matches(each, port) if rest[0].public]
+    port = host_index.ports[min(matched_services(group[0].document, host_index))][0]
+    public_matches = [
+        (merged, *entry) for merged in group for entry in _matches(merged, port) if entry[0].public
+    ]
     seen = MatchIndex()
-    for whole, match, written, path in sorted(found, key=lambda part: is_catch_all(part[1])):
-        clients = replace(match, egress=False)
-        name, _, place = seen.covers(clients).partition(" ")
+    for merged, match, origin, path in sorted(public_matches, key=lambda entry: is_catch_all(entry[1])):
+        public_match = replace(match, egress=False)
+        name, _, location = seen.covers(public_match).partition(" ")
         if not name:
-            seen.add(clients, f"{whole.document.key} {written.key} {path}")
-        elif name != str(whole.document.key):
-            message = f"never matches for public clients: shadowed by {place}"
+            seen.add(public_match, f"{merged.document.key} {origin.key} {path}")
+        elif name != str(merged.document.key):
+            message = f"never matches for public clients: shadowed by {location}"
             hint = "merge the VirtualServices, with this route first"
-            yield Severity.WARNING, written, path, message, hint
+            yield Severity.WARNING, origin, path, message, hint
 
 
 def _applies_internally(document: VirtualService, port: int) -> bool:
     """Return whether any route applies to internal callers."""
-    found = [
+    matches = [
         match for route in document.spec.http for match in matches_of(route, document.spec.gateways, port)
     ]
-    return any(match is None or match.egress for match in found)
+    return any(match is None or match.egress for match in matches)
 
 
 _ConnectionClass = tuple[bool, str, int | None, str | None, str | None]
@@ -300,7 +321,9 @@ def check_route_matches(
         for path, routes in (("spec.tcp", document.spec.tcp or ()), ("spec.tls", document.spec.tls or ())):
             yield from _check_shadowed_connections(document, routes, path)
             for index, route in enumerate(routes):
-                yield from check_weights(document, [each.weight for each in route.route], f"{path}[{index}]")
+                yield from check_weights(
+                    document, [target.weight for target in route.route], f"{path}[{index}]"
+                )
 
 
 def _check_shadowed_connections(
@@ -309,36 +332,44 @@ def _check_shadowed_connections(
     seen: dict[_ConnectionClass, str] = {}
     for index, route in enumerate(routes):
         for number, match in enumerate(route.match or (ConnectionMatchPart(),)):
-            where = f"{path}[{index}]" + (f".match[{number}]" if route.match else "")
-            asked = _connection_classes(match, document)
-            earlier = [next((seen[wide] for wide in _wider(each) if wide in seen), "") for each in asked]
+            match_path = f"{path}[{index}]" + (f".match[{number}]" if route.match else "")
+            classes = _connection_classes(match, document)
+            earlier = [
+                next((seen[wide] for wide in _wider_classes(narrow) if wide in seen), "")
+                for narrow in classes
+            ]
             if earlier and all(earlier):
                 message = f"never matches: shadowed by {' and '.join(dict.fromkeys(earlier))}"
-                yield Severity.WARNING, document, where, message, "put the more specific match first"
+                yield Severity.WARNING, document, match_path, message, "put the more specific match first"
             else:
-                seen |= dict.fromkeys(asked, where)
+                seen |= dict.fromkeys(classes, match_path)
 
 
 def _connection_classes(match: ConnectionMatchPart, document: VirtualService) -> list[_ConnectionClass]:
     """Return the connections that a match selects, or none if it needs the caller's labels or namespace."""
     if match.source_labels or match.source_namespace:
         return []
-    sides = sorted({name == MESH for name in match.gateways or document.spec.gateways}) or [False, True]
+    internal_values = sorted({name == MESH for name in match.gateways or document.spec.gateways}) or [
+        False,
+        True,
+    ]
     names = match.sni_hosts if isinstance(match, TlsMatchPart) else ("",)
-    blocks: Sequence[str | None] = match.destination_subnets or (None,)
-    return list(product(sides, names, [match.port], [match.source_subnet], blocks))
+    subnets: Sequence[str | None] = match.destination_subnets or (None,)
+    return list(product(internal_values, names, [match.port], [match.source_subnet], subnets))
 
 
-def _wider(asked: _ConnectionClass) -> Iterator[_ConnectionClass]:
+def _wider_classes(connection_class: _ConnectionClass) -> Iterator[_ConnectionClass]:
     # A wider SNI name shadows nothing, because more specific names are always matched first.
-    inside, name, port, source, block = asked
-    return product([inside], [name], (port, None), (source, None), (block, None))
+    is_internal, name, port, source, subnet = connection_class
+    return product([is_internal], [name], (port, None), (source, None), (subnet, None))
 
 
-def _check_match_ports(document: VirtualService, directory: HostIndex) -> Iterator[VirtualServiceFinding]:
+def _check_match_ports(document: VirtualService, host_index: HostIndex) -> Iterator[VirtualServiceFinding]:
     """Report internal matches on a port that no host has. Clients of a Gateway can use any port."""
-    ports = sorted({port for key in matched_services(document, directory) for port in directory.ports[key]})
-    for index, route in enumerate(document.spec.http if ports else ()):
+    ports = sorted({port for key in matched_services(document, host_index) for port in host_index.ports[key]})
+    if not ports:
+        return
+    for index, route in enumerate(document.spec.http):
         for number, match in enumerate(route.match):
             if match.port not in {None, *ports} and set(match.gateways or document.spec.gateways) <= {MESH}:
                 message = (

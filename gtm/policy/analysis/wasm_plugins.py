@@ -14,12 +14,15 @@ def wasm_plugin_targets(fleet: DocumentSet) -> Iterator[Finding]:
     if not fleet.plugins:
         return
     index = by_target(fleet.plugins)
-    unused = {each.key: each for each in fleet.plugins if not selects_ingress_gateway(each)}
+    unused = {plugin.key: plugin for plugin in fleet.plugins if not selects_ingress_gateway(plugin)}
     for service in fleet.proxied:
         for plugin in index.of(service):
             unused.pop(plugin.key, None)
-            if others := [str(port.port) for port in service.spec.ports if not port.is_http]:
-                message = f"does not run on port {', '.join(others)} of {service.service}, which is not HTTP"
+            if non_http_ports := [str(port.port) for port in service.spec.ports if not port.is_http]:
+                message = (
+                    f"does not run on port {', '.join(non_http_ports)} of {service.service}, "
+                    "which is not HTTP"
+                )
                 yield _finding(plugin, message, "restrict the port with an AuthorizationPolicy")
             if service.spec.passthrough and service.has_requests:
                 effect = "bypass it" if plugin.spec.fail_strategy == "FAIL_OPEN" else "are denied"

@@ -12,9 +12,11 @@ from gtm.policy.translate.document_set import DocumentSet
 def wildcard_destinations(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a route or mirror to a wildcard ServiceEntry host from anywhere but that host's own callers."""
     wildcards = {host for entry in fleet.entries for host in entry.spec.hosts if "*" in host}
-    for document in fleet.virtual_services if wildcards else ():
+    if not wildcards:
+        return
+    for document in fleet.virtual_services:
         for path, host, is_mirror in _destinations(document):
-            is_own = all(host_covers(host, each) for each in document.spec.hosts)
+            is_own = all(host_covers(host, own_host) for own_host in document.spec.hosts)
             if host in wildcards and (is_mirror or not is_own or set(document.spec.gateways) - {MESH}):
                 yield Finding(
                     severity=Severity.WARNING,
@@ -30,9 +32,11 @@ def _destinations(document: VirtualService) -> Iterator[tuple[str, str, bool]]:
     """Yield the path and host of each destination, and whether it is a mirror."""
     for index, route in enumerate(document.spec.http):
         path = f"spec.http[{index}]"
-        yield from ((path, each.destination.host, False) for each in route.route)
-        mirrors = [route.mirror, *(each.destination for each in route.mirrors or ())]
-        yield from ((path, each.host, True) for each in mirrors if each is not None)
+        yield from ((path, target.destination.host, False) for target in route.route)
+        mirrors = [route.mirror, *(mirror.destination for mirror in route.mirrors or ())]
+        yield from ((path, mirror.host, True) for mirror in mirrors if mirror is not None)
     for kind, routes in (("tcp", document.spec.tcp), ("tls", document.spec.tls)):
-        for index, one in enumerate(routes or ()):
-            yield from ((f"spec.{kind}[{index}]", each.destination.host, False) for each in one.route)
+        for index, connection_route in enumerate(routes or ()):
+            yield from (
+                (f"spec.{kind}[{index}]", target.destination.host, False) for target in connection_route.route
+            )

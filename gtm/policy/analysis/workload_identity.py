@@ -18,29 +18,36 @@ from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.peer_authentication import effective_mtls
 
-_LISTED = 5
-_ENFORCE = "issue workload certificates, then set enforce: true in a WorkloadIdentity resource"
+_MAX_LISTED = 5
+_ENFORCE_HINT = "issue workload certificates, then set enforce: true in a WorkloadIdentity resource"
 
 
 def _identity_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
-    peers: Sequence[PeerAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
 ) -> Iterator[tuple[Document, GlobalService, ServicePortPart]]:
-    """Yield each policy with every port on which it needs the caller's identity. `peers` is oldest first."""
-    access, near = by_target(policies), by_target(peers)
+    """Yield each policy with every port on which it needs the caller's identity.
+
+    `peer_authentications` must be sorted oldest first.
+    """
+    policy_index, peer_index = by_target(policies), by_target(peer_authentications)
     for service in services:
-        selected, modes = access.of(service), near.of(service)
-        for alone in service.by_port() if selected or modes else ():
-            port = alone.spec.ports[0]
+        selected, modes = policy_index.of(service), peer_index.of(service)
+        if not selected and not modes:
+            continue
+        for single_port in service.by_port():
+            port = single_port.spec.ports[0]
             for policy in selected:
-                held = (
-                    security_of(alone, [policy], ()) if port.is_http else connection_security(alone, [policy])
+                security = (
+                    security_of(single_port, [policy], ())
+                    if port.is_http
+                    else connection_security(single_port, [policy])
                 )
-                if needs_workload_identity(held):
+                if needs_workload_identity(security):
                     yield policy, service, port
-            if (said := effective_mtls(service, port.port, modes)) is not None and said.mode == "STRICT":
-                yield said.document, service, port
+            if (mtls := effective_mtls(service, port.port, modes)) is not None and mtls.mode == "STRICT":
+                yield mtls.document, service, port
 
 
 def unenforced_policy_alerts(world: World) -> list[str]:
@@ -48,18 +55,22 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     settings = world.workload_identity()
     if settings is not None and settings.spec.enforce:
         return []
-    found = world.documents_of(AuthorizationPolicy, PeerAuthentication)
-    ordered = [found[key] for key in sorted(found, key=lambda key: (world.created.get(key, 0), key))]
-    policies = [each for each in ordered if isinstance(each, AuthorizationPolicy)]
-    peers = [each for each in ordered if isinstance(each, PeerAuthentication)]
-    services = [each for each in world.global_services().values() if each.spec.ports] if found else []
+    documents = world.documents_of(AuthorizationPolicy, PeerAuthentication)
+    ordered = [documents[key] for key in sorted(documents, key=lambda key: (world.created.get(key, 0), key))]
+    policies = [document for document in ordered if isinstance(document, AuthorizationPolicy)]
+    peers = [document for document in ordered if isinstance(document, PeerAuthentication)]
+    services = (
+        [service for service in world.global_services().values() if service.spec.ports] if documents else []
+    )
     keys = sorted({str(document.key) for document, _, _ in _identity_policies(services, policies, peers)})
     if not keys:
         return []
-    listed = ", ".join(keys[:_LISTED]) + (f" and {len(keys) - _LISTED} more" if len(keys) > _LISTED else "")
+    listed = ", ".join(keys[:_MAX_LISTED]) + (
+        f" and {len(keys) - _MAX_LISTED} more" if len(keys) > _MAX_LISTED else ""
+    )
     alert = (
         f"workload identity is not enforced for {listed}. Any caller in the same cluster passes their "
-        f"identity checks. To fix this, {_ENFORCE}"
+        f"identity checks. To fix this, {_ENFORCE_HINT}"
     )
     return [alert]
 
@@ -68,15 +79,15 @@ def check_workload_identity(fleet: DocumentSet) -> Iterator[tuple[Document, str,
     """Report unused settings, policies that are not enforced yet, and TCP and TLS ports that they close."""
     if not fleet.identities:
         return
-    settings, *others = fleet.identities
-    for other in others:
-        yield other, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
+    settings, *extras = fleet.identities
+    for extra in extras:
+        yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, fleet.clusters)
     unenforced = set()
     for document, service, port in _identity_policies(fleet.proxied, fleet.policies, fleet.peers):
         if not settings.spec.enforce and document.key not in unenforced:
             unenforced.add(document.key)
-            yield document, "spec", "is not enforced for callers in the same cluster", _ENFORCE
+            yield document, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT
         if not port.is_http:
             message = (
                 f"{port.protocol} callers have no workload identity, so enforcement denies all local callers "

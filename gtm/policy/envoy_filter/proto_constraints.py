@@ -18,7 +18,7 @@ from gtm.settings.yaml_parser import Path
 
 Violation = tuple[Path, str]
 """The path in proto field names, and the reason."""
-_COMPARED: dict[str, tuple[str, Callable[[float, float], bool]]] = {
+_COMPARISONS: dict[str, tuple[str, Callable[[float, float], bool]]] = {
     "gt": ("isn't above", lambda value, bound: value > bound),
     "gte": ("is below", lambda value, bound: value >= bound),
     "lt": ("isn't below", lambda value, bound: value < bound),
@@ -38,8 +38,8 @@ def violations(
     for field, rules in _field_rules(descriptor_of(message)):
         if only is None or field.name in only:
             yield from _check_field(message, field, rules, (*path, field.name))
-    for here, part in child_messages(message, path, only=only):
-        yield from violations(part, here)
+    for child_path, child in child_messages(message, path, only=only):
+        yield from violations(child, child_path)
 
 
 @lru_cache(maxsize=4096)
@@ -69,19 +69,24 @@ def _check_field(
     kind, value = rules.WhichOneof("type"), getattr(message, field.name)
     if kind == "repeated" or kind == "map":
         limits = getattr(rules, kind)
-        least = limits.min_items if kind == "repeated" else limits.min_pairs
-        if len(value) < least and not (limits.ignore_empty and not value):
-            yield path, "is missing" if not value else f"has {len(value)} entries, at least {least} needed"
+        min_count = limits.min_items if kind == "repeated" else limits.min_pairs
+        if len(value) < min_count and not (limits.ignore_empty and not value):
+            yield (
+                path,
+                "is missing" if not value else f"has {len(value)} entries, at least {min_count} needed",
+            )
         if kind == "repeated" and limits.HasField("max_items") and len(value) > limits.max_items:
             yield path, f"has {len(value)} entries, at most {limits.max_items} allowed"
         if kind == "repeated" and limits.HasField("items"):
-            for index, each in enumerate(value):
-                yield from ((((*path, index)), reason) for reason in _check_value(limits.items, each))
+            for index, item in enumerate(value):
+                yield from ((((*path, index)), reason) for reason in _check_value(limits.items, item))
         return
     if field.message_type is not None or field.containing_oneof is not None:
         if not message.HasField(field.name):
-            needed = rules.message.required or (kind in {"any", "duration"} and getattr(rules, kind).required)
-            if needed and field.containing_oneof is None:
+            is_required = rules.message.required or (
+                kind in {"any", "duration"} and getattr(rules, kind).required
+            )
+            if is_required and field.containing_oneof is None:
                 yield path, "is missing"
             return
         if field.message_type is not None and field.message_type.full_name.endswith("Value"):
@@ -104,28 +109,30 @@ def _check_value(rules: validate_pb2.FieldRules, value: object) -> Iterator[str]
     else:
         number = value.ToNanoseconds() / 1e9 if hasattr(value, "ToNanoseconds") else value
         assert isinstance(number, int | float)
-        for name, (words, fits) in _COMPARED.items():
+        for name, (phrase, satisfies) in _COMPARISONS.items():
             if limits.HasField(name):
                 bound = getattr(limits, name)
                 bound = bound.ToNanoseconds() / 1e9 if hasattr(bound, "ToNanoseconds") else bound
-                if not fits(number, bound) and not (getattr(limits, "ignore_empty", False) and not number):
-                    yield f"{number:g} {words} {bound:g}"
+                if not satisfies(number, bound) and not (
+                    getattr(limits, "ignore_empty", False) and not number
+                ):
+                    yield f"{number:g} {phrase} {bound:g}"
 
 
 def _check_string(limits: object, value: str | bytes) -> Iterator[str]:
-    least = max(getattr(limits, "min_len", 0), getattr(limits, "min_bytes", 0))
-    most = getattr(limits, "max_len", 0) or getattr(limits, "max_bytes", 0)
+    min_length = max(getattr(limits, "min_len", 0), getattr(limits, "min_bytes", 0))
+    max_length = getattr(limits, "max_len", 0) or getattr(limits, "max_bytes", 0)
     if getattr(limits, "ignore_empty", False) and not value:
         return
-    if len(value) < least:
-        yield "is missing" if not value else f"is shorter than {least}"
-    elif most and len(value) > most:
-        yield f"is longer than {most}"
-    form = getattr(limits, "well_known_regex", 0)
+    if len(value) < min_length:
+        yield "is missing" if not value else f"is shorter than {min_length}"
+    elif max_length and len(value) > max_length:
+        yield f"is longer than {max_length}"
+    known_regex = getattr(limits, "well_known_regex", 0)
     text = value if isinstance(value, str) else ""
-    if text and form == validate_pb2.KnownRegex.HTTP_HEADER_NAME and not _HEADER_NAME.fullmatch(text):
+    if text and known_regex == validate_pb2.KnownRegex.HTTP_HEADER_NAME and not _HEADER_NAME.fullmatch(text):
         yield f"{text!r} is not a valid header name"
-    elif text and form and _CONTROL.search(text):
+    elif text and known_regex and _CONTROL.search(text):
         yield "has control characters"
     prefix = getattr(limits, "prefix", "")
     if isinstance(value, str) and prefix and not value.startswith(prefix):

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 (ANY_TYPE_NAME,) = (kind.full_name for kind in any_pb2.DESCRIPTOR.message_types_by_name.values())
 """The full name of the protobuf type that wraps a message of any other type."""
 _NAME = re.compile(r"((?:envoy|udpa|xds)(?:\.[a-z][a-z0-9_]*)+)\.([A-Z]\w*)")
-_GOOGLE = (any_pb2, duration_pb2, empty_pb2, struct_pb2, timestamp_pb2, wrappers_pb2)
+_WELL_KNOWN_MODULES = (any_pb2, duration_pb2, empty_pb2, struct_pb2, timestamp_pb2, wrappers_pb2)
 _V2_TO_V3 = (
     (
         r"envoy\.config\.filter\.(http|network|listener)\.(\w+)\.v2\w*\.",
@@ -58,37 +58,38 @@ def canonical_filter_name(name: str) -> str:
 
 def v3_type_name(name: str) -> str:
     """Return the v3 name for a v2 type name. Return other names unchanged."""
-    for pattern, now in _V2_TO_V3:
+    for pattern, replacement in _V2_TO_V3:
         if re.match(pattern, name):
-            return re.sub(pattern, now, name, count=1)
+            return re.sub(pattern, replacement, name, count=1)
     return name
 
 
 @lru_cache(maxsize=1024)
 def message_type(name: str) -> type[Message] | None:
     """Return the class for a full name such as `envoy.config.cluster.v3.Cluster`, or None if unknown."""
-    short = name.rpartition(".")[2]
-    for module in _GOOGLE if name.startswith("google.protobuf.") else ():
-        if short in module.DESCRIPTOR.message_types_by_name:
-            return _message_class(module, short)
-    found = _NAME.fullmatch(name)
-    if found is None:
+    short_name = name.rpartition(".")[2]
+    if name.startswith("google.protobuf."):
+        for module in _WELL_KNOWN_MODULES:
+            if short_name in module.DESCRIPTOR.message_types_by_name:
+                return _message_class(module, short_name)
+    match = _NAME.fullmatch(name)
+    if match is None:
         return None
     try:
-        package = import_module(found[1])
+        package = import_module(match[1])
     except ModuleNotFoundError:
         return None
-    for part in pkgutil.iter_modules(getattr(package, "__path__", ())):
-        if part.name.endswith("_pb2"):
-            module = import_module(f"{found[1]}.{part.name}")
-            if found[2] in module.DESCRIPTOR.message_types_by_name:
-                return _message_class(module, found[2])
+    for module_info in pkgutil.iter_modules(getattr(package, "__path__", ())):
+        if module_info.name.endswith("_pb2"):
+            module = import_module(f"{match[1]}.{module_info.name}")
+            if match[2] in module.DESCRIPTOR.message_types_by_name:
+                return _message_class(module, match[2])
     return None
 
 
 def _message_class(module: object, name: str) -> type[Message]:
-    kind: type[Message] = getattr(module, name)
-    return kind
+    message_class: type[Message] = getattr(module, name)
+    return message_class
 
 
 def descriptor_of(message: Message) -> Descriptor:
@@ -104,5 +105,6 @@ def import_named_types(value: object) -> None:
     if isinstance(value, dict):
         message_type(type_name_from_url(str(value.get("@type", ""))))
         value = list(value.values())
-    for each in value if isinstance(value, list) else ():
-        import_named_types(each)
+    if isinstance(value, list):
+        for item in value:
+            import_named_types(item)

@@ -28,7 +28,7 @@ PATCH_MESSAGE_TYPES: Mapping[str, str] = {
 }
 """The message type of a patch's value, by `applyTo`."""
 _FILTERS = frozenset({"LISTENER_FILTER", "NETWORK_FILTER", "HTTP_FILTER"})
-_TYPED = "Envoy doesn't look up filters by name; add typed_config with an @type"
+_TYPED_CONFIG_HINT = "Envoy doesn't look up filters by name; add typed_config with an @type"
 _MERGES = frozenset({"MERGE", "MERGE_AND_REPLACE_LIST"})
 _ADDS = frozenset({"ADD", "INSERT_BEFORE", "INSERT_AFTER", "INSERT_FIRST"})
 _ALL = _MERGES | _ADDS | {"REMOVE", "REPLACE"}
@@ -65,73 +65,74 @@ def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[Fi
     from gtm.policy.envoy_filter.type_registry import message_type
 
     value, name = patch.patch.value, PATCH_MESSAGE_TYPES.get(patch.apply_to)
-    kind = message_type(name) if name is not None else None
-    if value is None or kind is None:
+    message_class = message_type(name) if name is not None else None
+    if value is None or message_class is None:
         return None, []
-    message, faults = parse_envoy_message(kind, value)
-    if not faults and not is_merge_patch(patch) and patch.patch.operation != "REMOVE":
-        faults = [
+    message, errors = parse_envoy_message(message_class, value)
+    if not errors and not is_merge_patch(patch) and patch.patch.operation != "REMOVE":
+        errors = [
             FieldError(path=manifest_path(value, path), reason=reason) for path, reason in violations(message)
         ]
         if patch.apply_to in _FILTERS and message.WhichOneof("config_type") is None:
-            faults.append(FieldError(path=("typed_config",), reason="is missing", remedy=_TYPED))
-    return message, faults
+            errors.append(FieldError(path=("typed_config",), reason="is missing", remedy=_TYPED_CONFIG_HINT))
+    return message, errors
 
 
 def manifest_path(value: object, path: Path) -> Path:
     """Convert a path of proto field names to the spelling used in the manifest."""
-    found: list[str | int] = []
-    for index, part in enumerate(path):
-        if isinstance(value, Mapping) and "@type" in value and "value" in value and part not in value:
-            found.append("value")
+    segments: list[str | int] = []
+    for index, segment in enumerate(path):
+        if isinstance(value, Mapping) and "@type" in value and "value" in value and segment not in value:
+            segments.append("value")
             value = value["value"]
         if isinstance(value, Mapping):
-            words = str(part).split("_")
+            words = str(segment).split("_")
             camel = words[0] + "".join(word.title() for word in words[1:])
-            part = camel if part not in value and camel in value else part
-            value = value.get(str(part))
-        elif isinstance(value, list) and isinstance(part, int) and part < len(value):
-            value = value[part]
+            segment = camel if segment not in value and camel in value else segment
+            value = value.get(str(segment))
+        elif isinstance(value, list) and isinstance(segment, int) and segment < len(value):
+            value = value[segment]
         else:
-            return (*found, *path[index:])
-        found.append(part)
-    return tuple(found)
+            return (*segments, *path[index:])
+        segments.append(segment)
+    return tuple(segments)
 
 
 def validate_envoy_filter(document: EnvoyFilter) -> list[FieldError]:
     """Return the validation errors that make gtm reject an EnvoyFilter, each with its field path."""
-    found = []
+    errors = []
     for index, patch in enumerate(document.spec.config_patches):
-        _, faults = parse_patch_value(patch)
-        place: Path = ("spec", "configPatches", index, "patch", "value")
-        found += [
-            FieldError(path=(*place, *each.path), reason=each.reason, remedy=each.remedy) for each in faults
+        _, value_errors = parse_patch_value(patch)
+        value_path: Path = ("spec", "configPatches", index, "patch", "value")
+        errors += [
+            FieldError(path=(*value_path, *error.path), reason=error.reason, remedy=error.remedy)
+            for error in value_errors
         ]
         if patch.apply_to == "BOOTSTRAP":
             reason = "BOOTSTRAP can't be patched, because a gateway reads it only at startup"
             remedy = "edit the output of `gtm xds bootstrap`"
-            found.append(
+            errors.append(
                 FieldError(path=("spec", "configPatches", index, "applyTo"), reason=reason, remedy=remedy)
             )
-    return found
+    return errors
 
 
 def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
     """Report patches that have no effect on gateways, or less effect than in Istio."""
     for index, patch in enumerate(document.spec.config_patches):
-        place: Path = ("spec", "configPatches", index)
+        patch_path: Path = ("spec", "configPatches", index)
         operation, context, proxy = patch.patch.operation, patch.match.context, patch.match.proxy
         if operation not in OPERATIONS[patch.apply_to] and patch.apply_to != "BOOTSTRAP":
             remedy = f"supported: {', '.join(sorted(OPERATIONS[patch.apply_to]))}"
             reason = f"{operation} has no effect on {patch.apply_to}, as in Istio"
-            yield FieldError(path=(*place, "patch", "operation"), reason=reason, remedy=remedy)
+            yield FieldError(path=(*patch_path, "patch", "operation"), reason=reason, remedy=remedy)
         if context == "WAYPOINT" or patch.match.waypoint is not None:
             reason = "there are no waypoints, so the patch has no effect"
-            yield FieldError(path=(*place, "match", "context"), reason=reason, remedy="use GATEWAY")
+            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, remedy="use GATEWAY")
         if proxy is not None and (proxy.proxy_version or proxy.metadata):
             reason = "gateways aren't Istio proxies, so the patch has no effect"
             yield FieldError(
-                path=(*place, "match", "proxy"), reason=reason, remedy="remove it to apply the patch"
+                path=(*patch_path, "match", "proxy"), reason=reason, remedy="remove it to apply the patch"
             )
         if patch.apply_to == "HTTP_FILTER" and is_add_patch(patch) and context == "SIDECAR_INBOUND":
             reason = (
@@ -139,12 +140,12 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
                 "ingress listener"
             )
             remedy = "to cover local requests, add patches for GATEWAY and SIDECAR_OUTBOUND"
-            yield FieldError(path=(*place, "match", "context"), reason=reason, remedy=remedy)
+            yield FieldError(path=(*patch_path, "match", "context"), reason=reason, remedy=remedy)
 
 
 def patch_has_effect(patch: ConfigPatchPart) -> bool:
     """Return whether a patch can have any effect. `find_ineffective_patches` reports the reasons why not."""
     proxy, match = patch.match.proxy, patch.match
-    for_others = match.context == "WAYPOINT" or match.waypoint is not None
+    for_waypoint = match.context == "WAYPOINT" or match.waypoint is not None
     for_istio = proxy is not None and bool(proxy.proxy_version or proxy.metadata)
-    return patch.patch.operation in OPERATIONS[patch.apply_to] and not for_others and not for_istio
+    return patch.patch.operation in OPERATIONS[patch.apply_to] and not for_waypoint and not for_istio

@@ -19,19 +19,24 @@ class _TableDependency(NamedTuple):
 
 def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
     """Yield the arguments, with each `TrackedTables` replaced by its attributes."""
-    for each in arguments:
-        yield from flatten_arguments(vars(each).values()) if isinstance(each, TrackedTables) else (each,)
+    for argument in arguments:
+        if isinstance(argument, TrackedTables):
+            yield from flatten_arguments(vars(argument).values())
+        else:
+            yield argument
 
 
 def track_lookups(argument: object, asked: list[Hashable], numbers: Iterator[int]) -> object:
-    """Wrap the dicts in an argument so that they record lookups in `asked`. `numbers` counts its
-    `flatten_arguments`."""
+    """Wrap the dicts in an argument so that they record their lookups.
+
+    `table_numbers` yields the position of each value in the result of `flatten_arguments`.
+    """
     if isinstance(argument, TrackedTables):
-        twin = copy(argument)
-        vars(twin).update(
-            {name: track_lookups(each, asked, numbers) for name, each in vars(argument).items()}
+        proxy = copy(argument)
+        vars(proxy).update(
+            {name: track_lookups(value, asked, numbers) for name, value in vars(argument).items()}
         )
-        return twin
+        return proxy
     number = next(numbers)
     return _TrackingMapping(argument, asked, number) if isinstance(argument, dict) else argument
 
@@ -48,34 +53,34 @@ def invalidated_lookups(number: int, old: Table, new: Table, changed: set[Hashab
 class _TrackingMapping(Table):
     """Records keys without their table. That is cheap, and at worst causes extra recomputation."""
 
-    def __init__(self, table: Table, asked: list[Hashable], number: int) -> None:
-        self._table, self._note = table, asked.append
-        self._all, self._any = _TableDependency(number, "all"), _TableDependency(number, "any")
+    def __init__(self, table: Table, lookups: list[Hashable], table_number: int) -> None:
+        self._table, self._record_lookup = table, lookups.append
+        self._all, self._any = _TableDependency(table_number, "all"), _TableDependency(table_number, "any")
 
     def __getitem__(self, key: Hashable) -> object:
-        self._note(key)
+        self._record_lookup(key)
         return self._table[key]
 
     def __contains__(self, key: object) -> bool:
-        self._note(key)
+        self._record_lookup(key)
         return key in self._table
 
     def get(self, key: Hashable, default: object = None) -> object:
-        self._note(key)
+        self._record_lookup(key)
         return self._table.get(key, default)
 
     def items(self) -> ItemsView[Hashable, object]:
-        self._note(self._all)
+        self._record_lookup(self._all)
         return self._table.items()
 
     def __iter__(self) -> Iterator[Hashable]:
-        self._note(self._all)
+        self._record_lookup(self._all)
         return iter(self._table)
 
     def __len__(self) -> int:
-        self._note(self._all)
+        self._record_lookup(self._all)
         return len(self._table)
 
     def __bool__(self) -> bool:
-        self._note(self._any)
+        self._record_lookup(self._any)
         return bool(self._table)

@@ -13,7 +13,7 @@ from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 
 Kind = TypeVar("Kind", bound=DocumentBase)
-_NEW = 1 << 62
+_UNSTORED_REVISION = 1 << 62
 """Greater than any revision, so that resources not yet stored sort last."""
 
 
@@ -29,25 +29,25 @@ class DocumentsByKind:
 
     def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
         """Return the resources of the given kinds, keyed by a rank of age and key."""
-        found = self._world.documents_of(*kinds)
-        ages = self._memo.call(kinds, _ages, list(found), self._world.created)
-        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), found, ages))
+        documents = self._world.documents_of(*kinds)
+        ages = self._memo.call(kinds, _ages, list(documents), self._world.created)
+        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), documents, ages))
 
     def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
         """Return the resources of one kind, keyed by a rank that ignores age."""
-        found = self._world.documents_of(kind)
-        return cast("Mapping[Rank, Kind]", self._ranked(kind, found, [0] * len(found)))
+        documents = self._world.documents_of(kind)
+        return cast("Mapping[Rank, Kind]", self._ranked(kind, documents, [0] * len(documents)))
 
     def _ranked(
-        self, name: Hashable, found: Mapping[DocumentKey, Document], ages: list[int]
+        self, name: Hashable, documents: Mapping[DocumentKey, Document], ages: list[int]
     ) -> dict[Rank, Document]:
         # Cache the ranks separately, because identical rank objects compare much faster.
-        ranks = self._memo.call(name, _ranks, ages, list(found))
-        return self._memo.call(name, _by_rank, ranks, list(found.values()))
+        ranks = self._memo.call(name, _ranks, ages, list(documents))
+        return self._memo.call(name, _by_rank, ranks, list(documents.values()))
 
 
 def _ages(keys: list[DocumentKey], created: Mapping[DocumentKey, int]) -> list[int]:
-    return list(map(created.get, keys, repeat(_NEW)))
+    return list(map(created.get, keys, repeat(_UNSTORED_REVISION)))
 
 
 def _ranks(ages: list[int], keys: list[DocumentKey]) -> list[Rank]:

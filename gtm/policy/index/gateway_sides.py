@@ -12,10 +12,12 @@ GATEWAY_KINDS = frozenset({"Gateway", "GatewayClass"})
 
 def listener_for_labels(labels: Mapping[str, str]) -> Side | None:
     """Return the listener for the Istio gateway that `labels` select, or None if they select no gateway."""
-    found = [value for key, value in labels.items() if key in _GATEWAY_LABELS or value.endswith("gateway")]
-    if not found:
+    gateway_names = [
+        value for key, value in labels.items() if key in _GATEWAY_LABELS or value.endswith("gateway")
+    ]
+    if not gateway_names:
         return None
-    text = " ".join(found)
+    text = " ".join(gateway_names)
     if "eastwest" in text:
         return "ingress"
     return "egress" if "egress" in text else "public"

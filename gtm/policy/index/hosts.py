@@ -42,7 +42,7 @@ NO_BACKEND_MESSAGE = "routes to no service, so it applies only to hosts that no 
 class AttachedListener(NamedTuple):
     """A Gateway listener that accepts hosts for a route. `port` is 0 if it is unknown.
 
-    `taken` lists the hosts of more specific listeners on the same port that the route is not attached to.
+    `excluded_hosts` belong to more specific listeners on the same port that the route is not attached to.
     """
 
     host: str
@@ -51,16 +51,18 @@ class AttachedListener(NamedTuple):
 
     def admits(self, host: str) -> bool:
         """Return whether the listener accepts a host or wildcard."""
-        return host_covers(self.host, host) and not any(host_covers(other, host) for other in self.taken)
+        return host_covers(self.host, host) and not any(
+            host_covers(excluded, host) for excluded in self.taken
+        )
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class HostIndex(TrackedTables):
     """An index of all hosts. `hosts` holds each service's authorities, and `subsets` its subset names.
 
-    `doors` holds each Gateway's listeners by `namespace/name`. `guests` maps public hosts and wildcards that
-    no service owns to the service that they route to. `strays` are the guests that route to no service; they
-    are attached to an arbitrary service and use none of its settings.
+    `gateway_listeners` is keyed by the Gateway's `namespace/name`. `unowned_hosts` maps public hosts and
+    wildcards that no service owns to the service that they route to. `hosts_without_backend` are the unowned
+    hosts that route to no service; they are attached to an arbitrary service and use none of its settings.
     """
 
     hosts: Mapping[ServiceKey, frozenset[str]]
@@ -83,52 +85,58 @@ class HostIndex(TrackedTables):
     def named(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
         """Return the services that a host matches, each with its matching authorities."""
         if "*" in host:
-            end = host.removeprefix("*")
-            found = {
-                key: frozenset(name for name in names if name.endswith(end))
+            suffix = host.removeprefix("*")
+            matched = {
+                key: frozenset(name for name in names if name.endswith(suffix))
                 for key, names in self.hosts.items()
             }
-            return {key: names for key, names in found.items() if names}
+            return {key: names for key, names in matched.items() if names}
         key = self.find(host, namespace)
         if key is None:
             return {}
-        names, inner = self.hosts[key], self.inner.get(key, frozenset())
-        return {key: inner if host in inner else frozenset({host}) if host in names else names}
+        names, internal = self.hosts[key], self.inner.get(key, frozenset())
+        if host in internal:
+            return {key: internal}
+        return {key: frozenset({host}) if host in names else names}
 
     def match_hosts(self, document: RouteResource, host: str) -> dict[ServiceKey, frozenset[str]]:
-        """Like `named`, but include hosts that no service owns.
+        """Like `match_owned_hosts`, but include hosts that no service owns.
 
         `*` matches only the services that the resource routes to, so it can't capture other services'
         requests.
         """
         if host == ANY_HOST:
-            found = {key: self.hosts[key] for key in self.backends_of(document)}
+            matched = {key: self.hosts[key] for key in self.backends_of(document)}
         else:
-            found = self.named(host, document.metadata.namespace or "")
-        guests: dict[ServiceKey, list[str]] = {}
-        for guest in self._matching_unowned_hosts(host):
-            guests.setdefault(self.guests[guest], []).append(guest)
-        for key, names in guests.items():
-            found[key] = found.get(key, frozenset()).union(names)
-        return found
+            matched = self.named(host, document.metadata.namespace or "")
+        unowned_by_service: dict[ServiceKey, list[str]] = {}
+        for unowned in self._matching_unowned_hosts(host):
+            unowned_by_service.setdefault(self.guests[unowned], []).append(unowned)
+        for key, names in unowned_by_service.items():
+            matched[key] = matched.get(key, frozenset()).union(names)
+        return matched
 
     def _matching_unowned_hosts(self, host: str) -> Iterable[str]:
         if "*" in host:
-            return [guest for guest in self.guests if host_covers(host, guest)]
+            return [unowned for unowned in self.guests if host_covers(host, unowned)]
         return [host] if host in self.guests else []
 
     def backends_of(self, document: RouteResource) -> list[ServiceKey]:
         """Return the services that a resource routes to, in order and without duplicates."""
-        own = document.metadata.namespace or ""
+        namespace = document.metadata.namespace or ""
         if isinstance(document, VirtualService):
             spec = document.spec
-            ways = [way.destination for route in spec.http for way in route.route]
-            ways += [way.destination for one in (*(spec.tcp or ()), *(spec.tls or ())) for way in one.route]
-            found = [self.find(way.host, own) for way in ways]
+            destinations = [target.destination for route in spec.http for target in route.route]
+            destinations += [
+                target.destination
+                for route in (*(spec.tcp or ()), *(spec.tls or ()))
+                for target in route.route
+            ]
+            keys = [self.find(destination.host, namespace) for destination in destinations]
         else:
             refs = [ref for rule in document.spec.rules for ref in rule.backend_refs]
-            found = [self.resolve_backend(document, ref) for ref in refs]
-        return list(dict.fromkeys(key for key in found if key is not None and key in self.hosts))
+            keys = [self.resolve_backend(document, ref) for ref in refs]
+        return list(dict.fromkeys(key for key in keys if key is not None and key in self.hosts))
 
     def resolve_backend(self, document: RouteResource, part: BackendRefPart) -> ServiceKey | None:
         """Return the service of a Gateway API backendRef, or None if it is invalid or not granted."""
@@ -137,15 +145,15 @@ class HostIndex(TrackedTables):
 
     def backend_key(self, document: RouteResource, part: BackendRefPart) -> ServiceKey:
         """Return the service key that a Gateway API backendRef names, whether or not the service exists."""
-        own = document.metadata.namespace or ""
-        found = self.find(part.name, own) if part.kind == "Hostname" else None
-        return found or ServiceKey(part.namespace or own, part.name)
+        namespace = document.metadata.namespace or ""
+        key = self.find(part.name, namespace) if part.kind == "Hostname" else None
+        return key or ServiceKey(part.namespace or namespace, part.name)
 
     def may_refer(self, document: RouteResource, key: ServiceKey) -> bool:
         """Return whether a route may refer to a service, existing or not. External hosts need no grant."""
-        own = document.metadata.namespace or ""
-        wanted = (Grant(document.kind, own, key.namespace, name) for name in ("", key.name))
-        return key.namespace == own or "." in key.name or any(grant in self.grants for grant in wanted)
+        namespace = document.metadata.namespace or ""
+        grants = (Grant(document.kind, namespace, key.namespace, name) for name in ("", key.name))
+        return key.namespace == namespace or "." in key.name or any(grant in self.grants for grant in grants)
 
     def is_catch_all_without_backend(self, document: RouteResource) -> bool:
         """Return whether a resource matches `*` at a Gateway but routes to no service."""
@@ -158,30 +166,31 @@ class HostIndex(TrackedTables):
     def attached_listeners(self, document: RouteResource) -> list[AttachedListener]:
         """Return the Gateway listeners that a resource attaches to. A missing Gateway accepts every host."""
         parents: dict[str, list[_ListenerSelector]] = {}
-        for name, listener in _listeners_of(document):
-            parents.setdefault(name, []).append(listener)
-        found: dict[AttachedListener, None] = {}
-        for name, listeners in parents.items():
+        for name, selector in _listeners_of(document):
+            parents.setdefault(name, []).append(selector)
+        attached: dict[AttachedListener, None] = {}
+        for name, selectors in parents.items():
             if name not in self.doors:
-                found[AttachedListener(ANY_HOST)] = None
+                attached[AttachedListener(ANY_HOST)] = None
                 continue
-            doors = self.doors[name]
-            mine = dict.fromkeys(
-                door
-                for door in doors
-                if door.namespace in {"", document.metadata.namespace}
-                and _allows_kind(door, document)
-                and any(each.fits(door) for each in listeners)
+            listeners = self.doors[name]
+            selected = dict.fromkeys(
+                listener
+                for listener in listeners
+                if listener.namespace in {"", document.metadata.namespace}
+                and _allows_kind(listener, document)
+                and any(selector.fits(listener) for selector in selectors)
             )
-            rivals = [door for door in doors if door.port and door not in mine]
-            for door in mine:
+            unselected = [listener for listener in listeners if listener.port and listener not in selected]
+            for listener in selected:
                 narrower = dict.fromkeys(
-                    each.host
-                    for each in rivals
-                    if each.port == door.port and host_breadth(each.host) < host_breadth(door.host)
+                    candidate.host
+                    for candidate in unselected
+                    if candidate.port == listener.port
+                    and host_breadth(candidate.host) < host_breadth(listener.host)
                 )
-                found[AttachedListener(door.host, tuple(narrower), door.port)] = None
-        return list(found)
+                attached[AttachedListener(listener.host, tuple(narrower), listener.port)] = None
+        return list(attached)
 
     def proxies_of(self, document: RouteResource) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
@@ -189,15 +198,15 @@ class HostIndex(TrackedTables):
 
     def listening(self, document: RouteResource) -> tuple[int, ...]:
         """Return the ports of the listeners that a resource attaches to, except 80 and 443."""
-        found = {opening.port for opening in self.attached_listeners(document)}
-        return tuple(sorted(found - {0, *SCHEME_PORTS.values()}))
+        ports = {listener.port for listener in self.attached_listeners(document)}
+        return tuple(sorted(ports - {0, *SCHEME_PORTS.values()}))
 
     def port_of(self, key: ServiceKey | None, asked: int | None) -> PortChoice:
         """Return the service port that a destination selects. An unknown port selects the first port."""
-        further = self.ports[key][1:] if key is not None else ()
+        extra_ports = self.ports[key][1:] if key is not None else ()
         if asked is None:
-            return PortChoice(follows=further)
-        return PortChoice(asked if asked in further else 0)
+            return PortChoice(follows=extra_ports)
+        return PortChoice(asked if asked in extra_ports else 0)
 
     def find(self, host: str, namespace: str) -> ServiceKey | None:
         """Return the service for a short name, a namespaced name, a fully qualified name or a public host."""
@@ -224,8 +233,8 @@ def build_host_index(
     """Build the index. `hosts` are the public hosts that each service owns; `routes` are oldest first."""
     documents = {document.service: document for document in services}
     memo = Memo()
-    directory = index_service_hosts(documents, hosts, subsets or {}, gateways, grants, memo)
-    return add_unowned_hosts(directory, [key_by_rank(routes)], memo)
+    host_index = index_service_hosts(documents, hosts, subsets or {}, gateways, grants, memo)
+    return add_unowned_hosts(host_index, [key_by_rank(routes)], memo)
 
 
 def index_service_hosts(
@@ -238,21 +247,21 @@ def index_service_hosts(
 ) -> HostIndex:
     """Build the index without the hosts that no service owns."""
     names, keys = memo.each(_authorities, services, hosts), list(services)
-    doors = {f"{each.metadata.namespace}/{each.metadata.name}": each for each in gateways}
+    by_name = {f"{gateway.metadata.namespace}/{gateway.metadata.name}": gateway for gateway in gateways}
     return HostIndex(
         hosts=names,
         ports=memo.each(_ports, services),
         subsets=subsets,
         by_name=memo.each(_name_owner, memo.gather(_names, services, names)),
         inner=memo.each(_internal_hosts, services),
-        grants=frozenset(grant for each in grants for grant in each.grants),
+        grants=frozenset(grant for document in grants for grant in document.grants),
         closed=memo.each(_non_http_ports, services),
         opened=memo.call("", _services_by_gateway_port, keys, memo.each(_gateway_ports, services)),
-        doors={name: memo.call(name, _gateway_listeners, each) for name, each in doors.items()},
+        doors={name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()},
         proxies={
-            name: str(sorted(each.spec.selector.items()))
-            for name, each in doors.items()
-            if each.spec.selector
+            name: str(sorted(gateway.spec.selector.items()))
+            for name, gateway in by_name.items()
+            if gateway.spec.selector
         },
     )
 
@@ -287,76 +296,89 @@ def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -
     return dict.fromkeys(kubernetes_names(key), False) | dict.fromkeys(names[key], True)
 
 
-def _name_owner(called: Mapping[ServiceKey, bool]) -> ServiceKey:
+def _name_owner(claimants: Mapping[ServiceKey, bool]) -> ServiceKey:
     """Return the service that owns a name. An authority beats another service's Kubernetes DNS name."""
-    return max(sorted(called), key=called.__getitem__) if len(called) > 1 else next(iter(called))
+    return max(sorted(claimants), key=claimants.__getitem__) if len(claimants) > 1 else next(iter(claimants))
 
 
 def _services_by_gateway_port(
-    keys: Iterable[ServiceKey], listening: Mapping[ServiceKey, list[int]]
+    keys: Iterable[ServiceKey], gateway_ports: Mapping[ServiceKey, list[int]]
 ) -> dict[int, list[tuple[int, ServiceKey]]]:
-    found: dict[int, list[tuple[int, ServiceKey]]] = {}
-    for number, key in enumerate(keys) if listening else ():
-        for port in listening.get(key, ()):
-            found.setdefault(port, []).append((number, key))
-    return found
+    by_port: dict[int, list[tuple[int, ServiceKey]]] = {}
+    if not gateway_ports:
+        return by_port
+    for number, key in enumerate(keys):
+        for port in gateway_ports.get(key, ()):
+            by_port.setdefault(port, []).append((number, key))
+    return by_port
 
 
 def add_unowned_hosts(
     directory: HostIndex, kinds: Sequence[Mapping[Rank, RouteResource]], memo: Memo
 ) -> HostIndex:
     """Add the hosts that no service owns to the index. Earlier `kinds` of routes take precedence."""
-    guests: dict[str, ServiceKey] = {}
-    strays: set[str] = set()
+    unowned: dict[str, ServiceKey] = {}
+    without_backend: set[str] = set()
     for number, routes in enumerate(kinds):
-        for home, hosts in sort_by_rank(memo.each(_unowned_hosts, routes, directory, name=number)):
+        for backend, hosts in sort_by_rank(memo.each(_unowned_hosts, routes, directory, name=number)):
             for host in hosts:
-                if home is None:
-                    strays.add(host)
+                if backend is None:
+                    without_backend.add(host)
                 else:
-                    guests.setdefault(host, home)
-    strays -= guests.keys()
-    answering = [key for key in directory.ports if _first_port_is_http(key, directory)] if strays else []
-    if not answering:
-        return replace(directory, guests=guests)
-    # A wildcard's rules also apply to the strays under it, so attach those to the wildcard's service.
-    wide = sorted((host for host in guests if "*" in host), key=host_breadth)
-    first = min(answering)
-    for host in sorted(strays):
-        guests[host] = next((guests[each] for each in wide if host_covers(each, host)), first)
-    return replace(directory, guests=guests, strays=frozenset(strays))
+                    unowned.setdefault(host, backend)
+    without_backend -= unowned.keys()
+    http_services = (
+        [key for key in directory.ports if _first_port_is_http(key, directory)] if without_backend else []
+    )
+    if not http_services:
+        return replace(directory, guests=unowned)
+    # A wildcard's rules also apply to the hosts under it, so attach those to the wildcard's service.
+    wildcards = sorted((host for host in unowned if "*" in host), key=host_breadth)
+    fallback = min(http_services)
+    for host in sorted(without_backend):
+        unowned[host] = next(
+            (unowned[wildcard] for wildcard in wildcards if host_covers(wildcard, host)), fallback
+        )
+    return replace(directory, guests=unowned, strays=frozenset(without_backend))
 
 
 def _unowned_hosts(
-    document: RouteResource, directory: HostIndex
+    document: RouteResource, host_index: HostIndex
 ) -> tuple[ServiceKey | None, list[str]] | None:
-    """Return (service, hosts) for the unowned hosts that a resource adds. The service is None for strays."""
-    hosts = list(_unclaimed(document, directory))
-    ways = directory.backends_of(document) if hosts else []
-    home = next((key for key in ways if _first_port_is_http(key, directory)), None)
-    return (home, hosts) if hosts and (home or not ways) else None
+    """Return the backend, which may be None, and the unowned hosts that a resource adds."""
+    hosts = list(_unclaimed(document, host_index))
+    backends = host_index.backends_of(document) if hosts else []
+    backend = next((key for key in backends if _first_port_is_http(key, host_index)), None)
+    return (backend, hosts) if hosts and (backend or not backends) else None
 
 
-def _first_port_is_http(key: ServiceKey, directory: HostIndex) -> bool:
+def _first_port_is_http(key: ServiceKey, host_index: HostIndex) -> bool:
     """Return whether a service's first port is HTTP."""
-    return directory.ports[key][0] not in directory.closed.get(key, ())
+    return host_index.ports[key][0] not in host_index.closed.get(key, ())
 
 
-def _unclaimed(document: RouteResource, directory: HostIndex) -> Iterator[str]:
+def _unclaimed(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
     """Yield the hosts that a resource requests at its Gateways and that no service owns."""
-    doors = directory.attached_listeners(document)
-    for host in hosts_of(document) if doors else ():
-        if host != ANY_HOST and ("." not in host or _is_claimed(host, directory)):
+    listeners = host_index.attached_listeners(document)
+    if not listeners:
+        return
+    for host in hosts_of(document):
+        if host != ANY_HOST and ("." not in host or _is_claimed(host, host_index)):
             continue
-        for door in doors:
-            both = host if host_covers(door.host, host) else door.host if host_covers(host, door.host) else ""
-            if both and not _is_claimed(both, directory) and door.admits(both):
-                yield both
+        for listener in listeners:
+            if host_covers(listener.host, host):
+                overlap = host
+            elif host_covers(host, listener.host):
+                overlap = listener.host
+            else:
+                continue
+            if overlap and not _is_claimed(overlap, host_index) and listener.admits(overlap):
+                yield overlap
 
 
-def _is_claimed(host: str, directory: HostIndex) -> bool:
+def _is_claimed(host: str, host_index: HostIndex) -> bool:
     """Return whether a service owns a public host. A ServiceEntry owns its host for internal callers only."""
-    key = directory.by_name.get(host)
+    key = host_index.by_name.get(host)
     return key is not None and key.name != host
 
 
@@ -377,25 +399,27 @@ class _ListenerSelector(NamedTuple):
         return self.section in {"", door.section} and self.port in {0, door.port}
 
 
-def _allows_kind(door: AcceptedHost, document: RouteResource) -> bool:
-    if not door.kinds or isinstance(document, VirtualService):
+def _allows_kind(listener: AcceptedHost, document: RouteResource) -> bool:
+    if not listener.kinds or isinstance(document, VirtualService):
         return True
-    return f"{GATEWAY_GROUP}/{document.kind}" in door.kinds
+    return f"{GATEWAY_GROUP}/{document.kind}" in listener.kinds
 
 
 def _listeners_of(document: RouteResource) -> Iterator[tuple[str, _ListenerSelector]]:
     """Yield the `namespace/name` and listener selector of each Gateway that a resource names."""
-    own = document.metadata.namespace or ""
+    namespace = document.metadata.namespace or ""
     if isinstance(document, VirtualService):
         matches = [match.gateways for route in document.spec.http for match in route.match]
-        for name in dict.fromkeys(each for found in (document.spec.gateways, *matches) for each in found):
+        for name in dict.fromkeys(
+            gateway for gateways in (document.spec.gateways, *matches) for gateway in gateways
+        ):
             if name != MESH:
-                yield (name if "/" in name else f"{own}/{name}"), _ListenerSelector()
+                yield (name if "/" in name else f"{namespace}/{name}"), _ListenerSelector()
         return
     for parent in document.spec.parent_refs:
         if parent.kind == "Gateway":
             listener = _ListenerSelector(parent.section_name or "", parent.port or 0)
-            yield f"{parent.namespace or own}/{parent.name}", listener
+            yield f"{parent.namespace or namespace}/{parent.name}", listener
 
 
 def host_covers(wide: str, host: str) -> bool:

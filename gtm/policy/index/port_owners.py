@@ -16,9 +16,9 @@ def port_owners(services: Iterable[GlobalService]) -> dict[int, ServiceKey]:
     """Return the owner of each gateway port. `services` must be sorted oldest first."""
     owners: dict[int, ServiceKey] = {}
     for document in services:
-        for part in document.spec.ports:
-            if part.listens_at:
-                owners.setdefault(part.listens_at, document.service)
+        for port in document.spec.ports:
+            if port.listens_at:
+                owners.setdefault(port.listens_at, document.service)
     return owners
 
 
@@ -26,8 +26,10 @@ def conflicting_ports(
     document: GlobalService, owners: Mapping[int, ServiceKey]
 ) -> list[tuple[int, int, ServiceKey]]:
     """Return (index in spec.ports, gateway port, owner) for each requested port that another service owns."""
-    asked = [(index, part.listens_at) for index, part in enumerate(document.spec.ports) if part.listens_at]
-    return [(index, port, owners[port]) for index, port in asked if owners[port] != document.service]
+    requested = [
+        (index, port.listens_at) for index, port in enumerate(document.spec.ports) if port.listens_at
+    ]
+    return [(index, port, owners[port]) for index, port in requested if owners[port] != document.service]
 
 
 def listeners_without_sni(document: GlobalService, port: ServicePortPart) -> frozenset[Side]:
@@ -35,6 +37,8 @@ def listeners_without_sni(document: GlobalService, port: ServicePortPart) -> fro
 
     All ports share the names, so the first port gets them. On the public listener, HTTP ports also use TLS.
     """
-    earlier = {each.protocol for each in document.spec.ports[: document.spec.ports.index(port)]}
-    inside: frozenset[Side] = frozenset({"egress"} if "TLS" in earlier else ())
-    return inside | (frozenset[Side]({"public"}) if earlier - {"TCP"} else frozenset())
+    earlier_protocols = {
+        earlier_port.protocol for earlier_port in document.spec.ports[: document.spec.ports.index(port)]
+    }
+    internal: frozenset[Side] = frozenset({"egress"} if "TLS" in earlier_protocols else ())
+    return internal | (frozenset[Side]({"public"}) if earlier_protocols - {"TCP"} else frozenset())

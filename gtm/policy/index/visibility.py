@@ -20,6 +20,7 @@ from gtm.model.document import (
 )
 from gtm.model.document.export_to import exported_namespaces
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
+from gtm.model.document.istio.traffic_policy import EndpointPolicyPart
 from gtm.policy.finding import Severity
 from gtm.policy.index.hosts import host_covers, kubernetes_names
 
@@ -46,45 +47,49 @@ def service_declaration(service: GlobalService) -> Declaration:
 
 def entry_declarations(entries: Iterable[ServiceEntry]) -> dict[str, list[Declaration]]:
     """Return the declarations of each external host. Several namespaces may declare the same host."""
-    found: dict[str, list[Declaration]] = {}
+    declarations: dict[str, list[Declaration]] = {}
     for entry in entries:
-        own = entry.metadata.namespace or ""
-        exported_to = exported_namespaces(entry.spec.export_to, own)
+        namespace = entry.metadata.namespace or ""
+        exported_to = exported_namespaces(entry.spec.export_to, namespace)
         for host in entry.spec.hosts:
-            found.setdefault(host, []).append(Declaration(own, (host,), exported_to))
-    return found
+            declarations.setdefault(host, []).append(Declaration(namespace, (host,), exported_to))
+    return declarations
 
 
 def read_egress_hosts(documents: Iterable[Document]) -> dict[str, EgressHosts]:
     """Return the hosts that any workload of a namespace may call, for each namespace that has a Sidecar."""
     by_namespace: dict[str, list[Sidecar]] = {_ANY_OTHER: []}
-    for sidecar in (each for each in documents if isinstance(each, Sidecar)):
+    for sidecar in (document for document in documents if isinstance(document, Sidecar)):
         by_namespace.setdefault(sidecar.metadata.namespace or "", []).append(sidecar)
-    defaults = [each for each in by_namespace.get(ROOT_NAMESPACE, ()) if not each.spec.labels]
-    found = {}
-    for namespace, own in by_namespace.items():
+    defaults = [sidecar for sidecar in by_namespace.get(ROOT_NAMESPACE, ()) if not sidecar.spec.labels]
+    by_caller = {}
+    for namespace, sidecars in by_namespace.items():
         # Workloads that no selector matches use the namespace's default, or else the fleet's.
-        has_default = any(not each.spec.labels for each in own)
+        has_default = any(not sidecar.spec.labels for sidecar in sidecars)
         if has_default or defaults:
-            found[namespace] = _union(own if has_default else [*own, *defaults])
+            by_caller[namespace] = _union(sidecars if has_default else [*sidecars, *defaults])
         else:
-            found[namespace] = _ALL_HOSTS
-    return found
+            by_caller[namespace] = _ALL_HOSTS
+    return by_caller
 
 
 def _union(sidecars: Sequence[Sidecar]) -> EgressHosts:
-    if not all(each.spec.egress for each in sidecars):
+    if not all(sidecar.spec.egress for sidecar in sidecars):
         return _ALL_HOSTS
-    found: dict[str, set[str]] = {}
-    for host in (host for each in sidecars for listener in each.spec.egress for host in listener.hosts):
-        namespace, _, pattern = host.partition("/")
-        found.setdefault(namespace, set()).add(pattern)
-    return found
+    patterns: dict[str, set[str]] = {}
+    listeners = [listener for sidecar in sidecars for listener in sidecar.spec.egress]
+    for listener in listeners:
+        for host in listener.hosts:
+            namespace, _, pattern = host.partition("/")
+            patterns.setdefault(namespace, set()).add(pattern)
+    return patterns
 
 
 def matches_host(patterns: Iterable[str], hosts: Collection[str]) -> bool:
     """Return whether any pattern overlaps any host. Both may be wildcards."""
-    return any(host_covers(each, host) or host_covers(host, each) for each in patterns for host in hosts)
+    return any(
+        host_covers(pattern, host) or host_covers(host, pattern) for pattern in patterns for host in hosts
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,26 +129,32 @@ class ClusterScope:
             return True
         return bool(exported_to if self.callers is None else exported_to & self.callers)
 
-    def _callers_of(self, declared: Declaration) -> Iterator[str]:
+    def _callers_of(self, declaration: Declaration) -> Iterator[str]:
         if self.callers is not None:
-            yield from self.callers if declared.exported_to is None else self.callers & declared.exported_to
-        elif declared.exported_to is not None:
-            yield from declared.exported_to
+            yield from (
+                self.callers if declaration.exported_to is None else self.callers & declaration.exported_to
+            )
+        elif declaration.exported_to is not None:
+            yield from declaration.exported_to
         else:
-            yield declared.namespace
+            yield declaration.namespace
             yield from self.egress
 
-    def _is_listed(self, caller: str, declared: Declaration) -> bool:
+    def _is_listed(self, caller: str, declaration: Declaration) -> bool:
         hosts = self.egress.get(caller, self.egress[_ANY_OTHER])
-        parts = ("*", declared.namespace, *(["."] if caller == declared.namespace else []))
-        return any(matches_host(hosts[part], declared.hosts) for part in parts if part in hosts)
+        namespaces = ("*", declaration.namespace, *(["."] if caller == declaration.namespace else []))
+        return any(
+            matches_host(hosts[namespace], declaration.hosts)
+            for namespace in namespaces
+            if namespace in hosts
+        )
 
 
 def cluster_scope(cluster: Cluster, egress: Mapping[str, EgressHosts]) -> ClusterScope:
     """Return a cluster's scope. `egress` is the result of `read_egress_hosts`."""
-    part = cluster.spec.imports
-    lists = (part.namespaces, part.caller_namespaces) if part is not None else (None, None)
-    imports, callers = (None if each is None else frozenset(each) for each in lists)
+    settings = cluster.spec.imports
+    lists = (settings.namespaces, settings.caller_namespaces) if settings is not None else (None, None)
+    imports, callers = (None if names is None else frozenset(names) for names in lists)
     return ClusterScope(cluster.metadata.name, imports, callers, egress)
 
 
@@ -151,8 +162,10 @@ def why_always_applied(rule: VirtualService | DestinationRule) -> str:
     """Return why a rule applies in every cluster despite its `exportTo`, or '' if it does not."""
     if isinstance(rule, VirtualService):
         return "" if rule.spec.hosts else "a delegate applies wherever its root VirtualService does"
-    policies = [rule.spec.traffic_policy, *(each.traffic_policy for each in rule.spec.subsets or ())]
-    levels = [level for each in policies if each for level in (each, *(each.port_level_settings or ()))]
+    policies = [rule.spec.traffic_policy, *(subset.traffic_policy for subset in rule.spec.subsets or ())]
+    levels: list[EndpointPolicyPart] = []
+    for policy in filter(None, policies):
+        levels += [policy, *(policy.port_level_settings or ())]
     has_tls = any(level.tls is not None and level.tls.mode != "DISABLE" for level in levels)
     return "gateways would send plaintext without the rule's tls settings" if has_tls else ""
 
@@ -160,7 +173,8 @@ def why_always_applied(rule: VirtualService | DestinationRule) -> str:
 def conflict_advice(older: VirtualService, newer: VirtualService) -> tuple[Severity, str]:
     """Return the severity and hint for two VirtualServices of one host, considering `exportTo`."""
     first, second = (
-        exported_namespaces(each.spec.export_to, each.metadata.namespace or "") for each in (older, newer)
+        exported_namespaces(document.spec.export_to, document.metadata.namespace or "")
+        for document in (older, newer)
     )
     if first is None or (second is not None and second <= first):
         return Severity.ERROR, "merge them into one"

@@ -30,8 +30,8 @@ def without_server_fields(value: dict[str, Raw]) -> dict[str, Raw]:
     metadata = value.get("metadata")
     if not isinstance(metadata, dict):
         return value
-    kept = {key: item for key, item in metadata.items() if key not in _SERVER_FIELDS}
-    return {**{key: item for key, item in value.items() if key != "status"}, "metadata": kept}
+    user_metadata = {key: item for key, item in metadata.items() if key not in _SERVER_FIELDS}
+    return {**{key: item for key, item in value.items() if key != "status"}, "metadata": user_metadata}
 
 
 def without_nulls(value: Raw, unknown: Collection[object]) -> Raw:
@@ -40,13 +40,13 @@ def without_nulls(value: Raw, unknown: Collection[object]) -> Raw:
     The `unknown` keys stay, so that they are still reported. So do the nulls in an EnvoyFilter's patches.
     """
     if isinstance(value, list):
-        return [without_nulls(each, unknown) for each in value]
+        return [without_nulls(item, unknown) for item in value]
     if not isinstance(value, dict):
         return value
     return {
-        key: part if key == "value" else without_nulls(part, unknown)
-        for key, part in value.items()
-        if part is not None or key in unknown or not _KEY.fullmatch(str(key))
+        key: item if key == "value" else without_nulls(item, unknown)
+        for key, item in value.items()
+        if item is not None or key in unknown or not _KEY.fullmatch(str(key))
     }
 
 
@@ -54,14 +54,14 @@ def with_current_spelling(value: dict[str, Raw]) -> dict[str, Raw]:
     """Replace `memQuota` with `memquota` in a Mixer resource's kind, adapter and handler references."""
     if value.get("apiVersion") != MIXER_VERSION:
         return value
-    return {key: _respell(key, part) for key, part in value.items()}
+    return {key: _respell(key, item) for key, item in value.items()}
 
 
 def _respell(key: str, value: Raw) -> Raw:
     if isinstance(value, list):
-        return [_respell(key, each) for each in value]
+        return [_respell(key, item) for item in value]
     if isinstance(value, dict):
-        return {name: _respell(name, part) for name, part in value.items()}
+        return {name: _respell(name, item) for name, item in value.items()}
     if isinstance(value, str) and key in {"kind", "adapter", "compiledAdapter", "handler"}:
         return _OLD_MEMQUOTA.sub("memquota", value)
     return value

@@ -20,14 +20,14 @@ from gtm.settings.yaml_parser import Path, Raw
 UnusedRuleFinding = tuple[DestinationRule, str, str, str]
 """Rule, path, message, hint."""
 UNSUPPORTED_RULE_FIELDS: Mapping[Path, tuple[str, ...]] = {
-    (*place, *below): fields
-    for place in (
+    (*policy_path, *subpath): fields
+    for policy_path in (
         ("spec", "trafficPolicy"),
         ("spec", "trafficPolicy", "portLevelSettings"),
         ("spec", "subsets", "trafficPolicy"),
         ("spec", "subsets", "trafficPolicy", "portLevelSettings"),
     )
-    for below, fields in (
+    for subpath, fields in (
         ((), ("proxyProtocol", "tunnel")),
         (("connectionPool", "http"), ("useClientProtocol",)),
         (("tls",), ("caCertCredentialName", "caCrl", "credentialName")),
@@ -49,53 +49,57 @@ _HINTS = {
 
 def strip_unsupported_rule_fields(value: dict[str, Raw]) -> tuple[dict[str, Raw], list[FieldError]]:
     """Return a DestinationRule without its unsupported fields, and a warning for each removed field."""
-    faults: list[FieldError] = []
-    kept = _split(value, (), faults)
-    assert isinstance(kept, dict)
-    return kept, faults
+    warnings: list[FieldError] = []
+    supported = _strip_fields(value, (), warnings)
+    assert isinstance(supported, dict)
+    return supported, warnings
 
 
-def _split(value: Raw, path: Path, faults: list[FieldError]) -> Raw:
+def _strip_fields(value: Raw, path: Path, warnings: list[FieldError]) -> Raw:
     if isinstance(value, list):
-        return [_split(part, (*path, index), faults) for index, part in enumerate(value)]
+        return [_strip_fields(item, (*path, index), warnings) for index, item in enumerate(value)]
     if not isinstance(value, dict):
         return value
-    left_out = UNSUPPORTED_RULE_FIELDS.get(_without_indexes(path), ())
-    kept: dict[str, Raw] = {}
-    for key, part in value.items():
-        if key in left_out and part is None:
+    unsupported = UNSUPPORTED_RULE_FIELDS.get(_without_indexes(path), ())
+    supported: dict[str, Raw] = {}
+    for key, item in value.items():
+        if key in unsupported and item is None:
             continue
-        if key in left_out:
+        if key in unsupported:
             remedy = _HINTS.get(key, "the service works without it")
-            faults.append(
+            warnings.append(
                 FieldError(path=(*path, key), reason="isn't supported yet and is ignored", remedy=remedy)
             )
         else:
-            below = (*path, key)
-            kept[key] = _split(part, below, faults) if _without_indexes(below) in _PARENT_PATHS else part
-    return kept
+            child_path = (*path, key)
+            supported[key] = (
+                _strip_fields(item, child_path, warnings)
+                if _without_indexes(child_path) in _PARENT_PATHS
+                else item
+            )
+    return supported
 
 
 def _without_indexes(path: Path) -> Path:
-    return tuple(part for part in path if not isinstance(part, int))
+    return tuple(segment for segment in path if not isinstance(segment, int))
 
 
 _PARENT_PATHS = {path[:depth] for path in UNSUPPORTED_RULE_FIELDS for depth in range(1, len(path) + 1)}
 
 
-def _unmatched_rule_finding(rule: DestinationRule, meant: Sequence[GlobalService]) -> UnusedRuleFinding:
+def _unmatched_rule_finding(rule: DestinationRule, candidates: Sequence[GlobalService]) -> UnusedRuleFinding:
     if rule.spec.callers:
         labels = ", ".join(f"{key}={value}" for key, value in sorted(rule.spec.callers.items()))
         message = f"has no effect: it applies only to callers with {labels}, which gateways can't identify"
         return rule, "spec.workloadSelector", message, "remove it to apply the rule to all callers"
-    other = next((doc.service for doc in meant), None)
-    if other is None:
+    service_key = next((service.service for service in candidates), None)
+    if service_key is None:
         return rule, "spec.host", f"{rule.spec.host} names no GlobalService", "create the GlobalService"
     message = (
         f"has no effect: it applies only to callers in {rule.metadata.namespace}, which gateways "
         "can't identify"
     )
-    hint = f"move it to {other.namespace}, the namespace of {other}, or to {ROOT_NAMESPACE}"
+    hint = f"move it to {service_key.namespace}, the namespace of {service_key}, or to {ROOT_NAMESPACE}"
     return rule, "metadata.namespace", message, hint
 
 
@@ -105,30 +109,30 @@ def find_unused_rules(
     """Report rules that match no service, or whose locality setting no service uses."""
     by_locality = index_rules_by_host(rule for rule in rules if rule.setting is not None)
     by_service = {id(document): rule_for(document, by_locality.of(document)) for document in services}
-    for rule, meant in index_rules_by_host(rules, anywhere=True).among(services):
-        named = [doc for doc in meant if rule_for(doc, [rule]) is not None]
-        first = [doc for doc in named if by_service[id(doc)] is rule]
-        if not named and is_egress_gateway(rule.spec.host):
+    for rule, candidates in index_rules_by_host(rules, anywhere=True).among(services):
+        matched = [service for service in candidates if rule_for(service, [rule]) is not None]
+        governed = [service for service in matched if by_service[id(service)] is rule]
+        if not matched and is_egress_gateway(rule.spec.host):
             message = "has no effect, because the egress listener replaces Istio's egress gateway"
             yield rule, "spec.host", message, "remove the rule"
-        elif not named:
-            yield _unmatched_rule_finding(rule, meant)
+        elif not matched:
+            yield _unmatched_rule_finding(rule, candidates)
         elif rule.setting is None:
             continue
-        elif not first:
-            winner = by_service[id(named[0])]
-            other = winner.key if winner is not None else rule.key
-            yield rule, "spec.host", f"{other} takes precedence for the same services", "keep only one"
+        elif not governed:
+            winner = by_service[id(matched[0])]
+            winner_key = winner.key if winner is not None else rule.key
+            yield rule, "spec.host", f"{winner_key} takes precedence for the same services", "keep only one"
         else:
-            for document in first:
+            for document in governed:
                 if uses_destination_rule_locality(document.spec.routing):
                     continue
                 strategy = document.spec.routing.strategy
-                why = (
+                reason = (
                     "has its own locality settings"
                     if strategy == "istioLocality"
                     else f"has strategy {strategy}"
                 )
-                message = f"{document.service} {why}, so it ignores this setting"
+                message = f"{document.service} {reason}, so it ignores this setting"
                 field = "spec.trafficPolicy.loadBalancer.localityLbSetting"
                 yield rule, field, message, "use strategy istioLocality without settings"

@@ -35,7 +35,7 @@ _REMEDIES = {kind: remedy for remedy, kinds in _KINDS_BY_REMEDY.items() for kind
 
 def other_product_notice(group: str, kind: str) -> FieldError | None:
     """Return a message for a resource of another traffic product, or None if the group is not one."""
-    product = next((name for end, name in _PRODUCTS.items() if f".{group}".endswith(f".{end}")), None)
+    product = next((name for suffix, name in _PRODUCTS.items() if f".{group}".endswith(f".{suffix}")), None)
     if product is None:
         return None
     return FieldError(

@@ -12,13 +12,13 @@ from gtm.model.document.export_to import ExportTo
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path, Raw
 
-_EVERY = "*"
+_ANY_ITEM = "*"
 """The path element that matches every item of a list."""
-_ROUTE: Path = ("spec", "http", _EVERY)
-_RULE: Path = ("spec", "rules", _EVERY)
+_ROUTE: Path = ("spec", "http", _ANY_ITEM)
+_RULE: Path = ("spec", "rules", _ANY_ITEM)
 
-_SERVER: Path = ("spec", "servers", _EVERY)
-_LISTENER: Path = ("spec", "listeners", _EVERY)
+_SERVER: Path = ("spec", "servers", _ANY_ITEM)
+_LISTENER: Path = ("spec", "listeners", _ANY_ITEM)
 _ONE_PORT = "the public listener has one port, set in the agent's settings"
 _AGENT_CERTIFICATE = "the public listener uses the certificate in the agent's settings"
 _ISTIO_TLS_FIELDS = (
@@ -28,8 +28,8 @@ _ISTIO_TLS_FIELDS = (
 )
 _NO_CLIENT_CERTIFICATES = "the public listener doesn't request client certificates"
 _NO_SESSION_STATE = "gateways don't track sessions; use absoluteTimeout with a Permanent cookie"
-_TRACE: Path = ("spec", "tracing", _EVERY)
-_PROVIDER: Path = ("spec", "extensionProviders", _EVERY)
+_TRACE: Path = ("spec", "tracing", _ANY_ITEM)
+_PROVIDER: Path = ("spec", "extensionProviders", _ANY_ITEM)
 _NO_PROVIDER = "gateways don't support this provider type; an OTLP collector can forward to most backends"
 _USE_CONNECTION_POOL = "use a DestinationRule's connectionPool"
 _NO_AUTHORIZER = "external authorization providers aren't supported"
@@ -39,7 +39,7 @@ _ISTIO_EXPORT_KINDS = frozenset({"VirtualService", "DestinationRule", "ServiceEn
 
 IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
     "VirtualService": {
-        (*_ROUTE, "match", _EVERY, "statPrefix"): "statistics are named after EnvoyClusters",
+        (*_ROUTE, "match", _ANY_ITEM, "statPrefix"): "statistics are named after EnvoyClusters",
         (*_ROUTE, "retries", "retryRemoteLocalities"): "gateways already retry at the next priority",
         (*_ROUTE, "retries", "retryIgnorePreviousHosts"): "gateways already skip hosts that failed",
         (*_ROUTE, "websocketUpgrade"): "Istio also ignores it",
@@ -48,20 +48,20 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
         ("spec", "addresses"): "callers connect to the gateway and use the host name",
         ("spec", "subjectAltNames"): "set them in the DestinationRule's tls",
         **{
-            ("spec", "endpoints", _EVERY, name): "gateways balance by weight only"
+            ("spec", "endpoints", _ANY_ITEM, name): "gateways balance by weight only"
             for name in ("locality", "network", "serviceAccount")
         },
     },
     "Sidecar": {
         ("spec", "outboundTrafficPolicy"): "gateways reach only known hosts, as with REGISTRY_ONLY",
         ("spec", "inboundConnectionPool"): _USE_CONNECTION_POOL,
-        ("spec", "ingress", _EVERY, "connectionPool"): _USE_CONNECTION_POOL,
-        ("spec", "ingress", _EVERY, "tls"): "a sidecar terminates mutual TLS with its own certificate",
-        ("spec", "ingress", _EVERY, "port", "targetPort"): "use defaultEndpoint",
-        ("spec", "egress", _EVERY, "port"): "all ports of the hosts are imported",
+        ("spec", "ingress", _ANY_ITEM, "connectionPool"): _USE_CONNECTION_POOL,
+        ("spec", "ingress", _ANY_ITEM, "tls"): "a sidecar terminates mutual TLS with its own certificate",
+        ("spec", "ingress", _ANY_ITEM, "port", "targetPort"): "use defaultEndpoint",
+        ("spec", "egress", _ANY_ITEM, "port"): "all ports of the hosts are imported",
         **{
-            ("spec", way, _EVERY, name): hint
-            for way in ("ingress", "egress")
+            ("spec", direction, _ANY_ITEM, name): hint
+            for direction in ("ingress", "egress")
             for name, hint in (
                 ("bind", "the agent chooses the addresses"),
                 ("captureMode", "gtm doesn't intercept traffic"),
@@ -92,7 +92,7 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
     },
     "WasmPlugin": {("spec", "imagePullSecret"): "agents pull images anonymously"},
     "Telemetry": {
-        ("spec", "metrics", _EVERY, "reportingInterval"): "Prometheus sets the scrape interval",
+        ("spec", "metrics", _ANY_ITEM, "reportingInterval"): "Prometheus sets the scrape interval",
         (*_TRACE, "enableIstioTags"): "gateways don't add Istio's tags",
         (
             *_TRACE,
@@ -118,12 +118,12 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
 
 UNMATCHABLE_FIELDS: Mapping[str, Mapping[Path, str]] = {
     "VirtualService": {
-        (*_ROUTE, "match", _EVERY, "sourceLabels"): "gateways don't know callers' labels",
-        (*_ROUTE, "match", _EVERY, "sourceNamespace"): "gateways don't know callers' namespaces",
+        (*_ROUTE, "match", _ANY_ITEM, "sourceLabels"): "gateways don't know callers' labels",
+        (*_ROUTE, "match", _ANY_ITEM, "sourceNamespace"): "gateways don't know callers' namespaces",
         **{
-            ("spec", kind, _EVERY, "match", _EVERY, field): f"gateways don't know callers' {what}"
+            ("spec", kind, _ANY_ITEM, "match", _ANY_ITEM, field): f"gateways don't know callers' {attribute}"
             for kind in ("tcp", "tls")
-            for field, what in (("sourceLabels", "labels"), ("sourceNamespace", "namespaces"))
+            for field, attribute in (("sourceLabels", "labels"), ("sourceNamespace", "namespaces"))
         },
     }
 }
@@ -137,7 +137,7 @@ REJECTED_FIELDS: Mapping[str, Mapping[Path, str]] = {
     "ServiceEntry": {("spec", "workloadSelector"): "use a GlobalService; agents report its endpoints"},
     "WasmPlugin": {
         ("spec", "verificationKey"): "pin the module with sha256",
-        ("spec", "match", _EVERY, "ports"): "a plugin runs on all HTTP ports of a service",
+        ("spec", "match", _ANY_ITEM, "ports"): "a plugin runs on all HTTP ports of a service",
     },
     "AuthorizationPolicy": {("spec", "provider"): "use an EnvoyFilter with ext_authz"},
     "Gateway": {
@@ -161,10 +161,10 @@ def strip_unsupported_fields(
 ) -> tuple[dict[str, Raw], list[FieldError], list[FieldError]]:
     """Return the resource without its unsupported fields, the warnings, and the errors."""
     warnings: list[FieldError] = []
-    refusals: list[FieldError] = []
-    kept = _split(value, (), (), kind, warnings, refusals)
-    assert isinstance(kept, dict)
-    return kept, warnings, refusals
+    errors: list[FieldError] = []
+    supported = _strip_fields(value, (), (), kind, warnings, errors)
+    assert isinstance(supported, dict)
+    return supported, warnings, errors
 
 
 def _is_export_list(value: Raw) -> bool:
@@ -175,34 +175,44 @@ def _is_export_list(value: Raw) -> bool:
     return True
 
 
-def _split(
-    value: Raw, path: Path, pattern: Path, kind: str, warnings: list[FieldError], refusals: list[FieldError]
+def _strip_fields(
+    value: Raw, path: Path, pattern: Path, kind: str, warnings: list[FieldError], errors: list[FieldError]
 ) -> Raw:
     if isinstance(value, list):
         return [
-            _split(each, (*path, index), (*pattern, _EVERY), kind, warnings, refusals)
-            for index, each in enumerate(value)
+            _strip_fields(item, (*path, index), (*pattern, _ANY_ITEM), kind, warnings, errors)
+            for index, item in enumerate(value)
         ]
     if not isinstance(value, dict):
         return value
-    kept: dict[str, Raw] = {}
+    supported: dict[str, Raw] = {}
     ignored, rejected = IGNORED_FIELDS.get(kind, {}), REJECTED_FIELDS.get(kind, {})
-    for key, part in value.items():
-        here, shape = (*path, key), (*pattern, key)
-        if part is None and (shape in ignored or shape in rejected):
+    for key, item in value.items():
+        field_path, field_pattern = (*path, key), (*pattern, key)
+        if item is None and (field_pattern in ignored or field_pattern in rejected):
             continue
-        if shape == ("spec", "exportTo") and kind in _ISTIO_EXPORT_KINDS and not _is_export_list(part):
+        if (
+            field_pattern == ("spec", "exportTo")
+            and kind in _ISTIO_EXPORT_KINDS
+            and not _is_export_list(item)
+        ):
             reason = "is not a list of namespaces, so it is ignored"
-            warnings.append(FieldError(path=here, reason=reason, remedy='write it like [".", shop]'))
-        elif shape in ignored:
+            warnings.append(FieldError(path=field_path, reason=reason, remedy='write it like [".", shop]'))
+        elif field_pattern in ignored:
             warnings.append(
-                FieldError(path=here, reason="isn't supported and is ignored", remedy=ignored[shape])
+                FieldError(
+                    path=field_path, reason="isn't supported and is ignored", remedy=ignored[field_pattern]
+                )
             )
-        elif shape in rejected:
-            refusals.append(FieldError(path=here, reason="isn't supported", remedy=rejected[shape]))
+        elif field_pattern in rejected:
+            errors.append(
+                FieldError(path=field_path, reason="isn't supported", remedy=rejected[field_pattern])
+            )
         else:
-            if part and shape in UNMATCHABLE_FIELDS.get(kind, {}):
+            if item and field_pattern in UNMATCHABLE_FIELDS.get(kind, {}):
                 reason = "can't be evaluated, so this never matches"
-                warnings.append(FieldError(path=here, reason=reason, remedy=UNMATCHABLE_FIELDS[kind][shape]))
-            kept[key] = _split(part, here, shape, kind, warnings, refusals)
-    return kept
+                warnings.append(
+                    FieldError(path=field_path, reason=reason, remedy=UNMATCHABLE_FIELDS[kind][field_pattern])
+                )
+            supported[key] = _strip_fields(item, field_path, field_pattern, kind, warnings, errors)
+    return supported

@@ -44,7 +44,7 @@ class _ExportedService:
 
 @dataclass(frozen=True, slots=True)
 class _ImplicitService:
-    """An implicit GlobalService, and the inputs (`says`) that it was built from."""
+    """An implicit GlobalService, and the inputs that it was built from."""
 
     says: object
     document: GlobalService
@@ -65,28 +65,31 @@ class ImplicitServices:
 
 def add_implicit_services(world: World, before: ImplicitServices) -> ImplicitServices:
     """Add implicit services to the resources of `world`. Unchanged objects are reused from `before`."""
-    written = before.written is world.documents and before.first is world.created
-    if written and before.services is world.services:
+    has_same_documents = before.written is world.documents and before.first is world.created
+    if has_same_documents and before.services is world.services:
         return before
-    found = dict(before.found) if written else {}
-    changed = changed_keys(world.services, before.services) if written else world.services.keys()
+    exported = dict(before.found) if has_same_documents else {}
+    changed = changed_keys(world.services, before.services) if has_same_documents else world.services.keys()
     for key in changed:
-        found.pop(key, None)
-    found.update(_exported(world, changed, before.found))
-    if written and found == before.found:
-        made, documents, created = before.made, before.documents, before.created
+        exported.pop(key, None)
+    exported.update(_exported(world, changed, before.found))
+    if has_same_documents and exported == before.found:
+        implicit, documents, created = before.made, before.documents, before.created
     else:
-        made = dict(_documents(world, found, before.made))
-        implied = {key: one.document for key, one in made.items()}
-        documents = world.documents.update(implied) if made else world.documents
-        ages = {key: _IMPLICIT_AGE_OFFSET + found[ServiceKey(key.namespace, key.name)].since for key in made}
-        created = world.created.update(ages) if made else world.created
+        implicit = dict(_documents(world, exported, before.made))
+        implied = {key: service.document for key, service in implicit.items()}
+        documents = world.documents.update(implied) if implicit else world.documents
+        ages = {
+            key: _IMPLICIT_AGE_OFFSET + exported[ServiceKey(key.namespace, key.name)].since
+            for key in implicit
+        }
+        created = world.created.update(ages) if implicit else world.created
     return ImplicitServices(
         written=world.documents,
         first=world.created,
         services=world.services,
-        found=found,
-        made=made,
+        found=exported,
+        made=implicit,
         documents=documents,
         created=created,
     )
@@ -102,26 +105,28 @@ def _exported(
 ) -> Iterator[tuple[ServiceKey, _ExportedService]]:
     """Yield those services that are exported and have no GlobalService. Reuse unchanged results."""
     for key in keys:
-        reports, known = world.services.get(key), before.get(key)
+        reports, previous = world.services.get(key), before.get(key)
         if reports is None or DocumentKey("GlobalService", key.namespace, key.name) in world.documents:
             continue
-        if known is not None and known.reports is reports:
-            yield key, known
+        if previous is not None and previous.reports is reports:
+            yield key, previous
             continue
-        exports = {name: one.export for name, one in reports.items() if isinstance(one.export, Export)}
+        exports = {
+            name: report.export for name, report in reports.items() if isinstance(report.export, Export)
+        }
         if exports:
             yield key, _read(reports, exports)
-        elif found := {name: one for name, one in reports.items() if one.hosts}:
-            yield key, _read_exposed(reports, found)
+        elif exposed := {name: report for name, report in reports.items() if report.hosts}:
+            yield key, _read_exposed(reports, exposed)
 
 
 def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedService:
     merged = merge_exports(exports)
-    open_ports = {port.port for port in merged.ports if port.transport == "TCP"}
+    tcp_ports = {port.port for port in merged.ports if port.transport == "TCP"}
     ports: dict[int, ServicePort] = {}
     for cluster, _ in sort_exports_by_age(exports):
         for port in reports[cluster].ports:
-            if port.port in open_ports and all(port.name != one.name for one in ports.values()):
+            if port.port in tcp_ports and all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
         reports, _age(merged.first.since), merged.clusters, merged.first.headless, tuple(ports.values())
@@ -130,11 +135,15 @@ def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedS
 
 def _read_exposed(reports: Reports, exposed: Mapping[ClusterName, ServiceReport]) -> _ExportedService:
     """Read a service that is only behind an ingress. Its age is that of its oldest Ingress or route."""
-    since = {name: one.exposure.since for name, one in exposed.items() if isinstance(one.exposure, Exposure)}
+    since = {
+        name: report.exposure.since
+        for name, report in exposed.items()
+        if isinstance(report.exposure, Exposure)
+    }
     ports: dict[int, ServicePort] = {}
     for cluster in sorted(exposed, key=lambda name: (since[name], name)):
         for port in exposed[cluster].ports:
-            if all(port.name != one.name for one in ports.values()):
+            if all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
         reports, _age(min(since.values())), tuple(sorted(exposed)), False, tuple(ports.values())
@@ -150,47 +159,49 @@ def _documents(
     world: World, found: Mapping[ServiceKey, _ExportedService], before: Mapping[DocumentKey, _ImplicitService]
 ) -> Iterator[tuple[DocumentKey, _ImplicitService]]:
     """Build implicit services oldest first, so older ones pick gateway ports first. Reuse unchanged ones."""
-    taken = {
-        part.listens_at
+    used_ports = {
+        port.listens_at
         for document in world.documents.values()
         if isinstance(document, GlobalService)
-        for part in document.spec.ports
+        for port in document.spec.ports
     }
-    for key, one in sorted(found.items(), key=lambda item: (item[1].since, item[0])):
+    for key, service in sorted(found.items(), key=lambda item: (item[1].since, item[0])):
         ports = tuple(
-            (port, _allocate_port(f"{key}:{port.port}", taken) if port.protocol == "TCP" else None)
-            for port in one.ports
+            (port, _allocate_port(f"{key}:{port.port}", used_ports) if port.protocol == "TCP" else None)
+            for port in service.ports
         )
-        place = DocumentKey("GlobalService", key.namespace, key.name)
-        says, known = (one.clusters, one.headless, ports), before.get(place)
-        if known is not None and known.says == says:
-            yield place, known
+        document_key = DocumentKey("GlobalService", key.namespace, key.name)
+        inputs, previous = (service.clusters, service.headless, ports), before.get(document_key)
+        if previous is not None and previous.says == inputs:
+            yield document_key, previous
             continue
         with suppress(ValidationError):  # An invalid agent report must not block planning for other services.
-            yield place, _ImplicitService(says, _document(key, one, ports))
+            yield document_key, _ImplicitService(inputs, _document(key, service, ports))
 
 
 def _document(
-    key: ServiceKey, one: _ExportedService, ports: Iterable[tuple[ServicePort, int | None]]
+    key: ServiceKey, service: _ExportedService, ports: Iterable[tuple[ServicePort, int | None]]
 ) -> GlobalService:
     metadata = {
         "namespace": key.namespace,
         "name": key.name,
-        "annotations": {IMPLIED_BY_ANNOTATION: " ".join(one.clusters)},
+        "annotations": {IMPLIED_BY_ANNOTATION: " ".join(service.clusters)},
     }
-    told = [
-        {"name": port.name, "port": port.port, "protocol": port.protocol, "gatewayPort": at}
-        for port, at in ports
+    port_specs = [
+        {"name": port.name, "port": port.port, "protocol": port.protocol, "gatewayPort": gateway_port}
+        for port, gateway_port in ports
     ]
     return GlobalService.model_validate(
-        {"metadata": metadata, "spec": {"ports": told, "headless": one.headless}}
+        {"metadata": metadata, "spec": {"ports": port_specs, "headless": service.headless}}
     )
 
 
-def _allocate_port(text: str, taken: set[int]) -> int:
+def _allocate_port(text: str, used_ports: set[int]) -> int:
     start = crc32(text.encode())
     port = next(
-        number for step in range(PORTS + 1) if (number := FIRST_PORT + (start + step) % PORTS) not in taken
+        number
+        for step in range(PORTS + 1)
+        if (number := FIRST_PORT + (start + step) % PORTS) not in used_ports
     )
-    taken.add(port)
+    used_ports.add(port)
     return port

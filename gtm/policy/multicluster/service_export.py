@@ -25,7 +25,7 @@ Exports = Sequence[tuple[ClusterName, Export]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MergedExport:
-    """A service merged from several exports. `first` is the oldest export, and its values lead each union."""
+    """A service merged from several exports. The values of the `oldest` export come first in each union."""
 
     clusters: tuple[ClusterName, ...]
     first: Export
@@ -46,84 +46,98 @@ def merge_exports(exports: Mapping[ClusterName, Export]) -> MergedExport:
         clusters=tuple(sorted(exports)),
         first=ordered[0][1],
         ports=ports,
-        ip_families=tuple(dict.fromkeys(each for _, export in ordered for each in export.ip_families)),
+        ip_families=tuple(dict.fromkeys(family for _, export in ordered for family in export.ip_families)),
         conflicts=(*conflicts, *_property_conflicts(ordered)),
     )
 
 
 def _merge_ports(ordered: Exports) -> tuple[tuple[ExportedPort, ...], tuple[Conflict, ...]]:
-    taken: list[tuple[ClusterName, ExportedPort]] = []
+    merged: list[tuple[ClusterName, ExportedPort]] = []
     clashes: list[str] = []
     for cluster, export in ordered:
         for port in export.ports:
-            twin = next((one for one in taken if one[1].name == port.name), None) or next(
-                (one for one in taken if (one[1].transport, one[1].port) == (port.transport, port.port)), None
+            existing = next((entry for entry in merged if entry[1].name == port.name), None) or next(
+                (
+                    entry
+                    for entry in merged
+                    if (entry[1].transport, entry[1].port) == (port.transport, port.port)
+                ),
+                None,
             )
-            if twin is None:
-                taken.append((cluster, port))
-            elif _format_port(twin[1]) != _format_port(port):
+            if existing is None:
+                merged.append((cluster, port))
+            elif _format_port(existing[1]) != _format_port(port):
                 clashes.append(
-                    f"{_format_port(twin[1])} from {twin[0]} takes precedence over "
+                    f"{_format_port(existing[1])} from {existing[0]} takes precedence over "
                     f"{_format_port(port)} from {cluster}"
                 )
     clashes += [
         f"{_format_port(port)} is in {owner}, not in {', '.join(lacking)}"
-        for owner, port in taken
+        for owner, port in merged
         if (lacking := [cluster for cluster, export in ordered if not _has_equivalent_port(export, port)])
     ]
-    found = (Conflict("PortConflict", f"ports: {'; '.join(clashes)}"),) if clashes else ()
-    return tuple(port for _, port in taken), found
+    conflicts = (Conflict("PortConflict", f"ports: {'; '.join(clashes)}"),) if clashes else ()
+    return tuple(port for _, port in merged), conflicts
 
 
-def _has_equivalent_port(export: Export, wanted: ExportedPort) -> bool:
+def _has_equivalent_port(export: Export, reference: ExportedPort) -> bool:
     """Return whether an export has a port with the same name, or the same protocol and number."""
     return any(
-        port.name == wanted.name or (port.transport, port.port) == (wanted.transport, wanted.port)
+        port.name == reference.name or (port.transport, port.port) == (reference.transport, reference.port)
         for port in export.ports
     )
 
 
 def _format_port(port: ExportedPort) -> str:
     """Format the properties of a port that callers can see."""
-    speaks = f" ({port.app_protocol})" if port.app_protocol else ""
-    return f"{port.name or 'unnamed'} {port.port}/{port.transport}{speaks}"
+    app_protocol = f" ({port.app_protocol})" if port.app_protocol else ""
+    return f"{port.name or 'unnamed'} {port.port}/{port.transport}{app_protocol}"
 
 
 def _property_conflicts(ordered: Exports) -> Iterator[Conflict]:
-    oldest, first = ordered[0]
+    oldest_cluster, oldest_export = ordered[0]
 
-    def timeout(one: Export) -> int:
+    def timeout(export: Export) -> int:
         """Return the affinity timeout. Missing affinity is a different conflict, so it counts as equal."""
-        return (one.affinity_s or first.affinity_s) if first.affinity_s else 0
+        return (export.affinity_s or oldest_export.affinity_s) if oldest_export.affinity_s else 0
 
-    def families(one: Export) -> str:
+    def families(export: Export) -> str:
         """Return the IP families if the service is headless. Otherwise gateways reach any family."""
-        return " and ".join(sorted(one.ip_families or first.ip_families)) if first.headless else ""
+        return (
+            " and ".join(sorted(export.ip_families or oldest_export.ip_families))
+            if oldest_export.headless
+            else ""
+        )
 
     properties: tuple[tuple[str, str, Callable[[Export], object]], ...] = (
-        ("TypeConflict", "type", lambda one: "Headless" if one.headless else "ClusterSetIP"),
-        ("SessionAffinityConflict", "sessionAffinity", lambda one: "ClientIP" if one.affinity_s else "None"),
+        ("TypeConflict", "type", lambda export: "Headless" if export.headless else "ClusterSetIP"),
+        (
+            "SessionAffinityConflict",
+            "sessionAffinity",
+            lambda export: "ClientIP" if export.affinity_s else "None",
+        ),
         ("SessionAffinityConfigConflict", "sessionAffinityConfig", timeout),
         (
             "InternalTrafficPolicyConflict",
             "internalTrafficPolicy",
-            lambda one: one.internal_traffic_policy or "Cluster",
+            lambda export: export.internal_traffic_policy or "Cluster",
         ),
         (
             "TrafficDistributionConflict",
             "trafficDistribution",
-            lambda one: one.traffic_distribution or "the default",
+            lambda export: export.traffic_distribution or "the default",
         ),
         ("IPFamilyConflict", "ipFamilies", families),
-        ("LabelsConflict", "exportedLabels", lambda one: one.labels),
-        ("AnnotationsConflict", "exportedAnnotations", lambda one: one.annotations),
+        ("LabelsConflict", "exportedLabels", lambda export: export.labels),
+        ("AnnotationsConflict", "exportedAnnotations", lambda export: export.annotations),
     )
-    for reason, name, of in properties:
-        others = [cluster for cluster, export in ordered if of(export) != of(first)]
-        if others:
-            value = of(first)
+    for reason, name, value_of in properties:
+        differing = [cluster for cluster, export in ordered if value_of(export) != value_of(oldest_export)]
+        if differing:
+            value = value_of(oldest_export)
             shown = "the value" if isinstance(value, dict) else value
             yield Conflict(
                 reason,
-                f"{name}: {shown} from {oldest} takes precedence over the value from {', '.join(others)}",
+                f"{name}: {shown} from {oldest_cluster} takes precedence "
+                f"over the value from {', '.join(differing)}",
             )

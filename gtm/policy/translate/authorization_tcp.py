@@ -28,21 +28,21 @@ def connection_security(service: GlobalService, policies: Sequence[Authorization
 def _for_connections(policy: AuthorizationPolicy) -> AuthorizationPolicy:
     rules = [(rule, _without_http_fields(rule)) for rule in policy.spec.rules]
     denies = policy.spec.action == "DENY"
-    kept = tuple(after for before, after in rules if denies or after == before)
-    return policy.model_copy(update={"spec": policy.spec.model_copy(update={"rules": kept})})
+    tcp_rules = tuple(after for before, after in rules if denies or after == before)
+    return policy.model_copy(update={"spec": policy.spec.model_copy(update={"rules": tcp_rules})})
 
 
 def _without_http_fields(rule: AccessRulePart) -> AccessRulePart:
-    senders = tuple(
-        part.model_copy(update={"source": part.source.model_copy(update=_HTTP_SOURCE_FIELDS)})
-        for part in rule.source
+    sources = tuple(
+        entry.model_copy(update={"source": entry.source.model_copy(update=_HTTP_SOURCE_FIELDS)})
+        for entry in rule.source
     )
     operations = tuple(
-        part.model_copy(update={"operation": part.operation.model_copy(update=_HTTP_OPERATION_FIELDS)})
-        for part in rule.to
+        entry.model_copy(update={"operation": entry.operation.model_copy(update=_HTTP_OPERATION_FIELDS)})
+        for entry in rule.to
     )
-    when = tuple(part for part in rule.when if not part.key.startswith("request."))
-    return rule.model_copy(update={"source": senders, "to": operations, "when": when})
+    when = tuple(condition for condition in rule.when if not condition.key.startswith("request."))
+    return rule.model_copy(update={"source": sources, "to": operations, "when": when})
 
 
 def check_connection_policies(
@@ -51,12 +51,12 @@ def check_connection_policies(
     tokens: Sequence[RequestAuthentication],
 ) -> Iterator[SecurityFinding]:
     """Report HTTP-only security settings that apply to a service without an HTTP port."""
-    access, checks = by_target(policies), by_target(tokens)
+    policy_index, jwt_index = by_target(policies), by_target(tokens)
     for service in services:
         protocol = service.spec.ports[0].protocol
         if service.has_requests:
             continue
-        for policy in access.of(service):
+        for policy in policy_index.of(service):
             for index, rule in enumerate(policy.spec.rules):
                 if _without_http_fields(rule) != rule:
                     effect = (
@@ -67,6 +67,6 @@ def check_connection_policies(
                     message = f"{service.service} uses protocol {protocol}, not HTTP: {effect}"
                     hint = "use only principals, addresses and ports"
                     yield policy, f"spec.rules[{index}]", message, hint
-        for document in checks.of(service):
+        for document in jwt_index.of(service):
             message = f"{service.service} uses protocol {protocol}, not HTTP, so no JWT is checked"
             yield document, "spec", message, ""

@@ -80,23 +80,23 @@ class DocumentSet:
     @property
     def with_agents(self) -> list[Cluster]:
         """The clusters that are expected to have an agent: those without targets."""
-        named = self.target_clusters
-        return [cluster for name, cluster in self.clusters.items() if name not in named]
+        with_targets = self.target_clusters
+        return [cluster for name, cluster in self.clusters.items() if name not in with_targets]
 
     @property
     def serving(self) -> dict[str, Cluster]:
         """All clusters as routing sees them. One with targets needs no resource and need not join."""
-        found = dict(self.clusters)
+        clusters = dict(self.clusters)
         for name in self.target_clusters:
-            if name not in found:
+            if name not in clusters:
                 spec = ClusterSpec.model_construct(
                     locality=LocalityPart.model_construct(region=""), trust_domain=""
                 )
-                found[name] = Cluster(metadata=Metadata(name=name), spec=spec)
-            if found[name].spec.state == "joining":
-                spec = found[name].spec.model_copy(update={"state": "active"})
-                found[name] = found[name].model_copy(update={"spec": spec})
-        return found
+                clusters[name] = Cluster(metadata=Metadata(name=name), spec=spec)
+            if clusters[name].spec.state == "joining":
+                spec = clusters[name].spec.model_copy(update={"state": "active"})
+                clusters[name] = clusters[name].model_copy(update={"spec": spec})
+        return clusters
 
     @property
     def trust(self) -> WorkloadTrust | None:

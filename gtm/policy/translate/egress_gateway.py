@@ -16,7 +16,7 @@ from gtm.policy.index.hosts import MESH
 
 _Match = TypeVar("_Match", HttpMatchPart, ConnectionMatchPart)
 _Route = TypeVar("_Route", HttpRoutePart, TcpRoutePart)
-_MARK = "egressgateway"
+_EGRESS_HOST_MARKER = "egressgateway"
 """The substring that identifies the host of an Istio egress gateway."""
 
 
@@ -30,9 +30,9 @@ def inline_egress_gateway_routes(
 def egress_gateway_names(gateways: Iterable[Gateway]) -> set[str]:
     """Return the `namespace/name` of each Gateway that selects an egress gateway."""
     return {
-        f"{each.metadata.namespace}/{each.metadata.name}"
-        for each in gateways
-        if listener_for_labels(each.spec.selector) == "egress"
+        f"{gateway.metadata.namespace}/{gateway.metadata.name}"
+        for gateway in gateways
+        if listener_for_labels(gateway.spec.selector) == "egress"
     }
 
 
@@ -40,49 +40,51 @@ def remove_egress_hop(document: VirtualService, names: set[str]) -> VirtualServi
     """Remove the hop through the Gateways in `names` from one VirtualService."""
     if not names:
         return document
-    own, spec = document.metadata.namespace or "", document.spec
+    namespace, spec = document.metadata.namespace or "", document.spec
 
     def is_egress(name: str) -> bool:
-        return (name if "/" in name else f"{own}/{name}") in names
+        return (name if "/" in name else f"{namespace}/{name}") in names
 
-    parts = [match.gateways for route in spec.http for match in route.match]
-    parts += [match.gateways for one in (*(spec.tcp or ()), *(spec.tls or ())) for match in one.match]
-    if not any(is_egress(name) for found in (spec.gateways, *parts) for name in found):
+    gateway_lists = [match.gateways for route in spec.http for match in route.match]
+    gateway_lists += [
+        match.gateways for route in (*(spec.tcp or ()), *(spec.tls or ())) for match in route.match
+    ]
+    if not any(is_egress(name) for gateways in (spec.gateways, *gateway_lists) for name in gateways):
         return document
 
-    def inside(found: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(MESH if is_egress(name) else name for name in found))
+    def to_mesh(gateways: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(MESH if is_egress(name) else name for name in gateways))
 
-    def matched(match: _Match) -> _Match:
-        update: dict[str, object] = {"gateways": inside(match.gateways)}
+    def rewrite_match(match: _Match) -> _Match:
+        update: dict[str, object] = {"gateways": to_mesh(match.gateways)}
         if match.gateways and all(map(is_egress, match.gateways)):
             # The port belongs to the removed hop.
             update["port"] = None
         return match.model_copy(update=update)
 
-    def routes(found: Sequence[_Route], anything: _Match) -> tuple[_Route, ...]:
+    def rewrite_routes(routes: Sequence[_Route], catch_all: _Match) -> tuple[_Route, ...]:
         return tuple(
-            _disable_route(route, anything)
-            if route.route and all(is_egress_gateway(each.destination.host) for each in route.route)
-            else route.model_copy(update={"match": tuple(map(matched, route.match))})
-            for route in found
+            _disable_route(route, catch_all)
+            if route.route and all(is_egress_gateway(target.destination.host) for target in route.route)
+            else route.model_copy(update={"match": tuple(map(rewrite_match, route.match))})
+            for route in routes
         )
 
-    update: dict[str, object] = {"gateways": inside(spec.gateways)}
-    update["http"] = routes(spec.http, HttpMatchPart())
+    update: dict[str, object] = {"gateways": to_mesh(spec.gateways)}
+    update["http"] = rewrite_routes(spec.http, HttpMatchPart())
     for name in ("tcp", "tls"):
-        if (found := getattr(spec, name)) is not None:
-            update[name] = routes(found, ConnectionMatchPart())
+        if (routes := getattr(spec, name)) is not None:
+            update[name] = rewrite_routes(routes, ConnectionMatchPart())
     return document.model_copy(update={"spec": spec.model_copy(update=update)})
 
 
-def _disable_route(route: _Route, anything: _Match) -> _Route:
+def _disable_route(route: _Route, catch_all: _Match) -> _Route:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
     never = {"source_namespace": "-"}
-    matches = tuple(match.model_copy(update=never) for match in (route.match or (anything,)))
+    matches = tuple(match.model_copy(update=never) for match in (route.match or (catch_all,)))
     return route.model_copy(update={"match": matches, "route": ()})
 
 
 def is_egress_gateway(host: str) -> bool:
     """Return whether a host names an Istio egress gateway, which the egress listener replaces."""
-    return _MARK in host.partition(".")[0]
+    return _EGRESS_HOST_MARKER in host.partition(".")[0]

@@ -73,8 +73,8 @@ class RouteScope(NamedTuple):
 
     def joined(self, other: "RouteScope") -> "RouteScope":
         """Return the union of both."""
-        every = any(each.inside and not each.ports for each in (self, other))
-        ports = frozenset[int]() if every else self.ports | other.ports
+        has_all_ports = any(scope.inside and not scope.ports for scope in (self, other))
+        ports = frozenset[int]() if has_all_ports else self.ports | other.ports
         public = self.public or other.public
         return RouteScope(self.inside or other.inside, public, ports, min(self.breadth, other.breadth))
 
@@ -92,71 +92,75 @@ def route_rules(
     """Return the rules for each service. `documents` are ranked by age. Hosts in `owners` are skipped."""
     memo = memo or Memo()
     return memo.each(
-        _of_service, memo.gather(_attachments, key_by_rank(documents), directory, owners), directory
+        _service_rules, memo.gather(_attachments, key_by_rank(documents), directory, owners), directory
     )
 
 
 def _attachments(
-    document: RouteDocument, directory: HostIndex, owners: HostOwners
+    document: RouteDocument, host_index: HostIndex, owners: HostOwners
 ) -> dict[ServiceKey, _Attachment]:
-    found: dict[ServiceKey, _Attachment] = {}
-    for key, host, callers in route_attachments(document, directory) if document.spec.rules else ():
-        if not owners.owner(host, inside=callers.inside, breadth=callers.breadth):
-            _, hosts = found.setdefault(key, (document, {}))
-            hosts[host] = hosts[host].joined(callers) if host in hosts else callers
-    return found
+    attachments: dict[ServiceKey, _Attachment] = {}
+    if not document.spec.rules:
+        return attachments
+    for key, host, scope in route_attachments(document, host_index):
+        if not owners.owner(host, inside=scope.inside, breadth=scope.breadth):
+            _, hosts = attachments.setdefault(key, (document, {}))
+            hosts[host] = hosts[host].joined(scope) if host in hosts else scope
+    return attachments
 
 
-def _of_service(attachments: Mapping[Rank, _Attachment], directory: HostIndex) -> tuple[HostRules, ...]:
-    named: dict[str, list[tuple[Rank, RouteScope]]] = {}
+def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostIndex) -> tuple[HostRules, ...]:
+    scopes_by_host: dict[str, list[tuple[Rank, RouteScope]]] = {}
     for rank in sorted(attachments):
-        for host, callers in attachments[rank][1].items():
-            named.setdefault(host, []).append((rank, callers))
+        for host, scope in attachments[rank][1].items():
+            scopes_by_host.setdefault(host, []).append((rank, scope))
     groups: dict[tuple[tuple[Rank, RouteScope], ...], set[str]] = {}
-    for host, asking in named.items():
-        groups.setdefault(tuple(asking), set()).add(host)
-    found = []
-    for parts, hosts in groups.items():
+    for host, scopes in scopes_by_host.items():
+        groups.setdefault(tuple(scopes), set()).add(host)
+    host_rules = []
+    for group, hosts in groups.items():
         rules = [
-            (callers.breadth, rule)
-            for rank, callers in parts
-            for rule in translate_route(attachments[rank][0], callers, directory)
+            (scope.breadth, rule)
+            for rank, scope in group
+            for rule in translate_route(attachments[rank][0], scope, host_index)
         ]
-        rules.sort(key=lambda each: (each[0], precedence(each[1])))
-        found.append(HostRules(hosts=frozenset(hosts), rules=tuple(rule for _, rule in rules)))
-    return tuple(found)
+        rules.sort(key=lambda entry: (entry[0], precedence(entry[1])))
+        host_rules.append(HostRules(hosts=frozenset(hosts), rules=tuple(rule for _, rule in rules)))
+    return tuple(host_rules)
 
 
 def route_attachments(
     document: RouteDocument, directory: HostIndex
 ) -> Iterator[tuple[ServiceKey, str, RouteScope]]:
     """Yield each service and authority that a route attaches to, with the traffic that it applies to."""
-    own = document.metadata.namespace or ""
+    namespace = document.metadata.namespace or ""
     for parent in document.spec.parent_refs:
         if parent.kind != "Gateway":
-            key = ServiceKey(parent.namespace or own, parent.name)
-            if key.namespace != own:
+            key = ServiceKey(parent.namespace or namespace, parent.name)
+            if key.namespace != namespace:
                 # A consumer route applies to one namespace's callers, which gateways can't identify.
                 continue
-            known = directory.ports.get(key, ())
-            ports = frozenset({parent.port} if parent.port is not None and len(known) > 1 else ())
-            if not ports <= set(known):
+            service_ports = directory.ports.get(key, ())
+            ports = frozenset({parent.port} if parent.port is not None and len(service_ports) > 1 else ())
+            if not ports <= set(service_ports):
                 continue
             for host in sorted(directory.hosts.get(key, ())):
                 yield key, host, RouteScope(inside=True, ports=ports)
-    doors = directory.attached_listeners(document)
-    for name in hosts_of(document) if doors else ():
+    listeners = directory.attached_listeners(document)
+    if not listeners:
+        return
+    for name in hosts_of(document):
         for key, hosts in directory.match_hosts(document, name).items():
             for host in sorted(hosts):
-                if any(door.admits(host) for door in doors):
+                if any(listener.admits(host) for listener in listeners):
                     yield key, host, RouteScope(public=True, breadth=host_breadth(name))
 
 
 def translate_route(document: RouteDocument, callers: RouteScope, directory: HostIndex) -> Iterator[Rule]:
     """Translate a route into one rule per match."""
-    parts: Sequence[RulePart] = document.spec.rules
-    for index, part in enumerate(parts):
-        for path, match in _matches(part, callers):
+    rules: Sequence[RulePart] = document.spec.rules
+    for index, rule in enumerate(rules):
+        for path, match in _matches(rule, callers):
             yield _rule(document, index, path, match, directory)
 
 
@@ -167,8 +171,8 @@ def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
     """
     match = rule.matches[0]
     if match.grpc:
-        called = match.path.value.replace(_ANY_NAME, "") if match.path is not None else ""
-        service, _, method = called.removeprefix("/").partition("/")
+        method_path = match.path.value.replace(_ANY_NAME, "") if match.path is not None else ""
+        service, _, method = method_path.removeprefix("/").partition("/")
         return -1, -len(service), -len(method), -len(match.headers), 0
     path = match.path or TextMatch("segments", "/")
     methods = [field for field in match.headers if field.name == ":method"]
@@ -176,25 +180,30 @@ def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
     return rank, -len(path.value), -len(methods), len(methods) - len(match.headers), -len(match.queries)
 
 
-def _matches(part: RulePart, callers: RouteScope) -> Iterator[tuple[str, Match]]:
+def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
     """Yield each match with the path prefix that it consumes."""
-    inside, public, ports, _ = callers
-    if isinstance(part, GrpcRouteRulePart):
-        for call in part.matches or (GrpcRouteMatchPart(),):
+    internal, public, ports, _ = scope
+    if isinstance(rule, GrpcRouteRulePart):
+        for call in rule.matches or (GrpcRouteMatchPart(),):
             fields = _fields(call.headers)
             path = _grpc_path(call.method) if call.method is not None else None
-            yield "/", Match(path=path, headers=fields, grpc=True, egress=inside, public=public, ports=ports)
+            yield (
+                "/",
+                Match(path=path, headers=fields, grpc=True, egress=internal, public=public, ports=ports),
+            )
         return
-    for each in part.matches or (HttpRouteMatchPart(),):
-        kind, value = each.path.type, each.path.value
-        method = (FieldMatch(":method", TextMatch("exact", each.method)),) if each.method is not None else ()
+    for match in rule.matches or (HttpRouteMatchPart(),):
+        kind, value = match.path.type, match.path.value
+        method = (
+            (FieldMatch(":method", TextMatch("exact", match.method)),) if match.method is not None else ()
+        )
         yield (
             value if kind == "PathPrefix" else "/",
             Match(
                 path=_PATHS[kind](value),
-                headers=(*method, *_fields(each.headers)),
-                queries=_fields(each.query_params),
-                egress=inside,
+                headers=(*method, *_fields(match.headers)),
+                queries=_fields(match.query_params),
+                egress=internal,
                 public=public,
                 ports=ports,
             ),
@@ -210,171 +219,179 @@ _PATHS = {
 
 def _fields(parts: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
     """Translate header or query matches. If a name is repeated, the first match is used."""
-    found: dict[str, FieldMatch] = {}
-    for part in parts:
-        text = TextMatch("exact" if part.type == "Exact" else "regex", part.value)
-        found.setdefault(part.name, FieldMatch(part.name, text))
-    return tuple(found.values())
+    by_name: dict[str, FieldMatch] = {}
+    for match in parts:
+        text = TextMatch("exact" if match.type == "Exact" else "regex", match.value)
+        by_name.setdefault(match.name, FieldMatch(match.name, text))
+    return tuple(by_name.values())
 
 
-def _grpc_path(part: MethodMatchPart) -> TextMatch:
-    if part.type == "RegularExpression":
+def _grpc_path(match: MethodMatchPart) -> TextMatch:
+    if match.type == "RegularExpression":
         # Without a group, an alternative in one expression would extend over the other.
-        names = (f"(?:{each})" if each and "|" in each else each for each in (part.service, part.method))
-        return TextMatch("regex", "".join(f"/{each or _ANY_NAME}" for each in names))
-    if part.service and part.method:
-        return TextMatch("exact", f"/{part.service}/{part.method}")
-    if part.service:
-        return TextMatch("segments", f"/{part.service}")
-    return TextMatch("regex", f"/{_ANY_NAME}/{re.escape(part.method or '')}")
+        names = (f"(?:{name})" if name and "|" in name else name for name in (match.service, match.method))
+        return TextMatch("regex", "".join(f"/{name or _ANY_NAME}" for name in names))
+    if match.service and match.method:
+        return TextMatch("exact", f"/{match.service}/{match.method}")
+    if match.service:
+        return TextMatch("segments", f"/{match.service}")
+    return TextMatch("regex", f"/{_ANY_NAME}/{re.escape(match.method or '')}")
 
 
-def _rule(document: RouteDocument, index: int, path: str, match: Match, directory: HostIndex) -> Rule:
-    part = document.spec.rules[index]
-    filters = {each.type: each for each in part.filters}
+def _rule(document: RouteDocument, index: int, path: str, match: Match, host_index: HostIndex) -> Rule:
+    rule = document.spec.rules[index]
+    filters = {route_filter.type: route_filter for route_filter in rule.filters}
     redirect = filters.get("RequestRedirect")
-    rewrite, sharing = filters.get("URLRewrite"), filters.get("CORS")
+    rewrite, cors = filters.get("URLRewrite"), filters.get("CORS")
     destinations = tuple(
         Destination(
-            service=(key := directory.resolve_backend(document, each)),
-            port=directory.port_of(key, each.port),
-            weight=each.weight,
-            request=_header_change([f.request_header_modifier for f in each.filters]),
-            response=_header_change([f.response_header_modifier for f in each.filters]),
+            service=(key := host_index.resolve_backend(document, backend)),
+            port=host_index.port_of(key, backend.port),
+            weight=backend.weight,
+            request=_header_change([entry.request_header_modifier for entry in backend.filters]),
+            response=_header_change([entry.response_header_modifier for entry in backend.filters]),
         )
-        for each in part.backend_refs
-        if each.weight
+        for backend in rule.backend_refs
+        if backend.weight
     )
-    answered = redirect is None and not destinations
-    missing = _NO_BACKEND[match.grpc]
-    away = None
+    lacks_backend = redirect is None and not destinations
+    no_backend_status = _NO_BACKEND[match.grpc]
+    translated_redirect = None
     if redirect is not None and redirect.request_redirect is not None:
-        away = _redirect(redirect.request_redirect, path, directory.listening(document))
-    http = part if isinstance(part, HttpRouteRulePart) else HttpRouteRulePart()
+        translated_redirect = _redirect(redirect.request_redirect, path, host_index.listening(document))
+    http_rule = rule if isinstance(rule, HttpRouteRulePart) else HttpRouteRulePart()
     return Rule(
-        name=f"{document.metadata.name}/{part.name or index}",
-        matches=(away.narrowed(match) if away is not None else match,),
+        name=f"{document.metadata.name}/{rule.name or index}",
+        matches=(translated_redirect.narrowed(match) if translated_redirect is not None else match,),
         destinations=destinations,
-        redirect=away,
-        answer=FixedResponse(status=missing, body="no backend has a weight\n") if answered else None,
+        redirect=translated_redirect,
+        answer=FixedResponse(status=no_backend_status, body="no backend has a weight\n")
+        if lacks_backend
+        else None,
         rewrite=_rewrite(rewrite.url_rewrite, path) if rewrite and rewrite.url_rewrite else None,
-        request=_header_change([each.request_header_modifier for each in part.filters]),
-        response=_header_change([each.response_header_modifier for each in part.filters]),
-        timeout_s=http.timeouts.request,
-        retry=_retry(http),
-        mirrors=tuple(_mirrors(part.filters, document, directory)),
-        cors=_cors(sharing.cors) if sharing and sharing.cors else None,
-        missing=missing,
+        request=_header_change([entry.request_header_modifier for entry in rule.filters]),
+        response=_header_change([entry.response_header_modifier for entry in rule.filters]),
+        timeout_s=http_rule.timeouts.request,
+        retry=_retry(http_rule),
+        mirrors=tuple(_mirrors(rule.filters, document, host_index)),
+        cors=_cors(cors.cors) if cors and cors.cors else None,
+        missing=no_backend_status,
         session=_session(document, index),
     )
 
 
 def _session(document: RouteDocument, index: int) -> Session | None:
     rule = document.spec.rules[index]
-    if (part := rule.session_persistence) is None:
+    if (session := rule.session_persistence) is None:
         return None
     digest = hashlib.sha256(f"{document.key}/{rule.name or index}".encode()).hexdigest()[:10]
     return Session(
-        name=part.name or f"gtm-session-{digest}",
-        is_cookie=part.type == "Cookie",
-        path=part.cookie.path if part.cookie else "/",
-        max_age_s=int(part.absolute_timeout or 0) if part.is_permanent else 0,
+        name=session.name or f"gtm-session-{digest}",
+        is_cookie=session.type == "Cookie",
+        path=session.cookie.path if session.cookie else "/",
+        max_age_s=int(session.absolute_timeout or 0) if session.is_permanent else 0,
     )
 
 
-def _header_change(found: Sequence[HeaderModifierPart | None]) -> HeaderChange:
-    given = [each for each in found if each is not None]
-    if not given:
+def _header_change(candidates: Sequence[HeaderModifierPart | None]) -> HeaderChange:
+    modifiers = [modifier for modifier in candidates if modifier is not None]
+    if not modifiers:
         return NO_CHANGE
     return HeaderChange(
-        add=tuple(_literal(each) for part in given for each in part.add),
-        set=tuple(_literal(each) for part in given for each in part.set),
-        remove=tuple(name for part in given for name in part.remove),
+        add=tuple(_literal(header) for modifier in modifiers for header in modifier.add),
+        set=tuple(_literal(header) for modifier in modifiers for header in modifier.set),
+        remove=tuple(name for modifier in modifiers for name in modifier.remove),
     )
 
 
-def _literal(part: NamedValuePart) -> tuple[str, str]:
-    return part.name, part.value.replace("%", "%%")
+def _literal(header: NamedValuePart) -> tuple[str, str]:
+    return header.name, header.value.replace("%", "%%")
 
 
-def _redirect(part: RequestRedirectPart, matched: str, ports: tuple[int, ...]) -> Redirect:
+def _redirect(redirect: RequestRedirectPart, matched_prefix: str, ports: tuple[int, ...]) -> Redirect:
     """Translate a redirect filter. `ports` are the route's listener ports other than 80 and 443.
 
     The redirect keeps the request's listener port unless the filter sets a port or a scheme.
     """
-    port = None if part.scheme and part.port == SCHEME_PORTS[part.scheme] else part.port
-    full, expression, prefix = _path(part.path, matched) if part.path is not None else (None, None, None)
+    port = None if redirect.scheme and redirect.port == SCHEME_PORTS[redirect.scheme] else redirect.port
+    full, expression, prefix = (
+        _path(redirect.path, matched_prefix) if redirect.path is not None else (None, None, None)
+    )
     return Redirect(
-        code=part.status_code,
-        scheme=part.scheme or "",
-        authority=part.hostname or "",
+        code=redirect.status_code,
+        scheme=redirect.scheme or "",
+        authority=redirect.hostname or "",
         port=port,
-        own_port=port is None and part.scheme is not None and part.hostname is None,
-        kept=ports if part.hostname and port is None and part.scheme is None else (),
+        own_port=port is None and redirect.scheme is not None and redirect.hostname is None,
+        kept=ports if redirect.hostname and port is None and redirect.scheme is None else (),
         path=full or "",
         prefix=prefix or "",
         regex=expression,
     )
 
 
-def _rewrite(part: UrlRewritePart, matched: str) -> Rewrite:
-    if part.path is None:
-        return Rewrite(authority=part.hostname)
-    full, expression, prefix = _path(part.path, matched)
-    return Rewrite(authority=part.hostname, full=full, regex=expression, prefix=prefix)
+def _rewrite(rewrite: UrlRewritePart, matched_prefix: str) -> Rewrite:
+    if rewrite.path is None:
+        return Rewrite(authority=rewrite.hostname)
+    full, expression, prefix = _path(rewrite.path, matched_prefix)
+    return Rewrite(authority=rewrite.hostname, full=full, regex=expression, prefix=prefix)
 
 
-def _path(part: PathReplacementPart, matched: str) -> tuple[str | None, tuple[str, str] | None, str | None]:
+def _path(
+    replacement: PathReplacementPart, matched_prefix: str
+) -> tuple[str | None, tuple[str, str] | None, str | None]:
     """Return (full path, regex and substitution, prefix). Exactly one of the three is set."""
-    if part.replace_full_path is not None:
-        return part.replace_full_path, None, None
-    wanted = (part.replace_prefix_match or "").rstrip("/")
-    if not wanted:
+    if replacement.replace_full_path is not None:
+        return replacement.replace_full_path, None, None
+    new_prefix = (replacement.replace_prefix_match or "").rstrip("/")
+    if not new_prefix:
         # Removing /foo from /foo/x leaves /x: the slash after a prefix is not part of the prefix.
-        return None, (f"^{re.escape(matched.rstrip('/'))}/*", "/"), None
-    return None, None, wanted if matched.rstrip("/") else f"{wanted}/"
+        return None, (f"^{re.escape(matched_prefix.rstrip('/'))}/*", "/"), None
+    return None, None, new_prefix if matched_prefix.rstrip("/") else f"{new_prefix}/"
 
 
-def _cors(part: CorsFilterPart) -> Cors:
+def _cors(cors: CorsFilterPart) -> Cors:
     return Cors(
         origins=tuple(
             TextMatch("regex", re.escape(origin).replace(r"\*", ".*"))
             if "*" in origin
             else TextMatch("exact", origin)
-            for origin in part.allow_origins
+            for origin in cors.allow_origins
         ),
-        methods=part.allow_methods,
-        headers=part.allow_headers,
-        exposed=part.expose_headers,
-        max_age_s=part.max_age,
-        credentials=part.allow_credentials or None,
+        methods=cors.allow_methods,
+        headers=cors.allow_headers,
+        exposed=cors.expose_headers,
+        max_age_s=cors.max_age,
+        credentials=cors.allow_credentials or None,
     )
 
 
-def _retry(part: HttpRouteRulePart) -> Retry | None:
-    per_try = part.timeouts.backend_request
-    if part.retry is None:
+def _retry(rule: HttpRouteRulePart) -> Retry | None:
+    per_try = rule.timeouts.backend_request
+    if rule.retry is None:
         return Retry(attempts=3, per_try_s=per_try, timeout_only=True) if per_try is not None else None
     return Retry(
-        attempts=part.retry.attempts,
+        attempts=rule.retry.attempts,
         per_try_s=per_try,
-        conditions=_RETRY_BEFORE_SENT if part.retry.codes else (),
-        codes=part.retry.codes,
-        backoff_s=part.retry.backoff,
+        conditions=_RETRY_BEFORE_SENT if rule.retry.codes else (),
+        codes=rule.retry.codes,
+        backoff_s=rule.retry.backoff,
     )
 
 
 def _mirrors(
-    filters: Sequence[FilterPart], document: RouteDocument, directory: HostIndex
+    filters: Sequence[FilterPart], document: RouteDocument, host_index: HostIndex
 ) -> Iterator[Mirror]:
-    for part in (each.request_mirror for each in filters if each.request_mirror is not None):
-        key = directory.resolve_backend(document, part.backend_ref)
+    for mirror in (
+        route_filter.request_mirror for route_filter in filters if route_filter.request_mirror is not None
+    ):
+        key = host_index.resolve_backend(document, mirror.backend_ref)
         if key is not None:
-            port = directory.port_of(key, part.backend_ref.port)
-            yield Mirror(service=key, port=port, parts=_parts_per_million(part))
+            port = host_index.port_of(key, mirror.backend_ref.port)
+            yield Mirror(service=key, port=port, parts=_parts_per_million(mirror))
 
 
-def _parts_per_million(part: RequestMirrorPart) -> int:
-    if part.fraction is not None:
-        return round(MILLION * part.fraction.numerator / part.fraction.denominator)
-    return MILLION if part.percent is None else part.percent * (MILLION // 100)
+def _parts_per_million(mirror: RequestMirrorPart) -> int:
+    if mirror.fraction is not None:
+        return round(MILLION * mirror.fraction.numerator / mirror.fraction.denominator)
+    return MILLION if mirror.percent is None else mirror.percent * (MILLION // 100)

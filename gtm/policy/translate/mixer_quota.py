@@ -96,22 +96,23 @@ class MixerResources:
     def rules_giving(self) -> Index[Iterable[str], MixerRule]:
         """Rules, indexed by the names of their instances."""
         return _by_name(
-            self.rules, lambda rule: [name for each in rule.spec.actions for name in each.instances]
+            self.rules, lambda rule: [name for action in rule.spec.actions for name in action.instances]
         )
 
 
 def _bound_names(binding: QuotaSpecBinding) -> list[IndexKeys]:
-    names = [name for part in binding.spec.services for name in (part.name, part.service) if name]
+    names = [name for service in binding.spec.services for name in (service.name, service.service) if name]
     return [[name.partition(".")[0]] for name in names]
 
 
 def _by_name(
-    documents: Iterable[_Named], names: Callable[[_Named], list[str]] = lambda each: [each.metadata.name]
+    documents: Iterable[_Named],
+    names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
 ) -> Index[Iterable[str], _Named]:
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        asks=lambda each: [[name.partition(".")[0]] for name in names(each)],
+        asks=lambda document: [[name.partition(".")[0]] for name in names(document)],
         marks=lambda texts: [text.partition(".")[0] for text in texts],
         fits=lambda *_: True,
     )
@@ -139,13 +140,15 @@ class _Charge:
 
 
 def read_mixer(documents: Iterable[DocumentBase]) -> MixerResources:
-    found = list(documents)
+    resources = list(documents)
     return MixerResources(
-        bindings=[each for each in found if isinstance(each, QuotaSpecBinding)],
-        specs=[each for each in found if isinstance(each, QuotaSpec)],
-        instances=[each for each in found if isinstance(each, MixerInstance | MixerQuota)],
-        rules=[each for each in found if isinstance(each, MixerRule)],
-        handlers=[each for each in found if isinstance(each, MixerHandler | MemQuota | RedisQuota)],
+        bindings=[document for document in resources if isinstance(document, QuotaSpecBinding)],
+        specs=[document for document in resources if isinstance(document, QuotaSpec)],
+        instances=[document for document in resources if isinstance(document, MixerInstance | MixerQuota)],
+        rules=[document for document in resources if isinstance(document, MixerRule)],
+        handlers=[
+            document for document in resources if isinstance(document, MixerHandler | MemQuota | RedisQuota)
+        ],
     )
 
 
@@ -156,33 +159,40 @@ def quota_limits(service: GlobalService, mixer: MixerResources) -> tuple[Limit, 
 def bound_limits(
     service: GlobalService, bindings: Iterable[QuotaSpecBinding], mixer: MixerResources
 ) -> tuple[Limit, ...]:
-    found: list[Limit] = []
+    limits: list[Limit] = []
     for binding in bindings:
         for spec in specs_of(binding, mixer):
             for number, rule in enumerate(spec.spec.rules):
                 for charge in rule.quotas:
                     name = f"{spec.metadata.name}-{number}"
-                    for each in _charges(name, rule, charge, service, mixer):
-                        found += _limits(each)
-    return tuple({limit.name: limit for limit in found}.values())
+                    for resolved in _charges(name, rule, charge, service, mixer):
+                        limits += _limits(resolved)
+    return tuple({limit.name: limit for limit in limits}.values())
 
 
 def binds(binding: QuotaSpecBinding, service: GlobalService) -> bool:
     key = service.service
     names = {key.name, f"{key.name}.{key.namespace}", f"{key.name}.{key.namespace}.svc.cluster.local"}
-    for part in binding.spec.services:
-        if part.service == "*":
+    for reference in binding.spec.services:
+        if reference.service == "*":
             return True
-        namespace = part.namespace or binding.metadata.namespace
-        if (part.name == key.name and namespace == key.namespace) or part.service in names - {key.name}:
+        namespace = reference.namespace or binding.metadata.namespace
+        if (reference.name == key.name and namespace == key.namespace) or reference.service in names - {
+            key.name
+        }:
             return True
     return False
 
 
 def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[QuotaSpec]:
     """Yield the existing QuotaSpecs that a binding names."""
-    wanted = {(part.name, part.namespace or binding.metadata.namespace) for part in binding.spec.quota_specs}
-    yield from (spec for spec in mixer.specs_named.of(name for name, _ in wanted) if spec.place in wanted)
+    spec_keys = {
+        (reference.name, reference.namespace or binding.metadata.namespace)
+        for reference in binding.spec.quota_specs
+    }
+    yield from (
+        spec for spec in mixer.specs_named.of(name for name, _ in spec_keys) if spec.place in spec_keys
+    )
 
 
 def refers_to(text: str, own: str, to: tuple[str, str]) -> bool:
@@ -196,13 +206,13 @@ def instance_handlers(
 ) -> Iterator[tuple[MixerRule, MixerHandler | MemQuota | RedisQuota]]:
     """Yield (rule, handler) for each rule that sends an instance to a handler."""
     for rule in mixer.rules_giving.of([instance.metadata.name]):
-        own = rule.metadata.namespace or ""
+        namespace = rule.metadata.namespace or ""
         for action in rule.spec.actions:
-            if any(refers_to(name, own, instance.place) for name in action.instances):
+            if any(refers_to(name, namespace, instance.place) for name in action.instances):
                 yield from (
-                    (rule, each)
-                    for each in mixer.handlers_named.of([action.handler])
-                    if refers_to(action.handler, own, each.place)
+                    (rule, handler)
+                    for handler in mixer.handlers_named.of([action.handler])
+                    if refers_to(action.handler, namespace, handler.place)
                 )
 
 
@@ -221,90 +231,97 @@ def _charges(
 ) -> Iterator[_Charge]:
     clauses = tuple(
         _check(_resolve_value((_attribute(attribute),), service), translate_string_match(text), wanted=True)
-        for part in rule.match
-        for attribute, text in part.clause.items()
+        for match in rule.match
+        for attribute, text in match.clause.items()
     )
     for instance in mixer.instances_named.of([charge.quota]):
         if charge.quota.partition(".")[0] != instance.metadata.name:
             continue
-        for given_by, handler in instance_handlers(instance, mixer):
-            if given_by.metadata.namespace not in {ROOT, service.metadata.namespace}:
+        for mixer_rule, handler in instance_handlers(instance, mixer):
+            if mixer_rule.metadata.namespace not in {ROOT, service.metadata.namespace}:
                 continue
-            tests = [_evaluate(test, service) for test in parse_condition(given_by.spec.match)]
-            if False in tests or False in clauses:
+            conditions = [
+                _evaluate(comparison, service) for comparison in parse_condition(mixer_rule.spec.match)
+            ]
+            if False in conditions or False in clauses:
                 continue
-            own = handler.metadata.namespace or ""
+            namespace = handler.metadata.namespace or ""
             quota = next(
-                (each for each in handler_quotas(handler) if refers_to(each.name, own, instance.place)), None
+                (
+                    quota
+                    for quota in handler_quotas(handler)
+                    if refers_to(quota.name, namespace, instance.place)
+                ),
+                None,
             )
             if quota is not None:
                 yield _Charge(
-                    name=f"{name}-{instance.metadata.name}-{given_by.metadata.name}",
-                    account=f"{given_by.key} {handler.key} {instance.key}",
+                    name=f"{name}-{instance.metadata.name}-{mixer_rule.metadata.name}",
+                    account=f"{mixer_rule.key} {handler.key} {instance.key}",
                     quota=quota,
                     dimensions={
                         key: _resolve_value(parse_value(text), service)
                         for key, text in dimensions(instance).items()
                     },
                     cost=charge.charge,
-                    when=tuple(each for each in (*clauses, *tests) if isinstance(each, FieldMatch)),
+                    when=tuple(check for check in (*clauses, *conditions) if isinstance(check, FieldMatch)),
                 )
 
 
 def _limits(charge: _Charge) -> Iterator[Limit]:
     """Yield one limit for each override that can match, and one for all other requests."""
-    told = [known.header for known in charge.dimensions.values() if known.header is not None]
-    each = tuple(dict.fromkeys(told))[:_MAX_CLIENT_KEYS]
+    headers = [dimension.header for dimension in charge.dimensions.values() if dimension.header is not None]
+    client_keys = tuple(dict.fromkeys(headers))[:_MAX_CLIENT_KEYS]
     unless: list[tuple[FieldMatch, ...]] = []
-    parts: list[QuotaPart | QuotaOverridePart] = [*charge.quota.overrides, charge.quota]
-    for number, part in enumerate(parts):
-        checks = _override_checks(part, charge)
+    quotas: list[QuotaPart | QuotaOverridePart] = [*charge.quota.overrides, charge.quota]
+    for number, quota in enumerate(quotas):
+        checks = _override_checks(quota, charge)
         if False in checks:
             continue
-        own = tuple(check for check in checks if isinstance(check, FieldMatch))
-        window = part.valid_duration or charge.quota.valid_duration
+        matches = tuple(check for check in checks if isinstance(check, FieldMatch))
+        window = quota.valid_duration or charge.quota.valid_duration
         yield Limit(
             name=f"{charge.name}-{number}",
-            requests=part.max_amount,
+            requests=quota.max_amount,
             per_s=window,
-            burst=part.max_amount,
+            burst=quota.max_amount,
             cost=charge.cost,
             account=f"{charge.account} {number}",
-            when=(*charge.when, *own),
+            when=(*charge.when, *matches),
             unless=tuple(unless),
-            each=each,
+            each=client_keys,
         )
-        if not own:
+        if not matches:
             return
-        unless.append(own)
+        unless.append(matches)
 
 
-def _override_checks(part: QuotaPart | QuotaOverridePart, charge: _Charge) -> list[FieldMatch | bool]:
-    if isinstance(part, QuotaPart):
+def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> list[FieldMatch | bool]:
+    if isinstance(quota, QuotaPart):
         return []
     return [
         _check(charge.dimensions[name], TextMatch("exact", value), wanted=True)
         if name in charge.dimensions
         else False
-        for name, value in part.dimensions.items()
+        for name, value in quota.dimensions.items()
     ]
 
 
-def _evaluate(test: AttributeComparison, service: GlobalService) -> FieldMatch | bool:
-    return _check(_resolve_value(test.value, service), test.text, wanted=test.wanted)
+def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldMatch | bool:
+    return _check(_resolve_value(comparison.value, service), comparison.text, wanted=comparison.wanted)
 
 
-def _check(known: _ResolvedValue, text: TextMatch, *, wanted: bool) -> FieldMatch | bool:
+def _check(resolved: _ResolvedValue, text: TextMatch, *, wanted: bool) -> FieldMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
-    if known.header is None:
-        return (known.text is not None and _fits(known.text, text)) is wanted
-    if known.header == ADDRESS:
+    if resolved.header is None:
+        return (resolved.text is not None and _fits(resolved.text, text)) is wanted
+    if resolved.header == ADDRESS:
         return not wanted  # The address is in no header, so it cannot be compared.
-    if text.kind == "exact" and known.text is not None and text.value == known.text:
+    if text.kind == "exact" and resolved.text is not None and text.value == resolved.text:
         # The fallback literal matches when the header is missing.
-        return FieldMatch(known.header, TextMatch("present"), invert=wanted)
-    found = path_header_match(text) if known.header == ":path" else FieldMatch(known.header, text)
-    return FieldMatch(found.name, found.text, invert=not wanted)
+        return FieldMatch(resolved.header, TextMatch("present"), invert=wanted)
+    match = path_header_match(text) if resolved.header == ":path" else FieldMatch(resolved.header, text)
+    return FieldMatch(match.name, match.text, invert=not wanted)
 
 
 def _fits(value: str, text: TextMatch) -> bool:
@@ -316,29 +333,33 @@ def _fits(value: str, text: TextMatch) -> bool:
 
 
 def _attribute(text: str) -> Attribute:
-    found = parse_value(text)[0]
-    assert isinstance(found, Attribute)
-    return found
+    attribute = parse_value(text)[0]
+    assert isinstance(attribute, Attribute)
+    return attribute
 
 
 def _resolve_value(value: Value, service: GlobalService) -> _ResolvedValue:
     """Return the first alternative that a gateway can evaluate, and the literal that follows it."""
     header = None
-    for part in value:
-        if isinstance(part, str):
-            return _ResolvedValue(header, part)
-        text = _service_attribute(part, service)
+    for alternative in value:
+        if isinstance(alternative, str):
+            return _ResolvedValue(header, alternative)
+        text = _service_attribute(alternative, service)
         if text is not None:
             return _ResolvedValue(header, text)
         if header is None:
-            header = part.key if part.name == "request.headers" else _REQUEST_ATTRIBUTES.get(part.name)
+            header = (
+                alternative.key
+                if alternative.name == "request.headers"
+                else _REQUEST_ATTRIBUTES.get(alternative.name)
+            )
     return _ResolvedValue(header, None)
 
 
 def is_supported_attribute(attribute: Attribute) -> bool:
     """Return whether gateways can evaluate an attribute."""
-    known = {"request.headers", "destination.labels", *_REQUEST_ATTRIBUTES, *_SERVICE_ATTRIBUTES}
-    return attribute.name in known
+    supported = {"request.headers", "destination.labels", *_REQUEST_ATTRIBUTES, *_SERVICE_ATTRIBUTES}
+    return attribute.name in supported
 
 
 _SERVICE_ATTRIBUTES = (

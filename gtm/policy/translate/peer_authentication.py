@@ -55,25 +55,31 @@ def plaintext_ports(service: GlobalService, peers: Sequence[PeerAuthentication])
     """
     if not peers:
         return frozenset()
-    found = {
-        each.port: effective_mtls(service, each.port, peers) for each in service.spec.ports if each.is_http
+    by_port = {
+        port.port: effective_mtls(service, port.port, peers) for port in service.spec.ports if port.is_http
     }
-    return frozenset(port for port, said in found.items() if said is not None and said.opens)
+    return frozenset(port for port, mtls in by_port.items() if mtls is not None and mtls.opens)
 
 
 def is_strict(service: GlobalService, port: int, peers: Sequence[PeerAuthentication]) -> bool:
     """Return whether a PeerAuthentication requires mutual TLS from a port's local callers too."""
-    said = effective_mtls(service, port, peers)
-    return said is not None and said.mode == "STRICT"
+    mtls = effective_mtls(service, port, peers)
+    return mtls is not None and mtls.mode == "STRICT"
 
 
-def _levels(service: GlobalService, peers: Sequence[PeerAuthentication]) -> Iterator[PeerAuthentication]:
+def _levels(
+    service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
+) -> Iterator[PeerAuthentication]:
     """Yield the oldest resource at each level, most specific first."""
-    own = [each for each in peers if each.metadata.namespace == service.service.namespace]
-    fleet = [each for each in peers if each.metadata.namespace == ROOT_NAMESPACE]
-    yield from islice((each for each in own if _has_selector(each) and selects_service(service, each)), 1)
-    for level in (own, fleet):
-        yield from islice((each for each in level if not _has_selector(each)), 1)
+    in_namespace = [
+        peer for peer in peer_authentications if peer.metadata.namespace == service.service.namespace
+    ]
+    mesh_wide = [peer for peer in peer_authentications if peer.metadata.namespace == ROOT_NAMESPACE]
+    yield from islice(
+        (peer for peer in in_namespace if _has_selector(peer) and selects_service(service, peer)), 1
+    )
+    for level in (in_namespace, mesh_wide):
+        yield from islice((peer for peer in level if not _has_selector(peer)), 1)
 
 
 def _port_modes(
@@ -83,10 +89,10 @@ def _port_modes(
     ports = document.spec.port_level_mtls if _has_selector(document) else {}
     if port in ports:
         yield _port_mode_path(port), ports[port].mode
-    for other in _unknown_ports(service, ports):
+    for unknown_port in _unknown_ports(service, ports):
         # In Istio these are endpoint ports. STRICT on an unknown port may mean this port, so apply it.
-        if ports[other].mode == "STRICT":
-            yield _port_mode_path(other), "STRICT"
+        if ports[unknown_port].mode == "STRICT":
+            yield _port_mode_path(unknown_port), "STRICT"
     if document.spec.mtls is not None:
         yield "spec.mtls.mode", document.spec.mtls.mode
 
@@ -96,7 +102,7 @@ def _port_mode_path(port: int) -> str:
 
 
 def _unknown_ports(service: GlobalService, ports: Iterable[int]) -> list[int]:
-    return sorted(set(ports) - {each.port for each in service.spec.ports})
+    return sorted(set(ports) - {port.port for port in service.spec.ports})
 
 
 def _has_selector(document: PeerAuthentication) -> bool:
@@ -109,25 +115,25 @@ def check_peer_authentications(
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[PeerAuthenticationFinding]:
     """Report PeerAuthentications that have no effect, and those that allow plaintext."""
-    near, access = by_target(peers), by_target(policies)
-    oldest = {each.metadata.namespace: each for each in reversed(peers) if not _has_selector(each)}
-    for document, named in near.among(services):
+    peer_index, policy_index = by_target(peers), by_target(policies)
+    oldest = {peer.metadata.namespace: peer for peer in reversed(peers) if not _has_selector(peer)}
+    for document, matched in peer_index.among(services):
         if not _has_selector(document):
             yield from _check_without_selector(document, oldest[document.metadata.namespace])
             continue
-        own = document.metadata.namespace
-        found = [each for each in named if each.service.namespace == own]
-        if not found:
+        namespace = document.metadata.namespace
+        selected = [service for service in matched if service.service.namespace == namespace]
+        if not selected:
             hint = "the selector matches the labels of GlobalServices in the same namespace"
             yield document, "spec.selector", "matches no GlobalService", hint
-        for service in found:
-            older = next(_levels(service, near.of(service)))
+        for service in selected:
+            older = next(_levels(service, peer_index.of(service)))
             if older is not document:
                 message = f"is ignored for {service.service}, because {older.key} is older"
                 yield document, "spec.selector", message, "merge them into one"
                 continue
             yield from _check_ports(document, service)
-            yield from _check_plaintext(document, service, near.of(service), access.of(service))
+            yield from _check_plaintext(document, service, peer_index.of(service), policy_index.of(service))
 
 
 def _check_without_selector(
@@ -137,14 +143,14 @@ def _check_without_selector(
     if older is not document:
         yield document, "spec", f"is ignored, because {older.key} is older", "merge them into one"
         return
-    name_some = "select services with spec.selector.matchLabels"
+    selector_hint = "select services with spec.selector.matchLabels"
     if document.spec.port_level_mtls:
-        yield document, "spec.portLevelMtls", "is ignored without a selector", name_some
+        yield document, "spec.portLevelMtls", "is ignored without a selector", selector_hint
     mode = document.spec.mtls.mode if document.spec.mtls is not None else "UNSET"
     if mode in _PLAINTEXT_MODES:
-        whose = "all services" if namespace == ROOT_NAMESPACE else f"all services in {namespace}"
-        message = f"{mode} for {whose} applies only within clusters; traffic between clusters stays STRICT"
-        yield document, "spec.mtls.mode", message, f"to accept callers without mutual TLS, {name_some}"
+        scope = "all services" if namespace == ROOT_NAMESPACE else f"all services in {namespace}"
+        message = f"{mode} for {scope} applies only within clusters; traffic between clusters stays STRICT"
+        yield document, "spec.mtls.mode", message, f"to accept callers without mutual TLS, {selector_hint}"
 
 
 def _check_ports(document: PeerAuthentication, service: GlobalService) -> Iterator[PeerAuthenticationFinding]:
@@ -158,26 +164,26 @@ def _check_ports(document: PeerAuthentication, service: GlobalService) -> Iterat
 def _check_plaintext(
     document: PeerAuthentication,
     service: GlobalService,
-    peers: Sequence[PeerAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[PeerAuthenticationFinding]:
-    guarded = any(each.action != "AUDIT" for each in policies)
+    has_authorization = any(policy.action != "AUDIT" for policy in policies)
     for port in service.spec.ports:
-        said = effective_mtls(service, port.port, peers)
-        if said is None or said.document is not document or not said.opens:
+        mtls = effective_mtls(service, port.port, peer_authentications)
+        if mtls is None or mtls.document is not document or not mtls.opens:
             continue
-        where = f"{service.service} on port {port.port}"
+        target = f"{service.service} on port {port.port}"
         if not port.is_http:
-            message = f"{where} stays STRICT, because only HTTP identifies its service in plaintext"
-            yield document, said.path, message, ""
+            message = f"{target} stays STRICT, because only HTTP identifies its service in plaintext"
+            yield document, mtls.path, message, ""
             continue
-        message = f"anyone who can reach an ingress listener can call {where} without a certificate"
-        if said.mode == "DISABLE":
+        message = f"anyone who can reach an ingress listener can call {target} without a certificate"
+        if mtls.mode == "DISABLE":
             message += "; gateways still use mutual TLS"
         hint = "restrict callers by ipBlocks or JWT in an AuthorizationPolicy"
-        if guarded:
+        if has_authorization:
             hint = "if it is meant only for traffic within a cluster, apply it only to Istio"
-        yield document, said.path, message, hint
+        yield document, mtls.path, message, hint
 
 
 def check_strict_mtls_conflicts(
@@ -188,16 +194,20 @@ def check_strict_mtls_conflicts(
     istio_mutual: bool = False,
 ) -> Iterator[tuple[DestinationRule, str, str, str]]:
     """Report DestinationRules without mutual TLS for endpoints that a PeerAuthentication makes STRICT."""
-    near = by_target(peers)
-    for rule, named in index_rules_by_host(rules).among(services) if peers else ():
+    peer_index = by_target(peers)
+    if not peers:
+        return
+    for rule, matched in index_rules_by_host(rules).among(services):
         tls = rule.spec.traffic_policy.tls
         if tls is None or tls.mode == "MUTUAL" or (istio_mutual and tls.mode == "ISTIO_MUTUAL"):
             continue
-        for service in named:
-            said = [effective_mtls(service, port.port, near.of(service)) for port in service.spec.ports]
-            strict = next((each.document.key for each in said if each and each.mode == "STRICT"), None)
+        for service in matched:
+            modes = [
+                effective_mtls(service, port.port, peer_index.of(service)) for port in service.spec.ports
+            ]
+            strict = next((mtls.document.key for mtls in modes if mtls and mtls.mode == "STRICT"), None)
             if strict is not None:
-                who = f"endpoints of {service.service}"
-                message = f"{strict} is STRICT, so {who} may reject {tls.mode}"
+                endpoints = f"endpoints of {service.service}"
+                message = f"{strict} is STRICT, so {endpoints} may reject {tls.mode}"
                 hint = "use ISTIO_MUTUAL with a WorkloadIdentity resource, or MUTUAL with certificate files"
                 yield rule, "spec.trafficPolicy.tls.mode", message, hint

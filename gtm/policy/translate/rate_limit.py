@@ -19,12 +19,12 @@ def translate_rate_limits(
     document: GlobalService, gateways: int, more: tuple[Limit, ...] = ()
 ) -> ServiceLimits:
     """Return a service's limits at each of its `gateways` gateways, followed by the limits in `more`."""
-    part = document.spec.rate_limits
-    if part is None:
+    settings = document.spec.rate_limits
+    if settings is None:
         return ServiceLimits(limits=more)
-    own = tuple(_limit(rule, frozenset(part.sides), max(gateways, 1)) for rule in part.rules)
+    limits = tuple(_limit(rule, frozenset(settings.sides), max(gateways, 1)) for rule in settings.rules)
     return ServiceLimits(
-        limits=(*own, *more), status=part.status, headers=tuple(sorted(part.headers.items()))
+        limits=(*limits, *more), status=settings.status, headers=tuple(sorted(settings.headers.items()))
     )
 
 
@@ -37,32 +37,32 @@ def path_header_match(text: TextMatch) -> FieldMatch:
     return FieldMatch(":path", text)
 
 
-def _limit(rule: RateLimitPart, sides: frozenset[str], gateways: int) -> Limit:
-    parts = gateways if rule.of == "fleet" else 1
+def _limit(rule: RateLimitPart, sides: frozenset[str], gateway_count: int) -> Limit:
+    divisor = gateway_count if rule.of == "fleet" else 1
     burst = rule.burst or rule.requests
     return Limit(
         name=rule.name,
         requests=rule.requests,
         # Lengthen the interval instead of dividing the requests, which could give less than one.
-        per_s=rule.per * parts,
-        burst=math.ceil(burst / parts),
+        per_s=rule.per * divisor,
+        burst=math.ceil(burst / divisor),
         when=_fields(rule.match),
         each=_client_keys(rule.each_client),
-        sides=frozenset(side for side in ("egress", "public", "ingress") if side in sides),
+        sides=frozenset(listener for listener in ("egress", "public", "ingress") if listener in sides),
     )
 
 
-def _fields(part: LimitedRequestsPart) -> tuple[FieldMatch, ...]:
-    fields = [path_header_match(translate_string_match(part.path))] if part.path is not None else []
-    if part.methods:
-        fields.append(FieldMatch(":method", TextMatch("regex", "|".join(part.methods))))
+def _fields(match: LimitedRequestsPart) -> tuple[FieldMatch, ...]:
+    fields = [path_header_match(translate_string_match(match.path))] if match.path is not None else []
+    if match.methods:
+        fields.append(FieldMatch(":method", TextMatch("regex", "|".join(match.methods))))
     return (
         *fields,
-        *(FieldMatch(name, translate_string_match(value)) for name, value in part.headers.items()),
+        *(FieldMatch(name, translate_string_match(value)) for name, value in match.headers.items()),
     )
 
 
-def _client_keys(part: EachClientPart | None) -> tuple[str, ...]:
-    if part is None:
+def _client_keys(each_client: EachClientPart | None) -> tuple[str, ...]:
+    if each_client is None:
         return ()
-    return (part.header if part.header is not None else ADDRESS,)
+    return (each_client.header if each_client.header is not None else ADDRESS,)

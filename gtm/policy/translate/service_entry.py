@@ -34,7 +34,7 @@ _PROTOCOLS: Mapping[str, Literal["HTTP", "HTTP2", "GRPC", "TLS"]] = {
     "TLS": "TLS",
 }
 """Maps Istio protocols to gateway protocols. Any other protocol is TCP."""
-_NO_END_S = 3600.0
+_UNLIMITED_TIMEOUT_S = 3600.0
 
 
 def translate_service_entries(
@@ -45,32 +45,32 @@ def translate_service_entries(
     `entries` must be sorted oldest first. A TLS port becomes HTTP if `rules` configure TLS origination for
     it.
     """
-    taken = _owners(services)
+    owned_hosts = _owners(services)
     ports: dict[ServiceKey, dict[int, EntryPortPart]] = {}
-    sites: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
+    endpoints: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
     keys: dict[str, ServiceKey] = {}
     for entry in entries:
         for host in entry.spec.hosts:
-            if host in taken:
+            if host in owned_hosts:
                 continue
             key = keys.setdefault(host, ServiceKey(entry.metadata.namespace or "", host))
             for port in entry.spec.ports:
                 if port.number not in ports.setdefault(key, {}):
                     ports[key][port.number] = port
-                    sites.setdefault(key, {})[port.number] = _sites(entry, host, port)
+                    endpoints.setdefault(key, {})[port.number] = _external_endpoints(entry, host, port)
     rules = tuple(rules)
-    found = {key: _service(key, tuple(ports[key].values()), sites[key]) for key in ports}
+    external = {key: _service(key, tuple(ports[key].values()), endpoints[key]) for key in ports}
     if not any(map(_tls_origination_ports, rules)):
-        return found
-    acting = index_rules_by_host(filter(has_endpoint_policy, rules))
-    for key, service in found.items():
-        first = rule_for(service, acting.of(service))
-        begun = _tls_origination_ports(first) if first is not None else ()
-        for number in ports[key].keys() & begun:
+        return external
+    rule_index = index_rules_by_host(filter(has_endpoint_policy, rules))
+    for key, service in external.items():
+        rule = rule_for(service, rule_index.of(service))
+        originating = _tls_origination_ports(rule) if rule is not None else ()
+        for number in ports[key].keys() & originating:
             if _PROTOCOLS.get(ports[key][number].protocol) == "TLS":
                 ports[key][number] = ports[key][number].model_copy(update={"protocol": "HTTP"})
-        found[key] = _service(key, tuple(ports[key].values()), sites[key])
-    return found
+        external[key] = _service(key, tuple(ports[key].values()), endpoints[key])
+    return external
 
 
 def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
@@ -90,52 +90,54 @@ def rule_if_related(rule: DestinationRule, labels: Mapping[str, bool]) -> Destin
 
 def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:
     """Return the ports for which a rule's port-level settings configure TLS origination."""
-    parts = rule.spec.traffic_policy.port_level_settings or ()
+    port_policies = rule.spec.traffic_policy.port_level_settings or ()
     return frozenset(
-        part.port.number for part in parts if part.tls is not None and part.tls.mode in {"SIMPLE", "MUTUAL"}
+        policy.port.number
+        for policy in port_policies
+        if policy.tls is not None and policy.tls.mode in {"SIMPLE", "MUTUAL"}
     )
 
 
 def _owners(services: Iterable[GlobalService]) -> dict[str, ServiceKey]:
     """Map every name of each GlobalService to that service."""
     return {
-        host: each.service
-        for each in services
-        for host in (*kubernetes_names(each.service), *each.inner_hosts, *each.spec.hosts)
+        host: service.service
+        for service in services
+        for host in (*kubernetes_names(service.service), *service.inner_hosts, *service.spec.hosts)
     }
 
 
-def _sites(entry: ServiceEntry, host: str, port: EntryPortPart) -> ExternalEndpoints:
-    places = entry.spec.endpoints or (EntryEndpointPart.model_construct(address=host),)
-    found = tuple(
+def _external_endpoints(entry: ServiceEntry, host: str, port: EntryPortPart) -> ExternalEndpoints:
+    declared = entry.spec.endpoints or (EntryEndpointPart.model_construct(address=host),)
+    endpoints = tuple(
         ExternalEndpoint(
-            address=each.address,
-            port=each.ports.get(port.name, port.target_port or port.number),
-            labels=tuple(sorted(each.labels.items())),
-            weight=each.weight,
+            address=endpoint.address,
+            port=endpoint.ports.get(port.name, port.target_port or port.number),
+            labels=tuple(sorted(endpoint.labels.items())),
+            weight=endpoint.weight,
         )
-        for each in places
-        if each.weight
+        for endpoint in declared
+        if endpoint.weight
     )
-    return ExternalEndpoints(found, moving=entry.spec.resolution == "DNS_ROUND_ROBIN")
+    return ExternalEndpoints(endpoints, moving=entry.spec.resolution == "DNS_ROUND_ROBIN")
 
 
 def _service(
     key: ServiceKey, ports: Sequence[EntryPortPart], sites: dict[int, ExternalEndpoints]
 ) -> ExternalHostService:
     # HTTP ports come first. They are selected by authority, and TLS ports by SNI.
-    first = sorted(ports, key=lambda port: _PROTOCOLS.get(port.protocol, "TCP") in {"TLS", "TCP"})
-    parts = tuple(
+    ordered = sorted(ports, key=lambda port: _PROTOCOLS.get(port.protocol, "TCP") in {"TLS", "TCP"})
+    service_ports = tuple(
         ServicePortPart.model_construct(
             name=port.name, port=port.number, protocol=_PROTOCOLS.get(port.protocol, "TCP")
         )
-        for port in first
+        for port in ordered
     )
     # As in Istio, there is no timeout unless a route sets one.
-    timeouts = TimeoutsPart.model_construct(request=0.0, per_try=_NO_END_S, idle=300.0)
+    timeouts = TimeoutsPart.model_construct(request=0.0, per_try=_UNLIMITED_TIMEOUT_S, idle=300.0)
     return ExternalHostService.model_construct(
         metadata=Metadata.model_construct(name=key.name, namespace=key.namespace, labels={}, annotations={}),
-        spec=GlobalServiceSpec.model_construct(ports=parts, timeouts=timeouts),
+        spec=GlobalServiceSpec.model_construct(ports=service_ports, timeouts=timeouts),
         sites=sites,
     )
 
@@ -144,9 +146,9 @@ def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
 ) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
-    owners, outside = _owners(services), translate_service_entries(entries, services)
-    opened, keys = port_owners([*services, *outside.values()]), {key.name: key for key in outside}
-    known: dict[tuple[str, int], ServiceEntry] = {}
+    owners, external = _owners(services), translate_service_entries(entries, services)
+    gateway_ports, keys = port_owners([*services, *external.values()]), {key.name: key for key in external}
+    definitions: dict[tuple[str, int], ServiceEntry] = {}
     for entry in entries:
         for index, host in enumerate(entry.spec.hosts):
             if host in owners:
@@ -155,10 +157,13 @@ def check_service_entries(
                 continue
             for number, port in enumerate(entry.spec.ports):
                 path = f"spec.ports[{number}]"
-                first = known.setdefault((host, port.number), entry)
-                if first is not entry:
-                    message = f"the older {first.key} already defines {host}:{port.number}"
+                oldest = definitions.setdefault((host, port.number), entry)
+                if oldest is not entry:
+                    message = f"the older {oldest.key} already defines {host}:{port.number}"
                     yield Severity.WARNING, entry, path, message, "merge them into one"
-                elif port.protocol not in _PROTOCOLS and opened.get(port.number, keys[host]) != keys[host]:
+                elif (
+                    port.protocol not in _PROTOCOLS
+                    and gateway_ports.get(port.number, keys[host]) != keys[host]
+                ):
                     message = f"gateway port {port.number} is already in use, so {host} is unreachable on it"
                     yield Severity.ERROR, entry, path, message, "give one of them a different port"

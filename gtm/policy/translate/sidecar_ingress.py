@@ -39,19 +39,19 @@ def inbound_ports(
     peers: Sequence[PeerAuthentication],
 ) -> dict[ServiceKey, tuple[InboundPort, ...]]:
     """Return the inbound ports of the services that have any. `sidecars` and `peers` must be oldest first."""
-    access, issuers, modes = by_target(policies), by_target(tokens), by_target(peers)
-    found: dict[ServiceKey, tuple[InboundPort, ...]] = {}
+    policy_index, jwt_index, peer_index = by_target(policies), by_target(tokens), by_target(peers)
+    ports: dict[ServiceKey, tuple[InboundPort, ...]] = {}
     for service, sidecar in _applied(services, sidecars):
         for ingress in sidecar.spec.ingress:
-            alone = _service_port(service, ingress)
-            if alone is None or ingress.application is None:
+            single_port = _service_port(service, ingress)
+            if single_port is None or ingress.application is None:
                 continue
             protocol = _PROTOCOLS.get(ingress.port.protocol, "tcp")
             if protocol in {"tcp", "tls"}:
-                security = connection_security(alone, access.of(service))
+                security = connection_security(single_port, policy_index.of(service))
             else:
-                security = security_of(alone, access.of(service), issuers.of(service))
-            mtls = effective_mtls(service, alone.spec.ports[0].port, modes.of(service))
+                security = security_of(single_port, policy_index.of(service), jwt_index.of(service))
+            mtls = effective_mtls(service, single_port.spec.ports[0].port, peer_index.of(service))
             port = InboundPort(
                 port=ingress.port.number,
                 protocol=protocol,
@@ -59,8 +59,8 @@ def inbound_ports(
                 security=security,
                 plaintext=mtls is None or mtls.mode != "STRICT",
             )
-            found[service.service] = (*found.get(service.service, ()), port)
-    return found
+            ports[service.service] = (*ports.get(service.service, ()), port)
+    return ports
 
 
 def _applied(
@@ -68,29 +68,33 @@ def _applied(
 ) -> Iterator[tuple[GlobalService, Sidecar]]:
     """Yield each service with its Sidecar: the oldest that selects it, or else a default."""
     by_namespace: dict[str | None, list[Sidecar]] = {}
-    for each in sidecars:
-        by_namespace.setdefault(each.metadata.namespace, []).append(each)
+    for sidecar in sidecars:
+        by_namespace.setdefault(sidecar.metadata.namespace, []).append(sidecar)
     for service in services:
-        own, labels = by_namespace.get(service.metadata.namespace, []), service.labels.items()
-        selecting = [each for each in own if each.spec.labels and each.spec.labels.items() <= labels]
-        defaults = [each for each in (*own, *by_namespace.get(ROOT_NAMESPACE, ())) if not each.spec.labels]
+        local, labels = by_namespace.get(service.metadata.namespace, []), service.labels.items()
+        selecting = [
+            sidecar for sidecar in local if sidecar.spec.labels and sidecar.spec.labels.items() <= labels
+        ]
+        defaults = [
+            sidecar for sidecar in (*local, *by_namespace.get(ROOT_NAMESPACE, ())) if not sidecar.spec.labels
+        ]
         if selecting or defaults:
             yield service, (selecting or defaults)[0]
 
 
 def _service_port(service: GlobalService, ingress: SidecarIngressPart) -> GlobalService | None:
     """Return the service with only the port of the same number, or of the same name, or its only port."""
-    ports = service.by_port() if service.spec.ports else ()
-    numbered = [each for each in ports if each.spec.ports[0].port == ingress.port.number]
-    named = [each for each in ports if each.spec.ports[0].name == ingress.port.name]
-    return next(iter(numbered or named or (ports if len(ports) == 1 else ())), None)
+    candidates = service.by_port() if service.spec.ports else ()
+    by_number = [candidate for candidate in candidates if candidate.spec.ports[0].port == ingress.port.number]
+    by_name = [candidate for candidate in candidates if candidate.spec.ports[0].name == ingress.port.name]
+    return next(iter(by_number or by_name or (candidates if len(candidates) == 1 else ())), None)
 
 
 def check_sidecar_ingress(
     services: Iterable[GlobalService], sidecars: Sequence[Sidecar], *, has_identity: bool
 ) -> Iterator[tuple[Sidecar, str, str, str]]:
     """Report ingress ports that get no listener, as (resource, path, message, hint)."""
-    applied = list(_applied(services, sidecars)) if any(each.spec.ingress for each in sidecars) else []
+    applied = list(_applied(services, sidecars)) if any(sidecar.spec.ingress for sidecar in sidecars) else []
     used = {sidecar.key for _, sidecar in applied}
     for sidecar in sidecars:
         if sidecar.spec.ingress and not has_identity:

@@ -31,90 +31,102 @@ def translate_connection_routes(
     documents: Sequence[ConnectionDocument], directory: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
-    found: dict[ServicePortKey, list[ConnectionRule]] = {}
+    rules_by_port: dict[ServicePortKey, list[ConnectionRule]] = {}
     for document in documents:
-        for place, rule in _rules(document, directory, services):
-            found.setdefault(place, []).append(rule)
-    return {place: sort_by_sni_specificity(rules) for place, rules in found.items()}
+        for port_key, rule in _rules(document, directory, services):
+            rules_by_port.setdefault(port_key, []).append(rule)
+    return {port_key: sort_by_sni_specificity(rules) for port_key, rules in rules_by_port.items()}
 
 
 def _rules(
-    document: ConnectionDocument, directory: HostIndex, services: Services
+    document: ConnectionDocument, host_index: HostIndex, services: Services
 ) -> Iterator[tuple[ServicePortKey, ConnectionRule]]:
     # Internal callers and public clients share a TCP port, so only a TLSRoute can separate them.
-    by_name = isinstance(document, TLSRoute)
+    uses_sni = isinstance(document, TLSRoute)
     names = document.spec.hostnames if isinstance(document, TLSRoute) else ()
-    inside = _internal_ports(document, services)
-    clients = _public_ports(document, directory, services)
-    for key, port in dict.fromkeys([*inside, *clients]):
-        served = next(each for each in services[key].spec.ports if each.port == port)
+    internal = _internal_ports(document, services)
+    public = _public_ports(document, host_index, services)
+    for key, port in dict.fromkeys([*internal, *public]):
+        service_port = next(candidate for candidate in services[key].spec.ports if candidate.port == port)
         yield (
             (key, port),
             ConnectionRule(
-                destinations=_destinations(document, served, directory, services),
+                destinations=_destinations(document, service_port, host_index, services),
                 names=names,
-                egress=not by_name or (key, port) in inside,
-                public=not by_name or (key, port) in clients,
+                egress=not uses_sni or (key, port) in internal,
+                public=not uses_sni or (key, port) in public,
             ),
         )
 
 
 def _internal_ports(document: ConnectionDocument, services: Services) -> list[ServicePortKey]:
     """Return the service ports at which a route applies to internal callers."""
-    protocol, own = ("TLS" if isinstance(document, TLSRoute) else "TCP"), document.metadata.namespace or ""
-    return [
-        (key, port.port)
-        for parent in document.spec.parent_refs
-        if parent.kind != "Gateway" and (key := ServiceKey(parent.namespace or own, parent.name)) in services
-        if key.namespace == own
-        for port in services[key].spec.ports
-        if port.protocol == protocol and parent.port in {None, port.port}
-    ]
+    protocol = "TLS" if isinstance(document, TLSRoute) else "TCP"
+    namespace = document.metadata.namespace or ""
+    ports: list[ServicePortKey] = []
+    for parent in document.spec.parent_refs:
+        if parent.kind == "Gateway":
+            continue
+        key = ServiceKey(parent.namespace or namespace, parent.name)
+        if key in services and key.namespace == namespace:
+            ports += [
+                (key, port.port)
+                for port in services[key].spec.ports
+                if port.protocol == protocol and parent.port in {None, port.port}
+            ]
+    return ports
 
 
 def _public_ports(
-    document: ConnectionDocument, directory: HostIndex, services: Services
+    document: ConnectionDocument, host_index: HostIndex, services: Services
 ) -> list[ServicePortKey]:
     """Return the service ports that a route's Gateways expose, matched by port number or host name."""
-    doors = directory.attached_listeners(document)
+    listeners = host_index.attached_listeners(document)
+    ports: list[ServicePortKey] = []
     if isinstance(document, TLSRoute):
-        return [
-            (key, port.port)
-            for name in (document.spec.hostnames or (ANY_HOST,) if doors else ())
-            for key, hosts in directory.match_hosts(document, name).items()
-            if any(door.admits(host) for door in doors for host in hosts)
-            for port in services[key].spec.ports
-            if port.protocol == "TLS"
-        ]
-    numbers = {door.port for door in doors}
-    led_to = directory.backends_of(document)
-    guessed = {port.listens_at for key in led_to[:1] if 0 in numbers for port in services[key].spec.ports}
-    asking = {each for number in numbers | guessed for each in directory.opened.get(number, ())}
-    return [
-        (key, port.port)
-        for _, key in sorted(asking)
+        if not listeners:
+            return ports
+        for name in document.spec.hostnames or (ANY_HOST,):
+            for key, hosts in host_index.match_hosts(document, name).items():
+                if any(listener.admits(host) for listener in listeners for host in hosts):
+                    ports += [(key, port.port) for port in services[key].spec.ports if port.protocol == "TLS"]
+        return ports
+    listener_ports = {listener.port for listener in listeners}
+    backends = host_index.backends_of(document)
+    # A missing Gateway has no known port, so use the port of the first backend.
+    assumed_backends = backends[:1] if 0 in listener_ports else []
+    guessed = {port.listens_at for key in assumed_backends for port in services[key].spec.ports}
+    candidates = {
+        candidate for number in listener_ports | guessed for candidate in host_index.opened.get(number, ())
+    }
+    for _, key in sorted(candidates):
         # Without this check, anyone who can create a Gateway could capture any service's connections.
-        if key.namespace == document.metadata.namespace or key in led_to
-        for port in services[key].spec.ports
-        # A missing Gateway has no known port, so use the port of the first backend.
-        if port.listens_at and (port.listens_at in numbers or (0 in numbers and key in led_to[:1]))
-    ]
+        if key.namespace != document.metadata.namespace and key not in backends:
+            continue
+        ports += [
+            (key, port.port)
+            for port in services[key].spec.ports
+            if port.listens_at and (port.listens_at in listener_ports or key in assumed_backends)
+        ]
+    return ports
 
 
 def _destinations(
-    document: ConnectionDocument, port: ServicePortPart, directory: HostIndex, services: Services
+    document: ConnectionDocument, port: ServicePortPart, host_index: HostIndex, services: Services
 ) -> tuple[Destination, ...]:
-    ways = []
-    for each in document.spec.rules[0].backend_refs:
-        found = resolve_connection_port(
-            directory.resolve_backend(document, each), each.port, port, directory, services
+    destinations = []
+    for backend in document.spec.rules[0].backend_refs:
+        resolved = resolve_connection_port(
+            host_index.resolve_backend(document, backend), backend.port, port, host_index, services
         )
-        if each.weight:
-            service = found[0] if found else None
-            ways.append(
-                Destination(service=service, port=PortChoice(found[1] if found else 0), weight=each.weight)
+        if backend.weight:
+            service = resolved[0] if resolved else None
+            destinations.append(
+                Destination(
+                    service=service, port=PortChoice(resolved[1] if resolved else 0), weight=backend.weight
+                )
             )
-    return tuple(ways) or (Destination(service=None),)
+    return tuple(destinations) or (Destination(service=None),)
 
 
 def check_tcp_and_tls_routes(
@@ -124,26 +136,26 @@ def check_tcp_and_tls_routes(
     taken: Mapping[ServicePortKey, object],
 ) -> Iterator[ConnectionRouteFinding | Finding]:
     """Report unused or conflicting routes and invalid backends. VirtualServices own the ports in `taken`."""
-    first: dict[ServicePortKey, ConnectionDocument] = {}
+    owners: dict[ServicePortKey, ConnectionDocument] = {}
     for document in documents:
-        places = [place for place, _ in _rules(document, directory, services)]
-        if not places:
+        port_keys = [port_key for port_key, _ in _rules(document, directory, services)]
+        if not port_keys:
             yield _unattached_finding(document, directory)
-        for place in places:
-            owner = first.setdefault(place, document)
-            if place in taken:
-                message = f"a VirtualService already routes the connections of {place[0]}"
+        for port_key in port_keys:
+            owner = owners.setdefault(port_key, document)
+            if port_key in taken:
+                message = f"a VirtualService already routes the connections of {port_key[0]}"
                 yield Severity.ERROR, document, "spec.parentRefs", message, "use only one of the two kinds"
             elif owner is not document and isinstance(document, TCPRoute):
-                message = f"the older {owner.key} already routes the connections of {place[0]}"
+                message = f"the older {owner.key} already routes the connections of {port_key[0]}"
                 yield Severity.ERROR, document, "spec.parentRefs", message, "merge them into one"
-        for index, each in enumerate(document.spec.rules[0].backend_refs):
-            path, key = f"spec.rules[0].backendRefs[{index}]", directory.backend_key(document, each)
-            if not each.has_known_kind:
-                message = f"gateways can't route to a {each.kind}: {_CLOSED}"
+        for index, backend in enumerate(document.spec.rules[0].backend_refs):
+            path, key = f"spec.rules[0].backendRefs[{index}]", directory.backend_key(document, backend)
+            if not backend.has_known_kind:
+                message = f"gateways can't route to a {backend.kind}: {_CLOSED}"
                 yield undefined_destination(document, f"{path}.kind", message, "use kind: Service")
             elif key not in services:
-                hint = suggest_name(each.name, sorted({known.name for known in services}))
+                hint = suggest_name(backend.name, sorted({service.name for service in services}))
                 yield undefined_destination(document, path, f"{key} names no GlobalService: {_CLOSED}", hint)
             elif not directory.may_refer(document, key):
                 message = f"no ReferenceGrant allows a reference to {key}: {_CLOSED}"
@@ -153,12 +165,14 @@ def check_tcp_and_tls_routes(
                 yield Severity.WARNING, document, path, message, "use an HTTPRoute"
 
 
-def _unattached_finding(document: ConnectionDocument, directory: HostIndex) -> ConnectionRouteFinding:
+def _unattached_finding(document: ConnectionDocument, host_index: HostIndex) -> ConnectionRouteFinding:
     """Explain why a route attaches to no service port."""
     if isinstance(document, TLSRoute):
         message = "no GlobalService with protocol TLS has these hosts, so the route is ignored"
         return Severity.WARNING, document, "spec.hostnames", message, "add them to the service's hosts"
-    ports = ", ".join(str(door.port) for door in directory.attached_listeners(document) if door.port)
+    ports = ", ".join(
+        str(listener.port) for listener in host_index.attached_listeners(document) if listener.port
+    )
     if not ports:
         message = "names no GlobalService with protocol TCP and no existing listener, so the route is ignored"
         return Severity.WARNING, document, "spec.parentRefs", message, ""

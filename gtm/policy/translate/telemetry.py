@@ -81,52 +81,61 @@ class Providers:
 def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
     """Collect all providers. The first definition of a name wins, and so does the first default."""
     documents = list(documents)
-    found: dict[str, ProviderPart] = {}
+    providers: dict[str, ProviderPart] = {}
     for document in documents:
-        for part in document.spec.extension_providers:
-            found.setdefault(part.name, part)
+        for provider in document.spec.extension_providers:
+            providers.setdefault(provider.name, provider)
     defaults = [document.spec.default_providers for document in documents]
 
-    def first(field: str, otherwise: tuple[str, ...]) -> tuple[str, ...]:
-        return next((names for each in defaults if (names := getattr(each, field))), otherwise)
+    def first_default(field: str, fallback: tuple[str, ...]) -> tuple[str, ...]:
+        return next((names for default in defaults if (names := getattr(default, field))), fallback)
 
     return Providers(
-        logs={**BUILT_IN, **{name: log for name, part in found.items() if (log := _log(part))}},
-        tracers={name: tracer for name, part in found.items() if (tracer := _tracer(part))},
-        metrics=frozenset({_PROMETHEUS, *(name for name, part in found.items() if part.prometheus)}),
-        named=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *found}),
-        default_logs=first("access_logging", ("stdout-json",)),
-        default_tracing=first("tracing", ()),
-        default_metrics=first("metrics", (_PROMETHEUS,)),
-        istio_metrics=frozenset({_ISTIO} - found.keys()),
+        logs={**BUILT_IN, **{name: log for name, provider in providers.items() if (log := _log(provider))}},
+        tracers={name: tracer for name, provider in providers.items() if (tracer := _tracer(provider))},
+        metrics=frozenset(
+            {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
+        ),
+        named=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
+        default_logs=first_default("access_logging", ("stdout-json",)),
+        default_tracing=first_default("tracing", ()),
+        default_metrics=first_default("metrics", (_PROMETHEUS,)),
+        istio_metrics=frozenset({_ISTIO} - providers.keys()),
     )
 
 
-def _log(part: ProviderPart) -> Log | None:
-    if (file := part.envoy_file_access_log) is not None:
-        form = replace(_log_format(file.log_format), omit_empty=file.omit_empty_values)
-        return Log(provider=part.name, target=file.path, form=form)
-    if (otel := part.envoy_otel_als) is not None:
+def _log(provider: ProviderPart) -> Log | None:
+    if (file := provider.envoy_file_access_log) is not None:
+        log_format = replace(_log_format(file.log_format), omit_empty=file.omit_empty_values)
+        return Log(provider=provider.name, target=file.path, form=log_format)
+    if (otel := provider.envoy_otel_als) is not None:
         collector = Collector(host=_host(otel.service), port=otel.port)
         return Log(
-            provider=part.name, target=otel.log_name, collector=collector, form=_log_format(otel.log_format)
+            provider=provider.name,
+            target=otel.log_name,
+            collector=collector,
+            form=_log_format(otel.log_format),
         )
     return None
 
 
-def _log_format(part: LogFormatPart | None) -> Format:
-    return Format(text=part.text or "", labels=tuple(sorted(part.labels.items()))) if part else Format()
+def _log_format(log_format: LogFormatPart | None) -> Format:
+    return (
+        Format(text=log_format.text or "", labels=tuple(sorted(log_format.labels.items())))
+        if log_format
+        else Format()
+    )
 
 
 def _host(service: str) -> str:
     return service.rpartition("/")[2]
 
 
-def _tracer(part: ProviderPart) -> Tracer | None:
-    if (otel := part.opentelemetry) is not None:
+def _tracer(provider: ProviderPart) -> Tracer | None:
+    if (otel := provider.opentelemetry) is not None:
         collector = Collector(host=_host(otel.service), port=otel.port)
         tracer = Tracer(
-            provider=part.name,
+            provider=provider.name,
             protocol="otlp-grpc",
             collector=collector,
             max_tag_length=otel.max_tag_length or 256,
@@ -140,9 +149,9 @@ def _tracer(part: ProviderPart) -> Tracer | None:
             timeout_s=otel.http.timeout or 1.0,
             headers=tuple((header.name, header.value) for header in otel.http.headers),
         )
-    if (zipkin := part.zipkin) is not None:
+    if (zipkin := provider.zipkin) is not None:
         return Tracer(
-            provider=part.name,
+            provider=provider.name,
             protocol="zipkin",
             collector=Collector(host=_host(zipkin.service), port=zipkin.port),
             path=zipkin.path,
@@ -159,12 +168,12 @@ def telemetry_levels(
 
     `service` is None for requests that match no service. `documents` must be sorted oldest first.
     """
-    found: dict[int, list[Telemetry]] = {}
+    by_level: dict[int, list[Telemetry]] = {}
     for document in documents:
-        reach = scope_level(document)
-        if reach == 0 or (service is not None and selects_service(service, document)):
-            found.setdefault(reach, []).append(document)
-    return [(first, others) for _, (first, *others) in sorted(found.items())]
+        level = scope_level(document)
+        if level == 0 or (service is not None and selects_service(service, document)):
+            by_level.setdefault(level, []).append(document)
+    return [(winner, overridden) for _, (winner, *overridden) in sorted(by_level.items())]
 
 
 def scope_level(document: Telemetry) -> int:
@@ -181,11 +190,13 @@ def telemetry_of(
     documents: Sequence[Telemetry], providers: Providers, service: GlobalService | None
 ) -> ServiceTelemetry:
     """Return the effective telemetry settings of a service. `documents` must be sorted oldest first."""
-    found = [document for document, _ in telemetry_levels(documents, service)]
-    if not found:
+    effective = [document for document, _ in telemetry_levels(documents, service)]
+    if not effective:
         return _NO_TELEMETRY
     return _intern(
-        ServiceTelemetry(**{way.value.lower(): _settings_for(found, providers, way) for way in WorkloadMode})
+        ServiceTelemetry(
+            **{mode.value.lower(): _settings_for(effective, providers, mode) for mode in WorkloadMode}
+        )
     )
 
 
@@ -196,30 +207,34 @@ def _intern(told: ServiceTelemetry) -> ServiceTelemetry:
 
 
 def _settings_for(
-    documents: Sequence[Telemetry], providers: Providers, way: WorkloadMode
+    documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> ListenerTelemetry:
-    known, told = set[Record](), set[Record]()
-    for log, on in _logs(documents, providers, way):
-        known.add(log)
-        told |= {log} if on else set()
-    counted = _metrics(documents, providers, way, providers.metrics)
-    if counted is not None:
-        known.add(Metrics(metrics=counted))
-        told |= {Metrics(metrics=counted)} if counted else set()
-    known.discard(Metrics(metrics=()))
-    for reporter, mode in _REPORTERS[way].items():
+    configured, active = set[Record](), set[Record]()
+    for log, is_enabled in _logs(documents, providers, listener_mode):
+        configured.add(log)
+        if is_enabled:
+            active.add(log)
+    metrics = _metrics(documents, providers, listener_mode, providers.metrics)
+    if metrics is not None:
+        configured.add(Metrics(metrics=metrics))
+        if metrics:
+            active.add(Metrics(metrics=metrics))
+    configured.discard(Metrics(metrics=()))
+    for reporter, mode in _REPORTERS[listener_mode].items():
         enabled = _metrics(documents, providers, mode, providers.istio_metrics) or ()
         if standard := tuple(metric for metric in enabled if metric.name in _ISTIO_METRICS):
             record = IstioMetrics(reporter=reporter, metrics=standard)
-            known.add(record)
-            told.add(record)
+            configured.add(record)
+            active.add(record)
     return ListenerTelemetry(
-        known=frozenset(known), told=frozenset(told), sampling=_sampling(documents, providers, way)
+        known=frozenset(configured),
+        told=frozenset(active),
+        sampling=_sampling(documents, providers, listener_mode),
     )
 
 
-def _fits(mode: Mode, way: WorkloadMode) -> bool:
-    return mode in {"CLIENT_AND_SERVER", way.value}
+def _applies_to(mode: Mode, listener_mode: WorkloadMode) -> bool:
+    return mode in {"CLIENT_AND_SERVER", listener_mode.value}
 
 
 def _names(refs: Iterable[ProviderRefPart]) -> tuple[str, ...]:
@@ -227,75 +242,91 @@ def _names(refs: Iterable[ProviderRefPart]) -> tuple[str, ...]:
 
 
 def _logs(
-    documents: Sequence[Telemetry], providers: Providers, way: WorkloadMode
+    documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> Iterator[tuple[Log, bool]]:
     """Yield (log, enabled). The most specific provider list, filter and `disabled` setting win."""
     names = providers.default_logs
-    last: dict[str, AccessLoggingPart] = {}
+    latest: dict[str, AccessLoggingPart] = {}
     for document in documents:
-        listed = [part for part in document.spec.access_logging if part.providers]
-        names = tuple(dict.fromkeys(name for part in listed for name in _names(part.providers))) or names
-        for part in document.spec.access_logging:
-            if _fits(part.match.mode, way):
-                last |= dict.fromkeys(_names(part.providers) or names, part)
+        listed = [entry for entry in document.spec.access_logging if entry.providers]
+        names = tuple(dict.fromkeys(name for entry in listed for name in _names(entry.providers))) or names
+        for entry in document.spec.access_logging:
+            if _applies_to(entry.match.mode, listener_mode):
+                latest |= dict.fromkeys(_names(entry.providers) or names, entry)
     for name in names:
-        if name in last and name in providers.logs:
-            when = last[name].filter
+        if name in latest and name in providers.logs:
+            when = latest[name].filter
             log = replace(providers.logs[name], when=when.expression if when else "")
-            yield log, not last[name].disabled
+            yield log, not latest[name].disabled
 
 
-def _sampling(documents: Sequence[Telemetry], providers: Providers, way: WorkloadMode) -> Sampling:
-    found = [part for doc in documents for part in doc.spec.tracing if _fits(part.match.mode, way)]
-    if not found or not (providers.default_tracing or any(part.providers for part in found)):
+def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode) -> Sampling:
+    entries = [
+        entry
+        for document in documents
+        for entry in document.spec.tracing
+        if _applies_to(entry.match.mode, listener_mode)
+    ]
+    if not entries or not (providers.default_tracing or any(entry.providers for entry in entries)):
         return Sampling()
-    percent, disabled, tags = _DEFAULT_SAMPLING_PERCENT, False, dict[str, CustomTagPart]()
-    for part in found:
-        if part.random_sampling_percentage is not None:
-            percent = part.random_sampling_percentage
-        if part.disable_span_reporting is not None:
-            disabled = part.disable_span_reporting
-        tags = part.custom_tags or tags
+    percent = _DEFAULT_SAMPLING_PERCENT
+    disabled = False
+    tags: dict[str, CustomTagPart] = {}
+    for entry in entries:
+        if entry.random_sampling_percentage is not None:
+            percent = entry.random_sampling_percentage
+        if entry.disable_span_reporting is not None:
+            disabled = entry.disable_span_reporting
+        tags = entry.custom_tags or tags
     return Sampling(
         percent=0.0 if disabled else percent,
         tags=tuple(_tag(name, tag) for name, tag in sorted(tags.items())),
     )
 
 
-def _tag(name: str, part: CustomTagPart) -> SpanTag:
-    if part.literal is not None:
-        return SpanTag(name=name, kind="literal", text=part.literal.value)
-    if part.environment is not None:
+def _tag(name: str, tag: CustomTagPart) -> SpanTag:
+    if tag.literal is not None:
+        return SpanTag(name=name, kind="literal", text=tag.literal.value)
+    if tag.environment is not None:
         return SpanTag(
-            name=name, kind="environment", text=part.environment.name, default=part.environment.default_value
+            name=name, kind="environment", text=tag.environment.name, default=tag.environment.default_value
         )
-    assert part.header is not None  # Validation ensures that exactly one of the three is set.
-    return SpanTag(name=name, kind="header", text=part.header.name, default=part.header.default_value)
+    assert tag.header is not None  # Validation ensures that exactly one of the three is set.
+    return SpanTag(name=name, kind="header", text=tag.header.name, default=tag.header.default_value)
 
 
 def _metrics(
-    documents: Sequence[Telemetry], providers: Providers, way: WorkloadMode, wanted: frozenset[str]
+    documents: Sequence[Telemetry],
+    providers: Providers,
+    listener_mode: WorkloadMode,
+    provider_names: frozenset[str],
 ) -> tuple[Metric, ...] | None:
-    """Return the enabled metrics, or None if no resource configures one of the `wanted` providers."""
-    names, overrides, asked = providers.default_metrics, list[MetricOverridePart](), False
-    for part in (part for document in documents for part in document.spec.metrics):
-        names = _names(part.providers) or names
-        asked = True
-        overrides += [each for each in part.overrides if _fits(each.match.mode, way)]
-    if not asked or not wanted.intersection(names):
+    """Return the enabled metrics, or None if no resource configures one of `provider_names`."""
+    names = providers.default_metrics
+    overrides: list[MetricOverridePart] = []
+    is_configured = False
+    for entry in (entry for document in documents for entry in document.spec.metrics):
+        names = _names(entry.providers) or names
+        is_configured = True
+        overrides += [
+            override for override in entry.overrides if _applies_to(override.match.mode, listener_mode)
+        ]
+    if not is_configured or not provider_names.intersection(names):
         return None
     return tuple(metric for name in METRICS if (metric := _metric(name, overrides)) is not None)
 
 
 def _metric(name: str, overrides: Sequence[MetricOverridePart]) -> Metric | None:
-    disabled, tags = False, dict[str, str]()
-    for part in overrides:
-        if part.match.metric not in {name, "ALL_METRICS"} or part.match.custom_metric:
+    disabled = False
+    tags: dict[str, str] = {}
+    for override in overrides:
+        if override.match.metric not in {name, "ALL_METRICS"} or override.match.custom_metric:
             continue
-        disabled = disabled if part.disabled is None else part.disabled
+        if override.disabled is not None:
+            disabled = override.disabled
         tags |= {
             label: cel.strip_string_conversion(change.value or "")
-            for label, change in part.tag_overrides.items()
+            for label, change in override.tag_overrides.items()
         }
     return None if disabled else Metric(name=name, tags=tuple(sorted(tags.items())))
 
@@ -303,24 +334,24 @@ def _metric(name: str, overrides: Sequence[MetricOverridePart]) -> Metric | None
 def tracing_parts(documents: Sequence[Telemetry]) -> Iterator[tuple[Telemetry, int, TracingPart]]:
     """Yield each tracing entry with its resource and index, widest level first, then oldest first."""
     for document in sorted(documents, key=scope_level):
-        for index, part in enumerate(document.spec.tracing):
-            yield document, index, part
+        for index, entry in enumerate(document.spec.tracing):
+            yield document, index, entry
 
 
 def tracer_of(documents: Sequence[Telemetry], providers: Providers) -> Tracer | None:
     """Return the listeners' single tracer: the first one named, else the default. None turns tracing off."""
-    parts = [(document, part) for document, _, part in tracing_parts(documents)]
-    named = [name for _, part in parts for name in _names(part.providers)]
-    wanted = [*named, *(providers.default_tracing if parts else ())]
-    tracer = next((providers.tracers[name] for name in wanted if name in providers.tracers), None)
+    entries = [(document, entry) for document, _, entry in tracing_parts(documents)]
+    explicit = [name for _, entry in entries for name in _names(entry.providers)]
+    candidates = [*explicit, *(providers.default_tracing if entries else ())]
+    tracer = next((providers.tracers[name] for name in candidates if name in providers.tracers), None)
     if tracer is None:
         return None
-    said = [
-        part.use_request_id_for_trace_sampling
-        for document, part in parts
-        if scope_level(document) == 0 and part.use_request_id_for_trace_sampling is not None
+    choices = [
+        entry.use_request_id_for_trace_sampling
+        for document, entry in entries
+        if scope_level(document) == 0 and entry.use_request_id_for_trace_sampling is not None
     ]
-    return replace(tracer, by_request_id=said[-1] if said else True)
+    return replace(tracer, by_request_id=choices[-1] if choices else True)
 
 
 def fleet_telemetry(

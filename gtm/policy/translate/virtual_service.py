@@ -65,73 +65,81 @@ def host_rules(
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `documents` are ranked by age, and `owners` is derived from them."""
-    found, memo = key_by_rank(documents), memo or Memo()
-    given = memo.gather(_by_service, found, directory, owners or assign_host_owners(found, directory, memo))
-    return memo.each(_joined, given)
+    ranked, memo = key_by_rank(documents), memo or Memo()
+    by_service = memo.gather(
+        _by_service, ranked, directory, owners or assign_host_owners(ranked, directory, memo)
+    )
+    return memo.each(_joined, by_service)
 
 
-def _joined(given: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
-    return tuple(group for groups in sort_by_rank(given) for group in groups)
+def _joined(by_rank: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
+    return tuple(group for groups in sort_by_rank(by_rank) for group in groups)
 
 
 def _by_service(
-    document: VirtualService, directory: HostIndex, owners: HostOwners
+    document: VirtualService, host_index: HostIndex, owners: HostOwners
 ) -> dict[ServiceKey, list[HostRules]]:
-    found: dict[ServiceKey, list[HostRules]] = {}
-    known: dict[tuple[int, int], tuple[Rule, ...]] = {}
+    groups: dict[ServiceKey, list[HostRules]] = {}
+    cache: dict[tuple[int, int], tuple[Rule, ...]] = {}
 
-    def rules_of(written: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
+    def rules_of(source: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
         # A wildcard can match every service, and their rules differ only by the service's first port.
-        alike = id(written), directory.ports[key][0]
-        if alike not in known:
-            known[alike] = translate_virtual_service(written, key, directory)
-        return known[alike]
+        cache_key = id(source), host_index.ports[key][0]
+        if cache_key not in cache:
+            cache[cache_key] = translate_virtual_service(source, key, host_index)
+        return cache[cache_key]
 
-    for key, names in matched_services(document, directory).items() if document.spec.http else ():
-        for sides, mine in owners.shares(document, names).items():
-            for others, hosts in owners.group_by_merged(mine) if sides[1] else [((), mine)]:
-                theirs = [rule for each in others for rule in rules_of(each, key)]
-                found.setdefault(key, []).extend(_groups(hosts, sides, rules_of(document, key), theirs))
-    return found
+    if not document.spec.http:
+        return groups
+    for key, names in matched_services(document, host_index).items():
+        for listeners, owned in owners.shares(document, names).items():
+            _, is_public = listeners
+            host_groups = owners.group_by_merged(owned) if is_public else [((), owned)]
+            for merged, hosts in host_groups:
+                merged_rules = [rule for source in merged for rule in rules_of(source, key)]
+                groups.setdefault(key, []).extend(
+                    _groups(hosts, listeners, rules_of(document, key), merged_rules)
+                )
+    return groups
 
 
 def _groups(
-    hosts: frozenset[str], sides: tuple[bool, bool], rules: Sequence[Rule], theirs: Sequence[Rule]
+    hosts: frozenset[str], listeners: tuple[bool, bool], rules: Sequence[Rule], merged_rules: Sequence[Rule]
 ) -> tuple[HostRules, ...]:
-    """Group the owner's `rules` for these hosts, merging in other VirtualServices' (`theirs`) for clients."""
-    if not theirs:
-        own = rules if all(sides) else _restrict_to_listeners(sides, rules)
-        return (HostRules(hosts=hosts, rules=tuple(own)),)
-    parts = [part for rule in (*rules, *theirs) for part in _split_catch_all(rule)]
+    """Group the owner's `rules` for these hosts, adding `merged_rules` for public clients."""
+    if not merged_rules:
+        restricted = rules if all(listeners) else _restrict_to_listeners(listeners, rules)
+        return (HostRules(hosts=hosts, rules=tuple(restricted)),)
+    combined = [piece for rule in (*rules, *merged_rules) for piece in _split_catch_all(rule)]
     # As in Istio, catch-all rules come last, whichever VirtualService defines them.
-    parts.sort(key=lambda rule: any(map(is_catch_all, rule.matches)))
-    clients = HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((False, True), parts)))
-    if sides[0]:
-        return clients, HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((True, False), rules)))
-    return (clients,)
+    combined.sort(key=lambda rule: any(map(is_catch_all, rule.matches)))
+    public = HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((False, True), combined)))
+    if listeners[0]:
+        return public, HostRules(hosts=hosts, rules=tuple(_restrict_to_listeners((True, False), rules)))
+    return (public,)
 
 
 def _split_catch_all(rule: Rule) -> Iterator[Rule]:
     """Split a rule into its specific matches and its catch-all matches."""
-    for wide in (False, True):
-        if matches := tuple(each for each in rule.matches if is_catch_all(each) is wide):
+    for want_catch_all in (False, True):
+        if matches := tuple(match for match in rule.matches if is_catch_all(match) is want_catch_all):
             yield replace(rule, matches=matches)
 
 
 def is_catch_all(match: Match) -> bool:
-    bare = replace(match, path=None, egress=True, public=True) == Match()
-    return bare and match.path in {None, TextMatch("prefix", "/")}
+    has_no_conditions = replace(match, path=None, egress=True, public=True) == Match()
+    return has_no_conditions and match.path in {None, TextMatch("prefix", "/")}
 
 
-def _restrict_to_listeners(sides: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
-    inside, clients = sides
+def _restrict_to_listeners(listeners: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
+    internal, public = listeners
     for rule in rules:
         matches = [
-            replace(match, egress=match.egress and inside, public=match.public and clients)
+            replace(match, egress=match.egress and internal, public=match.public and public)
             for match in rule.matches
         ]
-        if left := tuple(match for match in matches if match.egress or match.public):
-            yield replace(rule, matches=left)
+        if remaining := tuple(match for match in matches if match.egress or match.public):
+            yield replace(rule, matches=remaining)
 
 
 def longest_timeouts(
@@ -143,26 +151,26 @@ def longest_timeouts(
 
 
 def _timeouts(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
-    found: dict[ServiceKey, list[float]] = {}
+    timeouts: dict[ServiceKey, list[float]] = {}
     for rule in (rule for group in groups for rule in group.rules):
-        for each in rule.destinations:
-            if rule.timeout_s is not None and each.service is not None:
-                found.setdefault(each.service, []).append(rule.timeout_s)
-    return found
+        for destination in rule.destinations:
+            if rule.timeout_s is not None and destination.service is not None:
+                timeouts.setdefault(destination.service, []).append(rule.timeout_s)
+    return timeouts
 
 
-def _longest(given: Mapping[ServiceKey, list[float]]) -> float:
-    waits = [wait for each in given.values() for wait in each]
-    return max(waits) if all(waits) else 0.0
+def _longest(by_service: Mapping[ServiceKey, list[float]]) -> float:
+    timeouts = [timeout_s for values in by_service.values() for timeout_s in values]
+    return max(timeouts) if all(timeouts) else 0.0
 
 
 def matched_services(document: VirtualService, directory: HostIndex) -> dict[ServiceKey, frozenset[str]]:
     """Return the services that a VirtualService's hosts match, each with its matching authorities."""
-    found: dict[ServiceKey, frozenset[str]] = {}
+    matched: dict[ServiceKey, frozenset[str]] = {}
     for host in document.spec.hosts:
         for key, names in directory.match_hosts(document, host).items():
-            found[key] = found.get(key, frozenset()) | names
-    return found
+            matched[key] = matched.get(key, frozenset()) | names
+    return matched
 
 
 def translate_virtual_service(
@@ -172,8 +180,8 @@ def translate_virtual_service(
     namespace = document.metadata.namespace or ""
     rules = []
     for index, route in enumerate(document.spec.http):
-        found = matches_of(route, document.spec.gateways, directory.ports[service][0])
-        matches = tuple(match for match in found if match is not None)
+        translated = matches_of(route, document.spec.gateways, directory.ports[service][0])
+        matches = tuple(match for match in translated if match is not None)
         if matches:
             name = f"{document.metadata.name}/{route.name or index}"
             rules.append(_rule(name, route, matches, namespace, directory))
@@ -182,31 +190,33 @@ def translate_virtual_service(
 
 def matches_of(route: HttpRoutePart, gateways: tuple[str, ...], first_port: int) -> tuple[Match | None, ...]:
     """Translate a route's matches. One on the caller's labels or namespace can't match and gives None."""
-    found = [
-        None if part.source_labels or part.source_namespace else _match(part, gateways, first_port)
-        for part in route.match or (HttpMatchPart(),)
+    matches = [
+        None if match.source_labels or match.source_namespace else _match(match, gateways, first_port)
+        for match in route.match or (HttpMatchPart(),)
     ]
     if route.redirect is None:
-        return tuple(found)
+        return tuple(matches)
     redirect = _redirect(route.redirect)
-    return tuple(redirect.narrowed(match) if match is not None else None for match in found)
+    return tuple(redirect.narrowed(match) if match is not None else None for match in matches)
 
 
 def _rule(
-    name: str, route: HttpRoutePart, matches: tuple[Match, ...], namespace: str, directory: HostIndex
+    name: str, route: HttpRoutePart, matches: tuple[Match, ...], namespace: str, host_index: HostIndex
 ) -> Rule:
-    copies = [(each.destination, each.percentage) for each in route.mirrors]
+    mirrors = [(mirror.destination, mirror.percentage) for mirror in route.mirrors]
     if route.mirror is not None:
-        old = PercentPart(value=route.mirror_percent) if route.mirror_percent is not None else None
-        copies.append((route.mirror, route.mirror_percentage or old))
-    answer = route.direct_response
+        legacy_percentage = (
+            PercentPart(value=route.mirror_percent) if route.mirror_percent is not None else None
+        )
+        mirrors.append((route.mirror, route.mirror_percentage or legacy_percentage))
+    response = route.direct_response
     return Rule(
         name=name,
         matches=matches,
-        destinations=_destinations(route.route, namespace, directory),
+        destinations=_destinations(route.route, namespace, host_index),
         redirect=_redirect(route.redirect) if route.redirect is not None else None,
-        answer=FixedResponse(status=answer.status, body=answer.body.bytes or answer.body.string)
-        if answer
+        answer=FixedResponse(status=response.status, body=response.body.bytes or response.body.string)
+        if response
         else None,
         rewrite=_rewrite(route.rewrite) if route.rewrite is not None else None,
         request=translate_header_operations(route.headers.request),
@@ -217,40 +227,40 @@ def _rule(
         mirrors=tuple(
             Mirror(
                 service=key,
-                subset=part.subset or "",
-                port=directory.port_of(key, destination_port(part)),
+                subset=destination.subset or "",
+                port=host_index.port_of(key, destination_port(destination)),
                 parts=parts_per_million(percentage),
             )
-            for part, percentage in copies
-            if (key := resolve_destination(part, namespace, directory)) is not None
+            for destination, percentage in mirrors
+            if (key := resolve_destination(destination, namespace, host_index)) is not None
         ),
         cors=_cors(route.cors_policy) if route.cors_policy is not None else None,
     )
 
 
-def _match(part: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> Match:
-    pseudo = {":method": part.method, ":scheme": part.scheme, ":authority": part.authority}
+def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> Match:
+    pseudo = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
     fields = [FieldMatch(name, translate_string_match(value)) for name, value in pseudo.items() if value]
-    if part.port is not None:
-        number = f":{part.port}"
-        pattern = f"[^:]+({number})?" if part.port == first_port else f"[^:]+{number}"
+    if match.port is not None:
+        number = f":{match.port}"
+        pattern = f"[^:]+({number})?" if match.port == first_port else f"[^:]+{number}"
         fields.append(FieldMatch(":authority", TextMatch("regex", pattern)))
-    wanted = [(name, translate_string_match(value), False) for name, value in part.headers.items()]
-    wanted += [(name, translate_string_match(value), True) for name, value in part.without_headers.items()]
-    fields += [FieldMatch(name, text, invert) for name, text, invert in wanted if not claim_path(name)]
-    named = part.gateways or gateways
+    headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
+    headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]
+    fields += [FieldMatch(name, text, invert) for name, text, invert in headers if not claim_path(name)]
+    effective_gateways = match.gateways or gateways
     return Match(
-        path=translate_string_match(part.uri) if part.uri is not None else None,
-        ignore_case=part.ignore_uri_case,
+        path=translate_string_match(match.uri) if match.uri is not None else None,
+        ignore_case=match.ignore_uri_case,
         headers=tuple(fields),
         queries=tuple(
-            FieldMatch(name, translate_string_match(value)) for name, value in part.query_params.items()
+            FieldMatch(name, translate_string_match(value)) for name, value in match.query_params.items()
         ),
         claims=tuple(
-            JwtClaimMatch(path, text, invert) for name, text, invert in wanted if (path := claim_path(name))
+            JwtClaimMatch(path, text, invert) for name, text, invert in headers if (path := claim_path(name))
         ),
-        egress=not named or MESH in named,
-        public=not named or any(name != MESH for name in named),
+        egress=not effective_gateways or MESH in effective_gateways,
+        public=not effective_gateways or any(name != MESH for name in effective_gateways),
     )
 
 
@@ -263,20 +273,20 @@ def translate_string_match(part: StringMatchPart) -> TextMatch:
 
 
 def _destinations(
-    found: Sequence[HttpDestinationPart], namespace: str, directory: HostIndex
+    targets: Sequence[HttpDestinationPart], namespace: str, host_index: HostIndex
 ) -> tuple[Destination, ...]:
     return tuple(
         Destination(
-            service=(key := resolve_destination(each.destination, namespace, directory)),
-            subset=each.destination.subset or "",
-            port=directory.port_of(key, destination_port(each.destination)),
+            service=(key := resolve_destination(target.destination, namespace, host_index)),
+            subset=target.destination.subset or "",
+            port=host_index.port_of(key, destination_port(target.destination)),
             # A single destination gets all traffic, whatever its weight. Among several, weight 0 gets none.
-            weight=each.weight if len(found) > 1 else 1,
-            request=translate_header_operations(each.headers.request),
-            response=translate_header_operations(each.headers.response),
+            weight=target.weight if len(targets) > 1 else 1,
+            request=translate_header_operations(target.headers.request),
+            response=translate_header_operations(target.headers.response),
         )
-        for each in found
-        if each.weight or len(found) == 1
+        for target in targets
+        if target.weight or len(targets) == 1
     )
 
 
@@ -305,64 +315,64 @@ def parts_per_million(percentage: PercentPart | None, otherwise: float = 100) ->
     return round((otherwise if percentage is None else percentage.value) * MILLION / 100)
 
 
-def _redirect(part: RedirectPart) -> Redirect:
-    port = part.port
-    if port is None and part.derive_port == "FROM_PROTOCOL_DEFAULT" and part.scheme is not None:
-        port = SCHEME_PORTS[part.scheme]
-    whole = not part.uri.startswith(_PREFIX)
+def _redirect(redirect: RedirectPart) -> Redirect:
+    port = redirect.port
+    if port is None and redirect.derive_port == "FROM_PROTOCOL_DEFAULT" and redirect.scheme is not None:
+        port = SCHEME_PORTS[redirect.scheme]
+    replaces_path = not redirect.uri.startswith(_PREFIX)
     return Redirect(
-        code=part.redirect_code,
-        scheme=part.scheme or "",
-        authority=part.authority or "",
+        code=redirect.redirect_code,
+        scheme=redirect.scheme or "",
+        authority=redirect.authority or "",
         port=port,
-        path=part.uri if whole else "",
-        prefix=part.prefix_rewrite if whole else part.uri.removeprefix(_PREFIX),
+        path=redirect.uri if replaces_path else "",
+        prefix=redirect.prefix_rewrite if replaces_path else redirect.uri.removeprefix(_PREFIX),
     )
 
 
-def _rewrite(part: RewritePart) -> Rewrite:
-    expression = part.uri_regex_rewrite
+def _rewrite(rewrite: RewritePart) -> Rewrite:
+    expression = rewrite.uri_regex_rewrite
     return Rewrite(
-        prefix=part.uri or None,
+        prefix=rewrite.uri or None,
         regex=(expression.match, expression.rewrite) if expression is not None else None,
-        authority=part.authority,
+        authority=rewrite.authority,
     )
 
 
-def _retry(part: RetriesPart) -> Retry:
-    words = [word.strip() for word in part.retry_on.split(",") if word.strip()]
+def _retry(retries: RetriesPart) -> Retry:
+    words = [word.strip() for word in retries.retry_on.split(",") if word.strip()]
     return Retry(
-        attempts=part.attempts or 0,
-        per_try_s=part.per_try_timeout,
+        attempts=retries.attempts or 0,
+        per_try_s=retries.per_try_timeout,
         conditions=tuple(word for word in words if not word.isdigit()),
         further=() if words else _DEFAULT_GRPC_RETRY_ON,
         codes=tuple(int(word) for word in words if word.isdigit()),
-        backoff_s=part.backoff,
+        backoff_s=retries.backoff,
     )
 
 
-def _fault(part: FaultPart) -> InjectedHttpFault:
-    delay, abort = part.delay, part.abort or AbortPart(http_status=503)
+def _fault(fault: FaultPart) -> InjectedHttpFault:
+    delay, abort = fault.delay, fault.abort or AbortPart(http_status=503)
     return InjectedHttpFault(
         delay_s=delay.fixed_delay if delay is not None else 0.0,
         delay_parts=parts_per_million(delay.percentage, delay.percent or 0) if delay is not None else 0,
-        abort_status=abort.http_status if part.abort is not None else None,
+        abort_status=abort.http_status if fault.abort is not None else None,
         abort_grpc=grpc_code(abort.grpc_status) if abort.grpc_status is not None else None,
         abort_parts=parts_per_million(abort.percentage, 0),
     )
 
 
-def _cors(part: CorsPart) -> Cors:
-    old = [
+def _cors(cors: CorsPart) -> Cors:
+    legacy_origins = [
         TextMatch("regex", ".*") if origin == "*" else TextMatch("exact", origin)
-        for origin in part.allow_origin
+        for origin in cors.allow_origin
     ]
     return Cors(
-        origins=(*(translate_string_match(origin) for origin in part.allow_origins), *old),
-        methods=part.allow_methods,
-        headers=part.allow_headers,
-        exposed=part.expose_headers,
-        max_age_s=part.max_age,
-        credentials=part.allow_credentials,
-        forward_others={"FORWARD": True, "IGNORE": False}.get(part.unmatched_preflights),
+        origins=(*(translate_string_match(origin) for origin in cors.allow_origins), *legacy_origins),
+        methods=cors.allow_methods,
+        headers=cors.allow_headers,
+        exposed=cors.expose_headers,
+        max_age_s=cors.max_age,
+        credentials=cors.allow_credentials,
+        forward_others={"FORWARD": True, "IGNORE": False}.get(cors.unmatched_preflights),
     )

@@ -34,8 +34,8 @@ class MergedVirtualService:
 
 def merge_all_delegates(documents: Sequence[VirtualService]) -> list[MergedVirtualService]:
     """Return the VirtualServices that have hosts, in order, with delegating routes expanded in place."""
-    known = index_delegates(documents)
-    return [merge_delegates(document, known) for document in documents if document.spec.hosts]
+    delegates = index_delegates(documents)
+    return [merge_delegates(document, delegates) for document in documents if document.spec.hosts]
 
 
 def merge_delegates(
@@ -50,7 +50,7 @@ def merge_delegates(
     origins: list[RouteOrigin] = []
     for index, route in enumerate(document.spec.http):
         merged = list(_routes(document, index, route, delegates))
-        routes += [each for each, _ in merged]
+        routes += [merged_route for merged_route, _ in merged]
         origins += [origin for _, origin in merged]
     spec = document.spec.model_copy(update={"http": tuple(routes)})
     return MergedVirtualService(document.model_copy(update={"spec": spec}), tuple(origins))
@@ -58,31 +58,32 @@ def merge_delegates(
 
 def check_delegates(documents: Sequence[VirtualService]) -> Iterator[VirtualServiceFinding]:
     """Report missing, unused and nested delegates, and delegate routes that are wider than their root."""
-    known, asked = index_delegates(documents), set[tuple[str, str]]()
+    delegates = index_delegates(documents)
+    referenced: set[tuple[str, str]] = set()
     for document in documents:
         for index, route in enumerate(document.spec.http):
             if route.delegate is None:
                 continue
             path, name = f"spec.http[{index}].delegate", _delegate_key(document, route)
-            delegate = known.get(name)
+            delegate = delegates.get(name)
             if not document.spec.hosts:
                 message = "a delegate can't delegate, so this route is ignored"
                 yield Severity.ERROR, document, path, message, "define the routes here"
                 continue
-            asked.add(name)
+            referenced.add(name)
             if delegate is None:
                 message = (
                     f"there is no VirtualService {'/'.join(name)} without hosts, so this route is ignored"
                 )
                 yield Severity.WARNING, document, path, message, "apply the delegate, and give it no hosts"
                 continue
-            for number, part in enumerate(delegate.spec.http):
-                if part.delegate is None and _merge_matches(route.match, part.match) is None:
+            for number, child in enumerate(delegate.spec.http):
+                if child.delegate is None and _merge_matches(route.match, child.match) is None:
                     message = f"is not a subset of route {index} of {document.key}, so it is ignored there"
-                    where = f"spec.http[{number}].match"
-                    yield Severity.ERROR, delegate, where, message, "match a subset of the root route"
-    for name, document in known.items():
-        if name not in asked:
+                    match_path = f"spec.http[{number}].match"
+                    yield Severity.ERROR, delegate, match_path, message, "match a subset of the root route"
+    for name, document in delegates.items():
+        if name not in referenced:
             message = "has no effect, because it has no hosts and no VirtualService delegates to it"
             yield Severity.WARNING, document, "spec.hosts", message, "add hosts, or delegate to it"
 
@@ -102,45 +103,49 @@ def _delegate_key(document: VirtualService, route: HttpRoutePart) -> tuple[str, 
 
 
 def _routes(
-    root: VirtualService, index: int, route: HttpRoutePart, known: Mapping[tuple[str, str], VirtualService]
+    root: VirtualService,
+    index: int,
+    route: HttpRoutePart,
+    delegates: Mapping[tuple[str, str], VirtualService],
 ) -> Iterator[tuple[HttpRoutePart, RouteOrigin]]:
     if route.delegate is None:
         yield route, (root, index)
         return
-    delegate = known.get(_delegate_key(root, route))
-    for number, part in enumerate(delegate.spec.http if delegate is not None else ()):
-        match = _merge_matches(route.match, part.match)
-        if match is not None and part.delegate is None:
-            assert delegate is not None
-            yield _merged(route, part, match, delegate.metadata.namespace or ""), (delegate, number)
+    delegate = delegates.get(_delegate_key(root, route))
+    if delegate is None:
+        return
+    for number, child in enumerate(delegate.spec.http):
+        match = _merge_matches(route.match, child.match)
+        if match is not None and child.delegate is None:
+            yield _merged(route, child, match, delegate.metadata.namespace or ""), (delegate, number)
 
 
 def _merged(
-    root: HttpRoutePart, part: HttpRoutePart, match: tuple[HttpMatchPart, ...], namespace: str
+    root: HttpRoutePart, child: HttpRoutePart, match: tuple[HttpMatchPart, ...], namespace: str
 ) -> HttpRoutePart:
     """Return the delegate's route, with unset fields inherited from the root route."""
     changes: dict[str, object] = {
         "match": match,
-        "name": "-".join(each for each in (root.name, part.name) if each),
+        "name": "-".join(name for name in (root.name, child.name) if name),
     }
-    changes |= {name: getattr(root, name) for name in _INHERITED if getattr(part, name) is None}
-    if part.redirect is not None:
+    changes |= {name: getattr(root, name) for name in _INHERITED if getattr(child, name) is None}
+    if child.redirect is not None:
         del changes["rewrite"]
-    if part.mirror is None and not part.mirrors:
+    if child.mirror is None and not child.mirrors:
         changes |= {name: getattr(root, name) for name in _MIRRORING}
     else:
-        changes["mirror"] = _qualify_host(part.mirror, namespace) if part.mirror is not None else None
+        changes["mirror"] = _qualify_host(child.mirror, namespace) if child.mirror is not None else None
         changes["mirrors"] = tuple(
-            each.model_copy(update={"destination": _qualify_host(each.destination, namespace)})
-            for each in part.mirrors
+            mirror.model_copy(update={"destination": _qualify_host(mirror.destination, namespace)})
+            for mirror in child.mirrors
         )
-    if part.headers == HeadersPart():
+    if child.headers == HeadersPart():
         changes["headers"] = root.headers
     changes["route"] = tuple(
-        each.model_copy(update={"destination": _qualify_host(each.destination, namespace)})
-        for each in part.route
+        target.model_copy(update={"destination": _qualify_host(target.destination, namespace)})
+        for target in child.route
     )
-    return part.model_copy(update=changes)
+    return child.model_copy(update=changes)
 
 
 def _qualify_host(destination: DestinationPart, namespace: str) -> DestinationPart:
@@ -151,45 +156,45 @@ def _qualify_host(destination: DestinationPart, namespace: str) -> DestinationPa
 
 
 def _merge_matches(
-    roots: tuple[HttpMatchPart, ...], parts: tuple[HttpMatchPart, ...]
+    roots: tuple[HttpMatchPart, ...], children: tuple[HttpMatchPart, ...]
 ) -> tuple[HttpMatchPart, ...] | None:
     """Combine each delegate match with every root match that covers it. Return None if one is not covered."""
-    if not roots or not parts:
-        return parts or roots
-    found: list[HttpMatchPart] = []
-    for part in parts:
-        merged = [_merge_match(root, part) for root in roots if _is_narrower(part, root)]
+    if not roots or not children:
+        return children or roots
+    matches: list[HttpMatchPart] = []
+    for child in children:
+        merged = [_merge_match(root, child) for root in roots if _is_narrower(child, root)]
         if not merged:
             return None
-        found += merged
-    return tuple(found)
+        matches += merged
+    return tuple(matches)
 
 
-def _merge_match(root: HttpMatchPart, part: HttpMatchPart) -> HttpMatchPart:
+def _merge_match(root: HttpMatchPart, child: HttpMatchPart) -> HttpMatchPart:
     changes: dict[str, object] = {
         name: getattr(root, name)
         for name in (*_STRING_MATCH_FIELDS, "port", "gateways", "source_namespace")
-        if not getattr(part, name)
+        if not getattr(child, name)
     }
-    if part.uri is None:
+    if child.uri is None:
         changes["ignore_uri_case"] = root.ignore_uri_case
     for name in (*_MAPS, "source_labels"):
-        changes[name] = {**getattr(root, name), **getattr(part, name)}
-    return part.model_copy(update=changes)
+        changes[name] = {**getattr(root, name), **getattr(child, name)}
+    return child.model_copy(update=changes)
 
 
-def _is_narrower(part: HttpMatchPart, root: HttpMatchPart) -> bool:
-    texts = [(getattr(root, name), getattr(part, name)) for name in _STRING_MATCH_FIELDS]
+def _is_narrower(child: HttpMatchPart, root: HttpMatchPart) -> bool:
+    texts = [(getattr(root, name), getattr(child, name)) for name in _STRING_MATCH_FIELDS]
     for name in _MAPS:
         wide = getattr(root, name)
-        texts += [(wide.get(key), text) for key, text in getattr(part, name).items()]
+        texts += [(wide.get(key), text) for key, text in getattr(child, name).items()]
     return (
         all(_covers(wide, narrow) for wide, narrow in texts)
-        and (part.uri is None or root.uri is None or root.ignore_uri_case == part.ignore_uri_case)
-        and (root.port is None or part.port in {None, root.port})
-        and (not root.source_namespace or part.source_namespace in {"", root.source_namespace})
-        and all(root.source_labels.get(key, value) == value for key, value in part.source_labels.items())
-        and (not root.gateways or set(part.gateways) <= set(root.gateways))
+        and (child.uri is None or root.uri is None or root.ignore_uri_case == child.ignore_uri_case)
+        and (root.port is None or child.port in {None, root.port})
+        and (not root.source_namespace or child.source_namespace in {"", root.source_namespace})
+        and all(root.source_labels.get(key, value) == value for key, value in child.source_labels.items())
+        and (not root.gateways or set(child.gateways) <= set(root.gateways))
     )
 
 

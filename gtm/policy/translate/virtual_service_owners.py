@@ -18,7 +18,7 @@ from gtm.policy.index.hosts import MESH, HostIndex, host_breadth
 class HostOwner(NamedTuple):
     """The owner of an authority, and the specificity (`breadth`) of the host that matched.
 
-    `others` are newer VirtualServices for the same host and Gateway. As in Istio, their routes are merged.
+    `merged` are newer VirtualServices for the same host and Gateway. As in Istio, their routes are merged.
     """
 
     document: VirtualService
@@ -29,8 +29,7 @@ class HostOwner(NamedTuple):
 class _HostClaim(NamedTuple):
     """A VirtualService's claim on an authority, through its most specific matching host.
 
-    It can be for internal callers (`inside`), for clients of `proxies` (`named`), or name no gateway
-    (`unnamed`).
+    It can be for internal callers, for public clients of `proxies`, or name no gateway.
     """
 
     document: VirtualService
@@ -47,32 +46,41 @@ class HostOwners(TrackedTables):
 
     bids: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
 
-    def _holders(self, name: str) -> tuple[VirtualService | None, VirtualService | None]:
+    def _owners_by_listener(self, name: str) -> tuple[VirtualService | None, VirtualService | None]:
         """Return the owner for internal callers and the owner for public clients."""
-        inside = named = unnamed = None
-        for bid in reversed(self._sorted_claims(name)):
-            inside = bid.document if bid.inside else inside
-            named = bid.document if bid.named else named
-            unnamed = bid.document if bid.unnamed else unnamed
-        return inside, named or unnamed
+        internal = public = default = None
+        for claim in reversed(self._sorted_claims(name)):
+            if claim.inside:
+                internal = claim.document
+            if claim.named:
+                public = claim.document
+            if claim.unnamed:
+                default = claim.document
+        return internal, public or default
 
     def _gateway_owner(self, name: str) -> HostOwner | None:
         """Return the owner for public clients among the VirtualServices that name a gateway."""
-        named = [bid for bid in self._sorted_claims(name) if bid.named]
-        if not named:
+        public_claims = [claim for claim in self._sorted_claims(name) if claim.named]
+        if not public_claims:
             return None
-        first, *later = named
-        others = (
-            bid.document for bid in later if bid.breadth == first.breadth and bid.proxies & first.proxies
+        first, *later = public_claims
+        merged = (
+            claim.document
+            for claim in later
+            if claim.breadth == first.breadth and claim.proxies & first.proxies
         )
-        return HostOwner(first.document, first.breadth, tuple(others))
+        return HostOwner(first.document, first.breadth, tuple(merged))
 
-    def _others(self, name: str) -> tuple[VirtualService, ...]:
-        return holder.others if (holder := self._gateway_owner(name)) else ()
+    def _merged_with_owner(self, name: str) -> tuple[VirtualService, ...]:
+        return owner.others if (owner := self._gateway_owner(name)) else ()
 
     def _sorted_claims(self, name: str) -> list[_HostClaim]:
-        bids = self.bids.get(name, {})
-        return sorted(sort_by_rank(bids), key=lambda bid: bid.breadth) if len(bids) > 1 else [*bids.values()]
+        claims = self.bids.get(name, {})
+        return (
+            sorted(sort_by_rank(claims), key=lambda claim: claim.breadth)
+            if len(claims) > 1
+            else [*claims.values()]
+        )
 
     def owner(self, name: str, *, inside: bool, breadth: tuple[bool, int]) -> VirtualService | None:
         """Return the VirtualService that overrides Gateway API routes for an authority, if any.
@@ -80,50 +88,50 @@ class HostOwners(TrackedTables):
         For public clients, a Gateway API route wins if its host, of the given `breadth`, is more specific.
         """
         if inside:
-            return self._holders(name)[0]
-        holder = self._gateway_owner(name)
-        return holder.document if holder is not None and holder.breadth <= breadth else None
+            return self._owners_by_listener(name)[0]
+        owner = self._gateway_owner(name)
+        return owner.document if owner is not None and owner.breadth <= breadth else None
 
     @property
     def merge_groups(self) -> dict[tuple[DocumentKey, ...], HostOwner]:
         """Return each distinct group of VirtualServices that share an authority."""
-        shared = [
-            holder for holder in map(self._gateway_owner, sorted(self.bids)) if holder and holder.others
-        ]
-        return {tuple(each.key for each in (holder.document, *holder.others)): holder for holder in shared}
+        shared = [owner for owner in map(self._gateway_owner, sorted(self.bids)) if owner and owner.others]
+        return {
+            tuple(document.key for document in (owner.document, *owner.others)): owner for owner in shared
+        }
 
     def group_by_merged(
         self, names: Iterable[str]
     ) -> Iterator[tuple[tuple[VirtualService, ...], frozenset[str]]]:
         """Group `names` by the newer VirtualServices that are merged with the owner for public clients."""
-        found: dict[tuple[DocumentKey, ...], tuple[tuple[VirtualService, ...], set[str]]] = {}
+        groups: dict[tuple[DocumentKey, ...], tuple[tuple[VirtualService, ...], set[str]]] = {}
         for name in sorted(names):
-            others = self._others(name)
-            found.setdefault(tuple(each.key for each in others), (others, set()))[1].add(name)
-        yield from ((others, frozenset(mine)) for others, mine in found.values())
+            merged = self._merged_with_owner(name)
+            groups.setdefault(tuple(document.key for document in merged), (merged, set()))[1].add(name)
+        yield from ((merged, frozenset(hosts)) for merged, hosts in groups.values())
 
     def shares(
         self, document: VirtualService, names: Iterable[str]
     ) -> dict[tuple[bool, bool], frozenset[str]]:
         """Return the `names` that a VirtualService owns, keyed by (owned internally, owned publicly)."""
-        found: dict[tuple[bool, bool], set[str]] = {}
+        groups: dict[tuple[bool, bool], set[str]] = {}
         for name in sorted(names):
-            inside, clients = self._holders(name)
-            sides = inside is document, clients is document
-            if any(sides):
-                found.setdefault(sides, set()).add(name)
-        return {sides: frozenset(mine) for sides, mine in found.items()}
+            internal_owner, public_owner = self._owners_by_listener(name)
+            listeners = internal_owner is document, public_owner is document
+            if any(listeners):
+                groups.setdefault(listeners, set()).add(name)
+        return {listeners: frozenset(hosts) for listeners, hosts in groups.items()}
 
     def lost(self, document: VirtualService, name: str) -> VirtualService | None:
         """Return the other owner, if any, of an authority for traffic that `document` clearly targets."""
-        inside, named, _ = _traffic_scope(document)
-        inner, outer = self._holders(name)
-        if inside and inner is not None and inner.key != document.key:
-            return inner
-        first = outer if named else None
-        others = self._others(name)
-        mine = first is None or document.key in {first.key, *(each.key for each in others)}
-        return None if mine else first
+        internal, public, _ = _traffic_scope(document)
+        internal_owner, public_owner = self._owners_by_listener(name)
+        if internal and internal_owner is not None and internal_owner.key != document.key:
+            return internal_owner
+        owner = public_owner if public else None
+        merged = self._merged_with_owner(name)
+        is_included = owner is None or document.key in {owner.key, *(member.key for member in merged)}
+        return None if is_included else owner
 
 
 NO_OWNERS = HostOwners()
@@ -144,28 +152,32 @@ def assign_host_owners(
 
 def _traffic_scope(document: VirtualService) -> tuple[bool, bool, bool]:
     """Return whether routes target (internal callers, named gateways, no gateway in particular)."""
-    named = {
+    gateway_lists = {
         gateways or document.spec.gateways
         for route in document.spec.http
-        for gateways in [part.gateways for part in route.match] or [()]
+        for gateways in [match.gateways for match in route.match] or [()]
     }
-    unnamed = () in named
+    has_no_gateway = () in gateway_lists
     return (
-        unnamed or any(MESH in each for each in named),
-        any(name != MESH for each in named for name in each),
-        unnamed,
+        has_no_gateway or any(MESH in gateways for gateways in gateway_lists),
+        any(name != MESH for gateways in gateway_lists for name in gateways),
+        has_no_gateway,
     )
 
 
-def _host_claims(document: VirtualService, directory: HostIndex) -> dict[str, _HostClaim]:
-    inside, named, unnamed = _traffic_scope(document)
-    doors = directory.attached_listeners(document) if named else []
-    proxies = directory.proxies_of(document) if named else frozenset()
-    found: dict[str, _HostClaim] = {}
-    for host in sorted(document.spec.hosts, key=host_breadth) if document.spec.http else ():
-        bid = _HostClaim(document, host_breadth(host), inside, named=False, unnamed=unnamed, proxies=proxies)
-        for names in directory.match_hosts(document, host).values():
+def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _HostClaim]:
+    internal, public, has_no_gateway = _traffic_scope(document)
+    listeners = host_index.attached_listeners(document) if public else []
+    proxies = host_index.proxies_of(document) if public else frozenset()
+    claims: dict[str, _HostClaim] = {}
+    if not document.spec.http:
+        return claims
+    for host in sorted(document.spec.hosts, key=host_breadth):
+        claim = _HostClaim(
+            document, host_breadth(host), internal, named=False, unnamed=has_no_gateway, proxies=proxies
+        )
+        for names in host_index.match_hosts(document, host).values():
             for name in names:
-                admitted = doors and any(door.admits(name) for door in doors)
-                found.setdefault(name, bid._replace(named=True) if admitted else bid)
-    return found
+                admitted = listeners and any(listener.admits(name) for listener in listeners)
+                claims.setdefault(name, claim._replace(named=True) if admitted else claim)
+    return claims

@@ -28,7 +28,7 @@ from gtm.policy.translate.virtual_service_delegate import VirtualServiceFinding
 Services = Mapping[ServiceKey, GlobalService]
 ServicePortKey = tuple[ServiceKey, int]
 """A service and one of its ports."""
-_ROUTES = {"TCP": "tcp", "TLS": "tls"}
+_ROUTE_FIELDS = {"TCP": "tcp", "TLS": "tls"}
 
 
 def connection_rules(
@@ -36,90 +36,92 @@ def connection_rules(
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
     return {
-        place: sort_by_sni_specificity(_translate(document, port, directory, services))
-        for place, (document, port) in _owners(documents, directory, services).items()
+        port_key: sort_by_sni_specificity(_translate(document, port, directory, services))
+        for port_key, (document, port) in _owners(documents, directory, services).items()
     }
 
 
 def sort_by_sni_specificity(rules: Iterable[ConnectionRule]) -> tuple[ConnectionRule, ...]:
     """Sort rules by SNI name, most specific first. Split a rule whose names differ in specificity."""
-    found: list[tuple[tuple[bool, int], ConnectionRule]] = []
+    ranked: list[tuple[tuple[bool, int], ConnectionRule]] = []
     for rule in rules:
         if not rule.names:
-            found.append((host_breadth(ANY_HOST), rule))
-        for width, names in groupby(sorted(rule.names, key=host_breadth), key=host_breadth):
-            found.append((width, replace(rule, names=tuple(names))))
-    return tuple(rule for _, rule in sorted(found, key=lambda each: each[0]))
+            ranked.append((host_breadth(ANY_HOST), rule))
+        for breadth, names in groupby(sorted(rule.names, key=host_breadth), key=host_breadth):
+            ranked.append((breadth, replace(rule, names=tuple(names))))
+    return tuple(rule for _, rule in sorted(ranked, key=lambda entry: entry[0]))
 
 
 def _owners(
-    documents: Sequence[VirtualService], directory: HostIndex, services: Services
+    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[VirtualService, ServicePortPart]]:
-    found: dict[ServicePortKey, tuple[VirtualService, ServicePortPart]] = {}
+    owners: dict[ServicePortKey, tuple[VirtualService, ServicePortPart]] = {}
     for document in documents:
-        for key in matched_services(document, directory) if document.spec.tcp or document.spec.tls else ():
+        if not document.spec.tcp and not document.spec.tls:
+            continue
+        for key in matched_services(document, host_index):
             for port in services[key].spec.ports:
                 if _routes(document, port):
-                    found.setdefault((key, port.port), (document, port))
-    return found
+                    owners.setdefault((key, port.port), (document, port))
+    return owners
 
 
 def _routes(document: VirtualService, port: ServicePortPart) -> Sequence[TcpRoutePart]:
-    name = _ROUTES.get(port.protocol)
+    name = _ROUTE_FIELDS.get(port.protocol)
     return (getattr(document.spec, name) or ()) if name else ()
 
 
 def _translate(
-    document: VirtualService, port: ServicePortPart, directory: HostIndex, services: Services
+    document: VirtualService, port: ServicePortPart, host_index: HostIndex, services: Services
 ) -> Iterator[ConnectionRule]:
     for route in _routes(document, port):
-        ways = tuple(
-            _destination(each, document, port, directory, services, alone=len(route.route) == 1)
-            for each in route.route
-            if each.weight or len(route.route) == 1
+        destinations = tuple(
+            _destination(target, document, port, host_index, services, alone=len(route.route) == 1)
+            for target in route.route
+            if target.weight or len(route.route) == 1
         )
         for match in route.match or (ConnectionMatchPart(),):
             if _can_match(match, port):
-                named = match.gateways or document.spec.gateways
+                gateways = match.gateways or document.spec.gateways
                 yield ConnectionRule(
-                    destinations=ways,
+                    destinations=destinations,
                     names=match.sni_hosts if isinstance(match, TlsMatchPart) else (),
                     to=match.destination_subnets,
                     source=match.source_subnet or "",
-                    egress=not named or MESH in named,
-                    public=not named or any(name != MESH for name in named),
+                    egress=not gateways or MESH in gateways,
+                    public=not gateways or any(name != MESH for name in gateways),
                 )
 
 
 def _destination(
-    part: ConnectionDestinationPart,
+    target: ConnectionDestinationPart,
     document: VirtualService,
     port: ServicePortPart,
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Services,
     *,
     alone: bool,
 ) -> Destination:
-    found = _destination_port(part.destination, document, port, directory, services)
+    resolved = _destination_port(target.destination, document, port, host_index, services)
     return Destination(
-        service=resolve_destination(part.destination, document.metadata.namespace or "", directory)
-        if found
+        service=resolve_destination(target.destination, document.metadata.namespace or "", host_index)
+        if resolved
         else None,
-        subset=part.destination.subset or "",
-        port=PortChoice(found[1] if found else 0),
-        weight=1 if alone else part.weight,
+        subset=target.destination.subset or "",
+        port=PortChoice(resolved[1] if resolved else 0),
+        weight=1 if alone else target.weight,
     )
 
 
 def _destination_port(
-    part: DestinationPart,
+    destination: DestinationPart,
     document: VirtualService,
     port: ServicePortPart,
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Services,
 ) -> ServicePortKey | None:
-    key = directory.find(part.host, document.metadata.namespace or "")
-    return resolve_connection_port(key, destination_port(part), port, directory, services)
+    key = host_index.find(destination.host, document.metadata.namespace or "")
+    return resolve_connection_port(key, destination_port(destination), port, host_index, services)
 
 
 def resolve_connection_port(
@@ -131,17 +133,17 @@ def resolve_connection_port(
     """
     if key is None:
         return None
-    further = directory.port_of(key, asked).at(port.port).number
+    port_number = directory.port_of(key, asked).at(port.port).number
     ports = services[key].spec.ports
-    chosen = next((each for each in ports if each.port == further), ports[0])
-    return (key, further) if chosen.protocol in _ROUTES else None
+    chosen = next((candidate for candidate in ports if candidate.port == port_number), ports[0])
+    return (key, port_number) if chosen.protocol in _ROUTE_FIELDS else None
 
 
 def _can_match(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
     # A listener has one address for all SNI names, so a destination subnet can't select among them.
-    by_name = isinstance(match, TlsMatchPart) and match.destination_subnets
-    unknown = match.source_labels or match.source_namespace or by_name
-    return not unknown and match.port in {None, port.port, port.listens_at}
+    has_sni_and_subnet = isinstance(match, TlsMatchPart) and match.destination_subnets
+    is_unmatchable = match.source_labels or match.source_namespace or has_sni_and_subnet
+    return not is_unmatchable and match.port in {None, port.port, port.listens_at}
 
 
 def check_connection_routes(
@@ -150,59 +152,66 @@ def check_connection_routes(
     """Report routes that are unused, conflict with others or have undefined destinations."""
     owners = _owners(documents, directory, services)
     for document in documents:
-        named = matched_services(document, directory)
-        protocols = {port.protocol for key in named for port in services[key].spec.ports}
-        for protocol, field in _ROUTES.items():
+        matched = matched_services(document, directory)
+        protocols = {port.protocol for key in matched for port in services[key].spec.ports}
+        for protocol, field in _ROUTE_FIELDS.items():
             routes = getattr(document.spec, field) or ()
-            if routes and named and protocol not in protocols:
+            if routes and matched and protocol not in protocols:
                 message = f"no service in spec.hosts has protocol {protocol}, so these routes are ignored"
                 yield Severity.WARNING, document, f"spec.{field}", message, ""
             for index, route in enumerate(routes):
                 yield from _check_route(document, route, f"spec.{field}[{index}]", directory, services)
-        for key in named:
+        for key in matched:
             ports = services[key].spec.ports
             if document.spec.http and not services[key].has_requests:
                 protocol = ports[0].protocol
                 message = f"{key} uses protocol {protocol}, not HTTP"
-                yield Severity.WARNING, document, "spec.http", message, f"use {_ROUTES[protocol]} routes"
+                yield (
+                    Severity.WARNING,
+                    document,
+                    "spec.http",
+                    message,
+                    f"use {_ROUTE_FIELDS[protocol]} routes",
+                )
             for port in ports:
-                if _routes(document, port) and (first := owners[key, port.port][0]) is not document:
-                    message = f"the older {first.key} already routes the connections of {key}"
-                    path = f"spec.{_ROUTES[port.protocol]}"
-                    severity, hint = conflict_advice(first, document)
+                if _routes(document, port) and (owner := owners[key, port.port][0]) is not document:
+                    message = f"the older {owner.key} already routes the connections of {key}"
+                    path = f"spec.{_ROUTE_FIELDS[port.protocol]}"
+                    severity, hint = conflict_advice(owner, document)
                     yield severity, document, path, message, hint
 
 
 def _check_route(
-    document: VirtualService, route: TcpRoutePart, path: str, directory: HostIndex, services: Services
+    document: VirtualService, route: TcpRoutePart, path: str, host_index: HostIndex, services: Services
 ) -> Iterator[VirtualServiceFinding | Finding]:
-    named = matched_services(document, directory)
-    ports = [port for key in named for port in services[key].spec.ports if route in _routes(document, port)]
-    for index, each in enumerate(route.route):
-        part, where = each.destination, f"{path}.route[{index}].destination"
-        if not ports and directory.find(part.host, document.metadata.namespace or ""):
+    matched = matched_services(document, host_index)
+    ports = [port for key in matched for port in services[key].spec.ports if route in _routes(document, port)]
+    for index, target in enumerate(route.route):
+        destination, field_path = target.destination, f"{path}.route[{index}].destination"
+        if not ports and host_index.find(destination.host, document.metadata.namespace or ""):
             continue  # The unused route is already reported, and its destination is valid.
-        if not any(_destination_port(part, document, port, directory, services) for port in ports):
+        if not any(_destination_port(destination, document, port, host_index, services) for port in ports):
             message = (
-                f"{part.host} names no GlobalService with protocol TCP or TLS: its connections are closed"
+                f"{destination.host} names no GlobalService with protocol TCP or TLS: "
+                "its connections are closed"
             )
-            yield undefined_destination(document, f"{where}.host", message)
-        elif resolve_destination(part, document.metadata.namespace or "", directory) is None:
-            message = f"no DestinationRule defines subset {part.subset}: its connections are closed"
-            yield undefined_destination(document, f"{where}.subset", message)
+            yield undefined_destination(document, f"{field_path}.host", message)
+        elif resolve_destination(destination, document.metadata.namespace or "", host_index) is None:
+            message = f"no DestinationRule defines subset {destination.subset}: its connections are closed"
+            yield undefined_destination(document, f"{field_path}.subset", message)
     for index, match in enumerate(route.match):
-        where = f"{path}.match[{index}]"
+        field_path = f"{path}.match[{index}]"
         if isinstance(match, TlsMatchPart) and match.destination_subnets:
             message = "never matches, because gateways have one address for all SNI names"
-            yield Severity.WARNING, document, f"{where}.destinationSubnets", message, "remove it"
-        elif match.port is not None and all(match.port not in {p.port, p.listens_at} for p in ports):
+            yield Severity.WARNING, document, f"{field_path}.destinationSubnets", message, "remove it"
+        elif match.port is not None and all(match.port not in {port.port, port.listens_at} for port in ports):
             protocol = path.removeprefix("spec.")[:3].upper()
             message = f"never matches, because no service in spec.hosts has {protocol} port {match.port}"
             hint = f"set gatewayPort: {match.port} on the GlobalService's port" if protocol == "TCP" else ""
-            yield Severity.WARNING, document, f"{where}.port", message, hint
-        shared = [key for key in named if services[key].spec.hosts and path.startswith("spec.tcp")]
+            yield Severity.WARNING, document, f"{field_path}.port", message, hint
+        shared = [key for key in matched if services[key].spec.hosts and path.startswith("spec.tcp")]
         if shared and (match.gateways or document.spec.gateways):
             message = (
                 f"applies to both internal callers and public clients, who share the port of {shared[0]}"
             )
-            yield Severity.INFO, document, where, message, ""
+            yield Severity.INFO, document, field_path, message, ""
