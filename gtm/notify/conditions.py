@@ -67,11 +67,13 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
 
     def waiting(self) -> dict[str, list[object]]:
         """Return, for each cluster with unreported changes, a value that differs after a further change."""
-        found = defaultdict[str, list[object]](list)
-        for part in (self.began, self.ended):
-            for condition in sorted(part):
-                found[condition.cluster].append((condition, part[condition], self.active.get(condition)))
-        return found
+        by_cluster = defaultdict[str, list[object]](list)
+        for conditions in (self.began, self.ended):
+            for condition in sorted(conditions):
+                by_cluster[condition.cluster].append(
+                    (condition, conditions[condition], self.active.get(condition))
+                )
+        return by_cluster
 
 
 def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
@@ -80,15 +82,17 @@ def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
     began, ended, reasons = dict(before.began), dict(before.ended), dict(before.reasons)
     changed = False
     for condition in {*active, *before.active, *failed_since}:
-        was, now = before.active.get(condition, _NONE), active.get(condition, _NONE)
-        new = (now | failed_since.get(condition, _NONE)) - was
-        changed = changed or bool(new) or was != now
+        previous, current = before.active.get(condition, _NONE), active.get(condition, _NONE)
+        new = (current | failed_since.get(condition, _NONE)) - previous
+        changed = changed or bool(new) or previous != current
         if new:
             began[condition] = began.get(condition, _NONE) | new
-            told = (*reasons.get(condition, ()), *_reasons(condition, new & now, plan))
-            reasons[condition] = lines(told)[:_MAX_EXPLAINED]
-        if over := {name for name in (was | new) - now if _still_declared(condition, name, world, plan)}:
-            ended[condition] = ended.get(condition, _NONE) | over
+            explanations = (*reasons.get(condition, ()), *_reasons(condition, new & current, plan))
+            reasons[condition] = lines(explanations)[:_MAX_EXPLAINED]
+        if recovered := {
+            name for name in (previous | new) - current if _still_declared(condition, name, world, plan)
+        }:
+            ended[condition] = ended.get(condition, _NONE) | recovered
     if not changed:
         return before
     return Changes(clock=world.clock, active=active, began=began, ended=ended, reasons=reasons)
@@ -97,7 +101,9 @@ def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
 def report(changes: Changes, cluster: str, plan: RoutingPlan) -> tuple[Changes, list[Message]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
     out = Condition(Trouble.OUT, cluster)
-    moved = _NONE.union(*(part.get(out, _NONE) for part in (changes.active, changes.began, changes.ended)))
+    failed_over = _NONE.union(
+        *(conditions.get(out, _NONE) for conditions in (changes.active, changes.began, changes.ended))
+    )
     messages = []
     for (trouble, begins), (kind, summary) in _WORDING.items():
         services: set[str] = set()
@@ -105,27 +111,27 @@ def report(changes: Changes, cluster: str, plan: RoutingPlan) -> tuple[Changes, 
         for condition, names in sorted((changes.began if begins else changes.ended).items()):
             if (condition.trouble, condition.cluster) != (trouble, cluster):
                 continue
-            own = names if begins else names - changes.active.get(condition, _NONE)
+            affected = names if begins else names - changes.active.get(condition, _NONE)
             # A failover already covers what else went wrong in the cluster.
             if trouble is Trouble.ADDRESS:
-                own -= moved
+                affected -= failed_over
             elif trouble is Trouble.IMPAIRED and not begins:
-                own -= changes.active.get(out, _NONE)
-            if own:
-                services |= own
+                affected -= changes.active.get(out, _NONE)
+            if affected:
+                services |= affected
                 details += changes.reasons.get(condition, ()) if begins else [condition.address]
         if services:
             still_out = sorted(services & changes.active.get(out, _NONE)) if trouble is Trouble.OUT else []
-            splits = [_split(name, plan.services.get(name)) for name in still_out[:_MAX_EXPLAINED]]
+            splits = [_describe_split(name, plan.services.get(name)) for name in still_out[:_MAX_EXPLAINED]]
             details = [*details[:_MAX_NAMED], *splits]
             messages.append(_message(kind, summary, cluster, sorted(services), details))
-    rest = msgspec.structs.replace(
+    remaining = msgspec.structs.replace(
         changes,
-        began={key: each for key, each in changes.began.items() if key.cluster != cluster},
-        ended={key: each for key, each in changes.ended.items() if key.cluster != cluster},
-        reasons={key: each for key, each in changes.reasons.items() if key.cluster != cluster},
+        began={key: names for key, names in changes.began.items() if key.cluster != cluster},
+        ended={key: names for key, names in changes.ended.items() if key.cluster != cluster},
+        reasons={key: reasons for key, reasons in changes.reasons.items() if key.cluster != cluster},
     )
-    return rest, messages
+    return remaining, messages
 
 
 def _message(kind: str, summary: str, cluster: str, services: list[str], details: list[str]) -> Message:
@@ -156,8 +162,8 @@ def _conditions(world: World, plan: RoutingPlan, before: Changes) -> tuple[Condi
             if absence.reason not in _OVERRIDES or name in before.active.get(out, _NONE):
                 active[out].add(name)
         # A flap penalty has the time of the last failure, and outlasts it by several minutes.
-        for path, (at, _) in ledger.penalty.items():
-            if before.clock < at <= world.clock:
+        for path, (failed_at, _) in ledger.penalty.items():
+            if before.clock < failed_at <= world.clock:
                 failed[Condition(Trouble.OUT, path.partition("/")[0])].add(name)
         for address in ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):
@@ -174,13 +180,14 @@ def _conditions(world: World, plan: RoutingPlan, before: Changes) -> tuple[Condi
 def _cluster_of(address: str, service: str, world: World, plan: RoutingPlan) -> str:
     """Return the cluster of a target or external gateway, or an empty string if none has the address."""
     document = world.documents.get(DocumentKey("GlobalService", *ServiceKey.parse(service)))
-    for each in (document.spec.targets or ()) if isinstance(document, GlobalService) else ():
-        if f"{address} ".startswith(f"{each.key} "):
-            return each.cluster
-    owners = (
-        name for name, each in plan.clusters.items() for one in each.gateways if address in one.addresses
-    )
-    return next(owners, "")
+    if isinstance(document, GlobalService):
+        for target in document.spec.targets or ():
+            if f"{address} ".startswith(f"{target.key} "):
+                return target.cluster
+    for name, cluster in plan.clusters.items():
+        if any(address in gateway.addresses for gateway in cluster.gateways):
+            return name
+    return ""
 
 
 def _still_declared(condition: Condition, service: str, world: World, plan: RoutingPlan) -> bool:
@@ -202,11 +209,11 @@ def _reasons(condition: Condition, services: frozenset[str], plan: RoutingPlan) 
         else:
             for route in service.routes:
                 idle: tuple[Exclusion | Fallback, ...] = (*route.excluded, *route.fallbacks)
-                own = (each.because for each in idle if each.cluster == condition.cluster)
-                yield from (str(because) for because in own if because.reason is not Reason.FALLBACK)
+                causes = (entry.because for entry in idle if entry.cluster == condition.cluster)
+                yield from (str(because) for because in causes if because.reason is not Reason.FALLBACK)
 
 
-def _split(name: str, service: ServicePlan | None) -> str:
+def _describe_split(name: str, service: ServicePlan | None) -> str:
     """Say where a service's traffic goes, or that no cluster is healthy."""
     routes = service.routes if service else ()
     if outcome := next((route.outcome for route in routes if route.outcome), None):

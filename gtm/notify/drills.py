@@ -25,7 +25,7 @@ class DrillResults:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._idle_at: list[int] | None = None
+        self._idle_audit_revisions: list[int] | None = None
 
     async def read(self, head: LogHead, clock: float) -> tuple[LogHead, list[Message]]:
         """Return a few results that `head` lacks, and the head that includes them."""
@@ -40,37 +40,37 @@ class DrillResults:
 
     async def _ended(self, head: LogHead) -> tuple[LogHead, list[Message]]:
         store = self._store
-        audited = [each.mod_revision for each in (await store.list(_AUDIT_HEAD, keys_only=True)).entries]
-        if audited == self._idle_at:
+        audited = [entry.mod_revision for entry in (await store.list(_AUDIT_HEAD, keys_only=True)).entries]
+        if audited == self._idle_audit_revisions:
             return head, []
         listed = (await store.list(keys.drill(""), keys_only=True)).entries
         newer = [
-            each
-            for each in listed
-            if each.key.endswith("/state") and each.mod_revision > head.drills_revision
+            entry
+            for entry in listed
+            if entry.key.endswith("/state") and entry.mod_revision > head.drills_revision
         ]
         messages = []
-        for each in sorted(newer, key=lambda entry: entry.mod_revision):
-            entry = await read_entry(store, each.key)
+        for listed_entry in sorted(newer, key=lambda entry: entry.mod_revision):
+            entry = await read_entry(store, listed_entry.key)
             state = decode(entry, State)
-            if entry and entry.mod_revision == each.mod_revision and state and state.outcome:
+            if entry and entry.mod_revision == listed_entry.mod_revision and state and state.outcome:
                 verdict = decode(await read_entry(store, report_key(state.id)), _Verdict)
-                why = verdict.why if verdict else "".join(event.what for event in state.events[-1:])
-                messages.append(_message(state, state.outcome, why))
-                head = msgspec.structs.replace(head, drills_revision=each.mod_revision)
+                reason = verdict.why if verdict else "".join(event.what for event in state.events[-1:])
+                messages.append(_message(state, state.outcome, reason))
+                head = msgspec.structs.replace(head, drills_revision=listed_entry.mod_revision)
                 if len(messages) == _MAX_PER_READ:
                     break
         if not messages:
-            self._idle_at = audited
+            self._idle_audit_revisions = audited
         return head, messages
 
 
-def _message(state: State, outcome: str, why: str) -> Message:
+def _message(state: State, outcome: str, reason: str) -> Message:
     return Message(
         type="drill.ended",
         summary=one_line(f"Drill {outcome}: {state.title}"),
         details=lines(
-            [why, f"Started by {state.owner}: {state.reason}", f"See `gtm drill report {state.id}`"]
+            [reason, f"Started by {state.owner}: {state.reason}", f"See `gtm drill report {state.id}`"]
         ),
         name=one_line(state.id),
         outcome=one_line(outcome),

@@ -65,9 +65,10 @@ class IncidentAnnouncer:
         self._note_sightings(stored, incidents, now)
         draft = _Draft(stored, incidents, self._name, heartbeats)
         # Without a heartbeat, the other managers would ignore this one's signature and end its incidents.
-        for incident in incidents if self._name in heartbeats else ():
-            if now >= self._seen[incident.id][0] + self._wait_s:
-                draft.add(incident)
+        if self._name in heartbeats:
+            for incident in incidents:
+                if now >= self._seen[incident.id][0] + self._wait_s:
+                    draft.add(incident)
         result = [draft.attach_to(message) for message in messages]
 
         def awaits_another_type(incident: Incident) -> bool:

@@ -58,7 +58,9 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
 
 def one_line(text: str) -> str:
     """Return text as one printable line of bounded length, so that it cannot imitate another line."""
-    line = " ".join("".join(each if each.isprintable() else " " for each in text[: 2 * MAX_TEXT]).split())
+    line = " ".join(
+        "".join(character if character.isprintable() else " " for character in text[: 2 * MAX_TEXT]).split()
+    )
     return line if len(line) <= MAX_TEXT else line[: MAX_TEXT - 1] + "…"
 
 
@@ -70,15 +72,15 @@ def lines(texts: Iterable[str]) -> tuple[str, ...]:
 def webhook_body(notification: Notification) -> bytes:
     """Return the payload that Standard Webhooks recommends: `type`, `timestamp` and `data`."""
     data = msgspec.to_builtins(notification.message)
-    at = datetime.fromtimestamp(round(notification.at_s), UTC)
-    return msgspec.json.encode({"type": data.pop("type"), "timestamp": at, "data": data})
+    timestamp = datetime.fromtimestamp(round(notification.at_s), UTC)
+    return msgspec.json.encode({"type": data.pop("type"), "timestamp": timestamp, "data": data})
 
 
 def slack_body(notification: Notification) -> bytes:
     """Return a Slack message in which no text is a mention, a disguised link or formatting."""
     message = notification.message
-    at = datetime.fromtimestamp(round(notification.at_s), UTC)
-    text = "\n".join((message.summary, *message.details, f"{at:%Y-%m-%d %H:%M:%S} UTC"))
+    timestamp = datetime.fromtimestamp(round(notification.at_s), UTC)
+    text = "\n".join((message.summary, *message.details, f"{timestamp:%Y-%m-%d %H:%M:%S} UTC"))
     text = _BARE_MARKUP.sub("\\g<0>\N{ZERO WIDTH SPACE}", text).translate(_SLACK_ENTITIES)
     return msgspec.json.encode({"text": text, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False})
 
@@ -87,12 +89,12 @@ def parse_secrets(text: str) -> list[bytes]:
     """Return the keys in a secret file. Raises ValueError, whose message never contains the text."""
     try:
         encoded = [word.removeprefix("whsec_").rstrip("=") for word in text.split()]
-        found = [base64.b64decode(word + "=" * (-len(word) % 4), validate=True) for word in encoded]
+        keys = [base64.b64decode(word + "=" * (-len(word) % 4), validate=True) for word in encoded]
     except ValueError:
-        found = []
-    if not found or min(map(len, found)) < 24:
+        keys = []
+    if not keys or min(map(len, keys)) < 24:
         raise ValueError("each line must be whsec_ and at least 24 random bytes in base64")
-    return found
+    return keys
 
 
 def signed_headers(message_id: str, now_s: float, body: bytes, secrets: Sequence[bytes]) -> dict[str, str]:

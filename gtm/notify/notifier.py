@@ -43,7 +43,7 @@ class PlannedState(Protocol):
 class Notifier:
     """An output of the planner. `publish` only keeps references, so no destination can delay planning.
 
-    `elect` returns the election for a role. Raises ConfigError if a destination's files are unusable.
+    `make_election` returns the election for a role. Raises ConfigError if a destination's files are unusable.
     `name` is the manager's, and `list_incidents` returns the list that its `gtm status` shows.
     """
 
@@ -59,7 +59,7 @@ class Notifier:
         name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
-        self._store, self._settings, self._connected = store, settings, connected
+        self._store, self._settings, self._is_connected = store, settings, connected
         self._recorder = Recorder(store, settings, name=name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
         self._replaced: deque[PlannedState] = deque(maxlen=16)
@@ -76,15 +76,15 @@ class Notifier:
             "gtm_notifications_pending", "Messages not yet delivered", ["destination"], registry=registry
         )
         self._senders = {}
-        for each in settings.destinations:
-            webhook = Webhook(each, allowed_networks)
+        for destination in settings.destinations:
+            webhook = Webhook(destination, allowed_networks)
             try:
                 webhook.read_files()
             except NotDelivered as error:
-                raise ConfigError([f"notifications.destinations: {each.name}: {error}"]) from None
-            election = elect(f"notify-{each.name}")
-            self._senders[each.name] = Sender(
-                store, each.name, webhook, election, outcomes, Backoff(1.0, 60.0)
+                raise ConfigError([f"notifications.destinations: {destination.name}: {error}"]) from None
+            election = elect(f"notify-{destination.name}")
+            self._senders[destination.name] = Sender(
+                store, destination.name, webhook, election, outcomes, Backoff(1.0, 60.0)
             )
 
     def publish(self, cycle: PlannedState) -> None:
@@ -100,7 +100,7 @@ class Notifier:
 
     async def _record(self) -> None:
         while True:
-            if self._state is not None and self._connected():
+            if self._state is not None and self._is_connected():
                 with suppress(StoreUnavailable, StaleWrite):  # the next pass retries, here or elsewhere
                     while self._replaced:
                         earlier = self._replaced[0]
@@ -114,23 +114,24 @@ class Notifier:
 
     async def _check_cursors(self) -> None:
         stored = {entry.key: entry for entry in (await self._store.list(CURSORS)).entries}
-        faults = []
+        alerts = []
         for name, sender in self._senders.items():
             cursor = decode(stored.get(CURSORS + name), Cursor) or Cursor(sequence=0)
-            behind = max(0, self._recorder.sequence - cursor.sequence)
-            self._backlog.labels(name).set(behind)
+            backlog = max(0, self._recorder.sequence - cursor.sequence)
+            self._backlog.labels(name).set(backlog)
             sender.note_newest(self._recorder.sequence)
-            if behind:
+            if backlog:
                 sender.wake.set()
-            dropped = max(0, behind - self._settings.max_messages)
+            dropped = max(0, backlog - self._settings.max_messages)
             if cursor.error or dropped:
-                faults.append(
+                alerts.append(
                     f"cannot deliver notifications to {name}: {cursor.error or 'it is too slow'}. "
-                    f"Waiting: {behind - dropped}, dropped: {dropped}. Routing is not affected"
+                    f"Waiting: {backlog - dropped}, dropped: {dropped}. Routing is not affected"
                 )
-            if (aside := cursor.set_aside) and time.time() < aside.at_s + _SET_ASIDE_ALERT_S:
-                faults.append(
-                    f"{name} kept rejecting a notification of type {aside.type} ({aside.error}). Set aside: "
-                    f"{aside.count}. Later ones are delivered. Fix the receiver, or choose its `events`"
+            if (set_aside := cursor.set_aside) and time.time() < set_aside.at_s + _SET_ASIDE_ALERT_S:
+                alerts.append(
+                    f"{name} kept rejecting a notification of type {set_aside.type} ({set_aside.error}). "
+                    "Set aside: "
+                    f"{set_aside.count}. Later ones are delivered. Fix the receiver, or choose its `events`"
                 )
-        self.faults = faults
+        self.faults = alerts

@@ -76,7 +76,7 @@ class Recorder:
         self._head: LogHead | None = None
         self._revision = 0
         self._changes = Changes(clock=0.0)
-        self._unchanged: tuple[object, ...] = ()
+        self._unchanged_inputs: tuple[object, ...] = ()
         self._groups: dict[str, tuple[list[object], float, float]] = {}
         """By cluster: its waiting changes, and when the first and the last of them were seen."""
 
@@ -95,9 +95,9 @@ class Recorder:
         changes, incidents = self._changes, self._incidents
         if world.position > head.position:
             inputs = (changes, world.service_ledgers, world.documents)
-            if list(map(id, inputs)) != list(map(id, self._unchanged)):
+            if list(map(id, inputs)) != list(map(id, self._unchanged_inputs)):
                 changes = await asyncio.to_thread(observe, changes, world, plan)
-                self._unchanged = inputs if changes is self._changes else ()
+                self._unchanged_inputs = inputs if changes is self._changes else ()
         if world.position >= head.position:
             rollouts, results = rollout_results(head.rollouts, world)
             secondaries, alerts = secondary_changes(head.secondaries or (), world)
@@ -108,8 +108,8 @@ class Recorder:
                 )
             for cluster in self._due(changes, settled=settled):
                 if len(messages) < _MESSAGES_PER_WRITE:
-                    changes, more = report(changes, cluster, plan)
-                    messages += more
+                    changes, cluster_messages = report(changes, cluster, plan)
+                    messages += cluster_messages
             incidents, messages = await self._add_incidents(world, changes, messages, settled=settled)
         if changes is self._changes and head == before and incidents == self._incidents and not messages:
             return False
@@ -119,13 +119,13 @@ class Recorder:
     async def _add_incidents(
         self, world: World, changes: Changes, messages: list[Message], *, settled: bool
     ) -> tuple[dict[str, OpenIncident], list[Message]]:
-        began = self._clock()
-        if self._list_incidents is None or (began < self._list_again_at and not messages):
+        began_s = self._clock()
+        if self._list_incidents is None or (began_s < self._list_again_at and not messages):
             return self._incidents, messages
         current = await self._list_incidents()
         now = self._clock()
         pause_s = min(_LIST_EVERY_S, self._settings.group_wait)
-        rest_s = min(_LIST_REST_FACTOR * (now - began), MAX_GROUP_WAITS / 2 * self._settings.group_wait)
+        rest_s = min(_LIST_REST_FACTOR * (now - began_s), MAX_GROUP_WAITS / 2 * self._settings.group_wait)
         self._list_again_at = now + max(pause_s, rest_s)
         return self._announcer.step(
             self._incidents,
@@ -141,13 +141,13 @@ class Recorder:
         now, wait_s = self._clock(), self._settings.group_wait
         groups = {}
         for cluster, content in changes.waiting().items():
-            known, first, last = self._groups.get(cluster, (None, now, now))
-            groups[cluster] = (content, first, last if known == content else now)
+            previous_content, first_seen, last_seen = self._groups.get(cluster, (None, now, now))
+            groups[cluster] = (content, first_seen, last_seen if previous_content == content else now)
         self._groups = groups
         return [
             cluster
-            for cluster, (_, first, last) in groups.items()
-            if (settled and now >= last + wait_s) or now >= first + MAX_GROUP_WAITS * wait_s
+            for cluster, (_, first_seen, last_seen) in groups.items()
+            if (settled and now >= last_seen + wait_s) or now >= first_seen + MAX_GROUP_WAITS * wait_s
         ]
 
     async def _append(
@@ -161,7 +161,9 @@ class Recorder:
         head = replace(head, sequence=head.sequence + len(messages), changes=stored)
         if messages and (last_old := head.sequence - self._settings.max_messages) > 0:
             oldest = (await self._store.list(LOG, limit=_DELETES_PER_WRITE, keys_only=True)).entries
-            operations += [Delete(each.key) for each in oldest if sequence_of(each) <= last_old]
+            operations += [
+                Delete(log_entry.key) for log_entry in oldest if sequence_of(log_entry) <= last_old
+            ]
         if incidents != self._incidents:
             record = OpenIncidents(entries=tuple(incidents.values()))
             operations.append(Put(INCIDENTS, msgspec.json.encode(record)))
@@ -170,22 +172,22 @@ class Recorder:
         self._head, self._changes, self._revision = head, changes, committed.revision
         self._incidents = incidents
         waiting = changes.waiting()
-        self._groups = {cluster: each for cluster, each in self._groups.items() if cluster in waiting}
+        self._groups = {cluster: group for cluster, group in self._groups.items() if cluster in waiting}
         for message in messages:
             _log.info("notification_recorded", type=message.type, summary=message.summary)
 
     async def _read_head(self, world: World) -> LogHead:
         """Return the stored head. Create it if needed, with a cursor for each destination that has none."""
         listing = await self._store.list(HEAD, keys_only=True)
-        if self._head and [each.mod_revision for each in listing.entries] == [self._revision]:
+        if self._head and [entry.mod_revision for entry in listing.entries] == [self._revision]:
             return self._head
         entry = await read_entry(self._store, HEAD)
         head, revision = decode(entry, LogHead), entry.mod_revision if entry else 0
-        cursors = {each.key: each for each in (await self._store.list(CURSORS)).entries}
+        cursors = {entry.key: entry for entry in (await self._store.list(CURSORS)).entries}
         puts = []
         if head is None:
             logged = (await self._store.list(LOG, keys_only=True)).entries
-            delivered = (cursor.sequence for each in cursors.values() if (cursor := decode(each, Cursor)))
+            delivered = (cursor.sequence for entry in cursors.values() if (cursor := decode(entry, Cursor)))
             head = LogHead(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
@@ -194,15 +196,15 @@ class Recorder:
                 drills_revision=listing.revision,
             )
             puts.append(Put(HEAD, msgspec.json.encode(head)))
-        wanted = (CURSORS + each.name for each in self._settings.destinations)
-        new = [
+        cursor_keys = (CURSORS + destination.name for destination in self._settings.destinations)
+        new_cursors = [
             Put(key, msgspec.json.encode(Cursor(sequence=head.sequence)))
-            for key in wanted
+            for key in cursor_keys
             if key not in cursors
         ]
-        if puts or new:
-            compares = [Compare(HEAD, revision), *(Compare(put.key, 0) for put in new)]
-            committed = await self._store.commit(compares, [*puts, *new])
+        if puts or new_cursors:
+            compares = [Compare(HEAD, revision), *(Compare(put.key, 0) for put in new_cursors)]
+            committed = await self._store.commit(compares, [*puts, *new_cursors])
             revision = committed.revision if puts else revision
         changes = await asyncio.to_thread(unpack, head.changes)
         record = decode(await read_entry(self._store, INCIDENTS), OpenIncidents) or OpenIncidents()

@@ -108,12 +108,12 @@ def decode(entry: Entry | None, kind: type[_T]) -> _T | None:
 
 
 def pack(changes: Changes) -> StoredChanges:
-    parts = (changes.active, changes.began, changes.ended)
-    services = sorted({name for part in parts for names in part.values() for name in names})
+    affected = (*changes.active.values(), *changes.began.values(), *changes.ended.values())
+    services = sorted({name for names in affected for name in names})
     bits = {name: 1 << index for index, name in enumerate(services)}
 
-    def rows(part: Conditions) -> _Rows:
-        return tuple((key, f"{sum(map(bits.__getitem__, part[key])):x}") for key in sorted(part))
+    def rows(conditions: Conditions) -> _Rows:
+        return tuple((key, f"{sum(map(bits.__getitem__, conditions[key])):x}") for key in sorted(conditions))
 
     return StoredChanges(
         clock=changes.clock,

@@ -52,7 +52,9 @@ def rollout_results(before: Mapping[str, tuple[str, int]], world: World) -> tupl
 def last_events(world: World) -> Reported:
     """Return a mark after every event so far, for a new log."""
     return {
-        str(key): (each.run_id, each.events[-1].number) for key, each in world.rollouts.items() if each.events
+        str(key): (record.run_id, record.events[-1].number)
+        for key, record in world.rollouts.items()
+        if record.events
     }
 
 

@@ -48,7 +48,7 @@ class Sender:
         self._delivered, self._failed, self._dropped, self._set_aside = (
             outcomes.labels(name, result) for result in ("delivered", "failed", "dropped", "set_aside")
         )
-        self._sent = ("", 0)
+        self._last_delivered = ("", 0)
         """The ID and sequence of the last delivery, so that a failed write of the cursor repeats nothing."""
         self._rejections: dict[int, int] = {}
         """How often each waiting entry was rejected, by sequence."""
@@ -110,13 +110,13 @@ class Sender:
         if entry is None:
             return False
         try:
-            moved = await self._send_from(cursor, *entry)
+            new_cursor = await self._send_from(cursor, *entry)
         except NotDelivered as error:
             if cursor.error != str(error):
                 with suppress(StoreUnavailable, StaleWrite):
                     await self._write(stored.mod_revision, replace(cursor, error=str(error)))
             raise
-        await self._write(stored.mod_revision, moved)
+        await self._write(stored.mod_revision, new_cursor)
         self._rejections.clear()
         return True
 
@@ -127,8 +127,9 @@ class Sender:
             return None
         notification = decode(entries[0], Notification)
         if notification is None or sequence > previous + 1:
-            sequence -= notification is not None
-            notification = _gap(previous, sequence, notification)
+            if notification is not None:
+                sequence -= 1  # the gap ends before this entry
+            notification = _gap_notice(previous, sequence, notification)
         return sequence, notification
 
     async def _send_from(self, cursor: Cursor, sequence: int, notification: Notification) -> Cursor:
@@ -185,7 +186,7 @@ class Sender:
         return Cursor(sequence=accepted, set_aside=set_aside)
 
     async def _deliver(self, sequence: int, notification: Notification) -> None:
-        if self._sent == (notification.id, sequence):
+        if self._last_delivered == (notification.id, sequence):
             return
         try:
             await self._webhook.send(notification)
@@ -195,7 +196,7 @@ class Sender:
             self._failed.inc()
             _log.warning("notification_failed", destination=self._name, id=notification.id, error=str(error))
             raise
-        self._sent = (notification.id, sequence)
+        self._last_delivered = (notification.id, sequence)
         self._delivered.inc()
         if dropped := notification.message.dropped:
             self._dropped.inc(dropped)
@@ -206,7 +207,7 @@ class Sender:
         await self._store.commit([Compare(key, revision)], [Put(key, msgspec.json.encode(cursor))])
 
 
-def _gap(after: int, last: int, following: Notification | None) -> Notification:
+def _gap_notice(after: int, last: int, following: Notification | None) -> Notification:
     """Return the notice for the entries up to `last`, which have left the log or are corrupt."""
     count = last - after
     message = Message(

@@ -18,10 +18,12 @@ def url_host(url: str) -> str:
     """Return the host of an HTTP URL. Raises ValueError, whose message never contains the URL."""
     try:
         parts = urlsplit(url)
-        valid = parts.scheme in {"http", "https"} and parts.port != 0 and url.isprintable() and " " not in url
+        is_valid = (
+            parts.scheme in {"http", "https"} and parts.port != 0 and url.isprintable() and " " not in url
+        )
     except ValueError:
-        valid = False
-    if not valid or not parts.hostname:
+        is_valid = False
+    if not is_valid or not parts.hostname:
         raise ValueError("must be one URL that starts with https:// or http://")
     return parts.hostname
 
@@ -93,7 +95,7 @@ class NotificationSettings(SettingsPart):
 
     @field_validator("destinations")
     @classmethod
-    def _unique(cls, found: tuple[DestinationSettings, ...]) -> tuple[DestinationSettings, ...]:
-        if len({each.name for each in found}) != len(found):
+    def _unique(cls, destinations: tuple[DestinationSettings, ...]) -> tuple[DestinationSettings, ...]:
+        if len({destination.name for destination in destinations}) != len(destinations):
             raise ValueError("two destinations have the same name")
-        return found
+        return destinations

@@ -43,7 +43,7 @@ class Webhook:
     def __init__(
         self, settings: DestinationSettings, allowed_networks: Sequence[str], lookup: Lookup = system_lookup
     ) -> None:
-        self._settings, self._allowed = settings, allowed_networks
+        self._settings, self._allowed_networks = settings, allowed_networks
         self._resolver = Resolver(lookup)
 
     def wants(self, notification: Notification) -> bool:
@@ -52,14 +52,15 @@ class Webhook:
 
     def read_files(self) -> tuple[str, list[bytes]]:
         """Return the URL and the signing keys. Raises NotDelivered."""
-        own = self._settings
-        url = _read("url_file", own.url_file, _parse_url) if own.url_file else own.url or ""
-        return url, _read("secret_file", own.secret_file, parse_secrets) if own.secret_file else []
+        settings = self._settings
+        url = _read("url_file", settings.url_file, _parse_url) if settings.url_file else settings.url or ""
+        secrets = _read("secret_file", settings.secret_file, parse_secrets) if settings.secret_file else []
+        return url, secrets
 
     async def send(self, notification: Notification) -> None:
         """Return once the destination has responded with 2xx. Raises NotDelivered."""
         url, secrets = self.read_files()
-        body = (slack_body if self._settings.format == "slack" else webhook_body)(notification)
+        body = slack_body(notification) if self._settings.format == "slack" else webhook_body(notification)
         headers = signed_headers(notification.id, time.time(), body, secrets)
         try:
             async with asyncio.timeout(self._settings.timeout):
@@ -67,17 +68,18 @@ class Webhook:
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise NotDelivered(describe_client_error(error)) from None
         if not 200 <= status < 300:
-            raise (Rejected if status in _REJECTIONS else NotDelivered)(
+            error_class = Rejected if status in _REJECTIONS else NotDelivered
+            raise error_class(
                 f"status {status}" + ("; redirects are not followed" if 300 <= status < 400 else ""),
                 responded=True,
                 retry_after_s=parse_retry_after(retry_after, limit_s=MAX_RETRY_AFTER_S),
             )
 
     async def _post(self, url: str, body: bytes, headers: dict[str, str]) -> tuple[int, str | None]:
-        found = await self._resolver.lookup(url_host(url))
-        if not found:
+        addresses = await self._resolver.lookup(url_host(url))
+        if not addresses:
             raise NotDelivered("its host name does not resolve")
-        allowed = [address for address in found if why_forbidden(address, self._allowed) is None]
+        allowed = [address for address in addresses if why_forbidden(address, self._allowed_networks) is None]
         if not allowed:
             raise NotDelivered("its address is link-local or outside checks.allowed_networks")
         headers = headers | {"content-type": "application/json", "user-agent": "gtm"}
