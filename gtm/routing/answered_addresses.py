@@ -20,16 +20,16 @@ def answered_targets(service: ServicePlan) -> set[str]:
     return answered
 
 
-def _replacements(service: ServicePlan, route: Route, failed: ServiceCluster) -> Iterable[str]:
+def _replacements(service: ServicePlan, route: Route, failed_cluster: ServiceCluster) -> Iterable[str]:
     """Return the addresses that replace a failed or drained family. Gateways are assumed to have it."""
-    family = _families(failed.failed_addresses or ())
+    family = _families(failed_cluster.failed_addresses or ())
     for name in (*route.weights, *(fallback.cluster for fallback in route.fallbacks)):
         cluster = service.clusters[name]
         addresses = [address for address in cluster.addresses or () if _families([address]) == family]
         if addresses or not cluster.addresses:
             return addresses or cluster.cnames or ()
-    is_last_resort = failed.failed_family_is_drained and family == {"IPv4"}
-    return (failed.failed_addresses or ()) if is_last_resort else ()
+    is_last_resort = failed_cluster.failed_family_is_drained and family == {"IPv4"}
+    return (failed_cluster.failed_addresses or ()) if is_last_resort else ()
 
 
 def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> set[str]:
@@ -39,15 +39,25 @@ def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> 
         cluster = service.clusters[name]
         if cluster.cnames:
             return {"IPv4", "IPv6"}
-        gateways = (each for each in plan.clusters[name].gateways if each.name in cluster.public_gateways)
-        return _families(cluster.addresses or (value for gateway in gateways for value in gateway.addresses))
+        gateways = (
+            gateway for gateway in plan.clusters[name].gateways if gateway.name in cluster.public_gateways
+        )
+        return _families(
+            cluster.addresses or (address for gateway in gateways for address in gateway.addresses)
+        )
 
-    direct = {family for name in route.weights for family in families_of(name)}
-    failed = _families(
+    direct_families = {family for name in route.weights for family in families_of(name)}
+    failed_families = _families(
         address for name in route.weights for address in service.clusters[name].failed_addresses or ()
     )
-    standby = (each.cluster for each in route.fallbacks if each.because.reason in HEALTHY_FALLBACK_REASONS)
-    return direct | (failed & {family for name in standby for family in families_of(name)})
+    standby_clusters = (
+        fallback.cluster
+        for fallback in route.fallbacks
+        if fallback.because.reason in HEALTHY_FALLBACK_REASONS
+    )
+    return direct_families | (
+        failed_families & {family for name in standby_clusters for family in families_of(name)}
+    )
 
 
 def _families(addresses: Iterable[str]) -> set[str]:

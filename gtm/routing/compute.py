@@ -31,25 +31,25 @@ from gtm.routing.optimizer.shared_limits import solve_under_ceilings
 from gtm.routing.service_planner import build_service_problem, plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 
-_PER_SERVICE = ("services", "service_ledgers", "rollouts", "target_votes", "signals")
+_PER_SERVICE_FIELDS = ("services", "service_ledgers", "rollouts", "target_votes", "signals")
 """The fields of `World` that are keyed by service and affect its plan."""
 _cached_digest = attrgetter("_digest")
 
 
 @dataclass(slots=True, kw_only=True)
 class PlannedService:
-    """One service's part of a plan. `names` holds the declared clusters that it involves.
-
-    `whole` is false if only removals have been applied so far. `loads` holds its unconstrained load against
-    each ceiling. `pressed` means that shared ceilings bind.
-    """
+    """One service's part of a plan."""
 
     names: tuple[str, ...]
+    """The declared clusters that the service involves."""
     plan: ServicePlan
     write: LedgerWrite | None
     whole: bool = True
+    """False if only removals have been applied so far."""
     loads: Mapping[Ceiling, float] = field(default_factory=dict)
+    """The service's unconstrained load against each ceiling."""
     pressed: bool = False
+    """Whether shared ceilings bind."""
     _digest: str = ""
 
     def digest(self) -> str:
@@ -76,16 +76,16 @@ class PlanMemory:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
         for planned in filterfalse(_cached_digest, self.planned.values()):
             planned.digest()
-        # `planned` and `plan.services` have the same order.
+        # `planned_services` and `plan.services` have the same order.
         digests = map(_cached_digest, self.planned.values())
         return self.plan.digest(dict(zip(self.plan.services, digests, strict=True)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replanned:
-    """The result of `replan`. `changed` holds the services that were replanned or deleted.
+    """The result of `replan`. `changed_services` holds the services that were replanned or deleted.
 
-    `owed` holds the services for which only removals were applied. The next `replan` completes them.
+    `incomplete` holds the services for which only removals were applied. The next `replan` completes them.
     """
 
     plan: RoutingPlan
@@ -108,45 +108,56 @@ def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) ->
     """Do the same as `compute_plan`, reusing the `memory` of an earlier call if there is one.
 
     With `at_once`, an already planned service with capacity only loses its failed clusters and is not
-    optimized again. Another `replan` of the same state completes the `owed` services, with the same result as
-    a full plan.
+    optimized again. Another `replan` of the same state completes the `incomplete` services, with the same
+    result as a full plan.
     """
-    scene = fleet_inputs_of(world, memory.scene if memory is not None else None)
-    dirty = scene.services if memory is None else _services_to_replan(memory, scene)
-    old = memory.planned if memory is not None else {}
-    same_services = memory is not None and memory.scene.services is scene.services
-    planned = dict(old) if same_services else {key: old[key] for key in scene.services if key in old}
-    before = memory.scene.services if memory is not None and at_once else {}
-    same = {
-        key: old[key]
+    fleet = fleet_inputs_of(world, memory.scene if memory is not None else None)
+    dirty = fleet.services if memory is None else _services_to_replan(memory, fleet)
+    previous_planned = memory.planned if memory is not None else {}
+    same_services = memory is not None and memory.scene.services is fleet.services
+    planned = (
+        dict(previous_planned)
+        if same_services
+        else {key: previous_planned[key] for key in fleet.services if key in previous_planned}
+    )
+    previous_services = memory.scene.services if memory is not None and at_once else {}
+    removal_candidates = {
+        key: previous_planned[key]
         for key in dirty
         # Without capacity the optimizer does not run, so a full plan is as fast as a partial one.
-        if key in old and before.get(key) is scene.services[key] and scene.services[key].spec.capacity
+        if key in previous_planned
+        and previous_services.get(key) is fleet.services[key]
+        and fleet.services[key].spec.capacity
     }
-    planned |= _plan(scene, dirty, same)
-    gone = frozenset(() if same_services else old.keys() - scene.services.keys())
-    stands = memory is not None and memory.coupled and memory.scene.ceilings == scene.ceilings
-    again = () if at_once or (stands and not dirty and not gone) else _replan_under_ceilings(scene, planned)
-    changed = frozenset(dirty) | frozenset(again) | gone
+    planned |= _plan_services(fleet, dirty, removal_candidates)
+    deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
+    same_ceilings = memory is not None and memory.coupled and memory.scene.ceilings == fleet.ceilings
+    constrained = (
+        ()
+        if at_once or (same_ceilings and not dirty and not deleted)
+        else _replan_under_ceilings(fleet, planned)
+    )
+    changed = frozenset(dirty) | frozenset(constrained) | deleted
     if memory is not None and same_services:
-        plans = memory.plan.services
-        plans = plans | {str(key): planned[key].plan for key in changed} if changed else plans
+        service_plans = memory.plan.services
+        if changed:
+            service_plans = service_plans | {str(key): planned[key].plan for key in changed}
     else:
-        planned = {key: planned[key] for key in scene.services}
-        plans = {str(key): each.plan for key, each in planned.items()}
-    unchecked = changed.union(memory.pending if memory is not None else ()) - gone
+        planned = {key: planned[key] for key in fleet.services}
+        service_plans = {str(key): planned_service.plan for key, planned_service in planned.items()}
+    unchecked = changed.union(memory.pending if memory is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
-    accused = unreachable_reports(world, memory.accusations if memory is not None else None)
-    plan = _assemble(scene, plans, [planned[key].plan for key in pending])
+    reports = unreachable_reports(world, memory.accusations if memory is not None else None)
+    plan = _assemble(fleet, service_plans, [planned[key].plan for key in pending])
     return Replanned(
         plan=plan,
         writes=(
-            *cluster_writes(world, scene.fleet, accused),
+            *cluster_writes(world, fleet.fleet, reports),
             *(write for key in pending if (write := planned[key].write) is not None),
-            *orphan_writes(world, scene.services),
+            *orphan_writes(world, fleet.services),
         ),
         memory=PlanMemory(
-            scene=scene, planned=planned, accusations=accused, plan=plan, coupled=not at_once, pending=pending
+            scene=fleet, planned=planned, accusations=reports, plan=plan, coupled=not at_once, pending=pending
         ),
         changed=changed,
         owed=frozenset(key for key in dirty if not planned[key].whole),
@@ -161,28 +172,35 @@ def _is_pending(world: World, key: ServiceKey, planned: PlannedService) -> bool:
     return ledger is not None and bool(ledger.impaired)
 
 
-def _plan(
-    scene: FleetInputs, dirty: Iterable[ServiceKey], old: Mapping[ServiceKey, PlannedService]
+def _plan_services(
+    scene: FleetInputs, dirty: Iterable[ServiceKey], previous_planned: Mapping[ServiceKey, PlannedService]
 ) -> dict[ServiceKey, PlannedService]:
-    cases = [scene.service_inputs(key) for key in dirty]
-    found = {}
-    for case, parts in _members(cases, scene):
-        before = old.get(case.key)
-        previous = before.plan if before is not None and before.names == case.names else None
-        answer = plan_service(case, parts, scene, previous)
-        impaired = review_impairments(case, parts, scene, answer.plan.routes) if answer.whole else None
-        write = service_write(scene.world, case, parts, answer.settled, impaired)
-        found[case.key] = PlannedService(
-            names=case.names, plan=answer.plan, write=write, whole=answer.whole, loads=answer.loads
+    services = [scene.service_inputs(key) for key in dirty]
+    planned = {}
+    for service, candidates in _with_candidates(services, scene):
+        previous_result = previous_planned.get(service.key)
+        previous = (
+            previous_result.plan
+            if previous_result is not None and previous_result.names == service.names
+            else None
         )
-    return found
+        result = plan_service(service, candidates, scene, previous)
+        impaired = (
+            review_impairments(service, candidates, scene, result.plan.routes) if result.whole else None
+        )
+        write = service_write(scene.world, service, candidates, result.settled, impaired)
+        planned[service.key] = PlannedService(
+            names=service.names, plan=result.plan, write=write, whole=result.whole, loads=result.loads
+        )
+    return planned
 
 
-def _members(
-    cases: Sequence[ServiceInputs], scene: FleetInputs
+def _with_candidates(
+    services: Sequence[ServiceInputs], scene: FleetInputs
 ) -> list[tuple[ServiceInputs, CandidateClusters]]:
     return apply_failover_groups(
-        [(case, build_candidates(case)) for case in cases], lambda case: service_endpoints_needed(case, scene)
+        [(service, build_candidates(service)) for service in services],
+        lambda service: service_endpoints_needed(service, scene),
     )
 
 
@@ -190,44 +208,56 @@ def _replan_under_ceilings(
     scene: FleetInputs, planned: dict[ServiceKey, PlannedService]
 ) -> Collection[ServiceKey]:
     """Replan the services that share a ceiling that binds or has stopped binding, and return them."""
-    if not exceeds_any_ceiling(scene.ceilings, [each.loads for each in planned.values()]):
-        freed = with_group_members(
-            [key for key, each in planned.items() if each.pressed], scene.services, scene.services
+    if not exceeds_any_ceiling(
+        scene.ceilings, [planned_service.loads for planned_service in planned.values()]
+    ):
+        unconstrained = with_group_members(
+            [key for key, planned_service in planned.items() if planned_service.pressed],
+            scene.services,
+            scene.services,
         )
-        planned |= _plan(scene, freed, {})
-        return freed
-    again = with_group_members(
-        [key for key, each in planned.items() if each.loads or each.pressed], scene.services, scene.services
+        planned |= _plan_services(scene, unconstrained, {})
+        return unconstrained
+    constrained = with_group_members(
+        [key for key, planned_service in planned.items() if planned_service.loads or planned_service.pressed],
+        scene.services,
+        scene.services,
     )
-    cases = [scene.service_inputs(key) for key in again]
-    parts = {case.key: (case, found) for case, found in _members(cases, scene)}
-    problems = {key: build_service_problem(case, found, scene) for key, (case, found) in parts.items()}
+    services = [scene.service_inputs(key) for key in constrained]
+    inputs_by_key = {
+        service.key: (service, candidates) for service, candidates in _with_candidates(services, scene)
+    }
+    problems = {
+        key: build_service_problem(service, candidates, scene)
+        for key, (service, candidates) in inputs_by_key.items()
+    }
     flows = solve_under_ceilings(
-        {key: each for key, each in problems.items() if each is not None}, scene.ceilings
+        {key: problem for key, problem in problems.items() if problem is not None}, scene.ceilings
     )
-    for key, (case, found) in parts.items():
-        answer = plan_service(case, found, scene, None, flows.get(key))
-        impaired = review_impairments(case, found, scene, answer.plan.routes)
+    for key, (service, candidates) in inputs_by_key.items():
+        result = plan_service(service, candidates, scene, None, flows.get(key))
+        impaired = review_impairments(service, candidates, scene, result.plan.routes)
         planned[key] = PlannedService(
-            names=case.names,
-            plan=answer.plan,
-            write=service_write(scene.world, case, found, answer.settled, impaired),
+            names=service.names,
+            plan=result.plan,
+            write=service_write(scene.world, service, candidates, result.settled, impaired),
             loads=planned[key].loads,
             pressed=True,
         )
-    return again
+    return constrained
 
 
 def _assemble(
-    scene: FleetInputs, plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
+    scene: FleetInputs, service_plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
 ) -> RoutingPlan:
-    times = [each.next_change_at for each in pending if each.next_change_at is not None]
-    landing = next_demand_expiry(scene.world, scene.demand)
-    times += [landing] if landing is not None else []
+    times = [plan.next_change_at for plan in pending if plan.next_change_at is not None]
+    demand_expiry = next_demand_expiry(scene.world, scene.demand)
+    if demand_expiry is not None:
+        times.append(demand_expiry)
     return RoutingPlan(
         position=scene.world.position,
         plan_time=scene.world.clock,
-        services=plans,
+        services=service_plans,
         clusters={name: view.verdict for name, view in scene.fleet.items()},
         next_change_at=min(times, default=None),
     )
@@ -235,90 +265,100 @@ def _assemble(
 
 def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[ServiceKey]:
     """Return, in order, the services whose plan or proposed write may differ from `memory`."""
-    before, world, old = memory.scene, scene.world, memory.scene.world
-    if not world.clock >= old.clock or before.fleet.keys() != scene.fleet.keys():
+    old_fleet, world, old_world = memory.scene, scene.world, memory.scene.world
+    if not world.clock >= old_world.clock or old_fleet.fleet.keys() != scene.fleet.keys():
         return scene.services
-    if before.prices is not scene.prices and before.prices.rows != scene.prices.rows:
+    if old_fleet.prices is not scene.prices and old_fleet.prices.rows != scene.prices.rows:
         return scene.services
-    if before.ceilings.keys() != scene.ceilings.keys():
+    if old_fleet.ceilings.keys() != scene.ceilings.keys():
         return scene.services
-    looks_new = changed_clusters(before, scene)
-    asked = changed_services(before.demand, scene.demand)
-    prices = _CostChanges(before.prices, scene.prices)
-    overridden = changed_overrides(before, scene)
-    new_votes, new_voters = world.target_votes is not old.target_votes, before.voters != scene.voters
-    is_fleet_wide = looks_new or overridden or before.prices is not scene.prices
+    updated_clusters = changed_clusters(old_fleet, scene)
+    new_demand = changed_services(old_fleet.demand, scene.demand)
+    cost_changes = _CostChanges(old_fleet.prices, scene.prices)
+    overridden = changed_overrides(old_fleet, scene)
+    new_votes, new_voters = world.target_votes is not old_world.target_votes, old_fleet.voters != scene.voters
+    is_fleet_wide = updated_clusters or overridden or old_fleet.prices is not scene.prices
     dirty = []
-    for key in scene.services if is_fleet_wide else _services_to_check(memory, scene, asked):
-        document, planned = scene.services[key], memory.planned.get(key)
+    keys_to_check = scene.services if is_fleet_wide else _services_to_check(memory, scene, new_demand)
+    for key in keys_to_check:
+        resource, planned = scene.services[key], memory.planned.get(key)
         if (
             planned is None
             or not planned.whole
-            or document is not before.services.get(key)
-            or world.services.get(key) is not old.services.get(key)
-            or world.service_ledgers.get(key) is not old.service_ledgers.get(key)
-            or world.rollouts.get(key) is not old.rollouts.get(key)
-            or (new_votes and world.target_votes.get(key) is not old.target_votes.get(key))
+            or resource is not old_fleet.services.get(key)
+            or world.services.get(key) is not old_world.services.get(key)
+            or world.service_ledgers.get(key) is not old_world.service_ledgers.get(key)
+            or world.rollouts.get(key) is not old_world.rollouts.get(key)
+            or (new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
             or (new_voters and key in world.target_votes)
-            or _is_due(planned, old, world)
-            or (looks_new and not looks_new.isdisjoint(planned.names))
-            or (overridden and any(_touches(each, document, planned.names) for each in overridden))
-            or (asked and document.spec.capacity is not None and str(key) in asked)
-            or prices.concern(document, planned.names)
-            or _has_gray_failure_step(scene, old, key, planned, new_demand=bool(asked) and str(key) in asked)
+            or _is_due(planned, old_world, world)
+            or (updated_clusters and not updated_clusters.isdisjoint(planned.names))
+            or (
+                overridden
+                and any(_override_applies(override, resource, planned.names) for override in overridden)
+            )
+            or (new_demand and resource.spec.capacity is not None and str(key) in new_demand)
+            or cost_changes.concern(resource, planned.names)
+            or _has_gray_failure_step(
+                scene, old_world, key, planned, new_demand=bool(new_demand) and str(key) in new_demand
+            )
         ):
             dirty.append(key)
-    return with_group_members(dirty, before.services, scene.services)
+    return with_group_members(dirty, old_fleet.services, scene.services)
 
 
 def _services_to_check(
     memory: PlanMemory, scene: FleetInputs, new_demand: Iterable[str]
 ) -> Iterable[ServiceKey]:
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
-    before, world = memory.scene, scene.world
-    found = {*memory.pending, *changed_keys(scene.services, before.services)}
-    for part in _PER_SERVICE:
-        found |= changed_keys(getattr(world, part), getattr(before.world, part))
-    if before.voters != scene.voters:
-        found.update(world.target_votes)
-    for text in new_demand:
-        namespace, _, name = text.partition("/")  # a load report may hold any text
-        found.add(ServiceKey(namespace, name))
-    return found & scene.services.keys()
+    old_fleet, world = memory.scene, scene.world
+    keys = {*memory.pending, *changed_keys(scene.services, old_fleet.services)}
+    for field_name in _PER_SERVICE_FIELDS:
+        keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
+    if old_fleet.voters != scene.voters:
+        keys.update(world.target_votes)
+    for service_name in new_demand:
+        namespace, _, name = service_name.partition("/")  # a load report may hold any text
+        keys.add(ServiceKey(namespace, name))
+    return keys & scene.services.keys()
 
 
 def _has_gray_failure_step(
-    scene: FleetInputs, old: World, key: ServiceKey, planned: PlannedService, *, new_demand: bool
+    scene: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, new_demand: bool
 ) -> bool:
     """Return whether signals or time lead to another ledger write. If not, the service is not replanned."""
-    world, document = scene.world, scene.services[key]
+    world, resource = scene.world, scene.services[key]
     ledger = world.service_ledgers.get(key)
-    recorded = (ledger is not None and ledger.impaired) or {}
-    has_changed = new_demand or world.signals.get(key) is not old.signals.get(key)
-    timers = recorded.values() if world.clock != old.clock else ()
-    if not has_changed and not any(may_be_due(each, old.clock, world.clock) for each in timers):
+    recorded = ledger.impaired if ledger is not None and ledger.impaired else {}
+    has_changed = new_demand or world.signals.get(key) is not old_world.signals.get(key)
+    timers = recorded.values() if world.clock != old_world.clock else ()
+    if not has_changed and not any(
+        may_be_due(impairment, old_world.clock, world.clock) for impairment in timers
+    ):
         return False
     if planned.write is not None:
         return True
-    if not needs_review(world, key, document.spec):
+    if not needs_review(world, key, resource.spec):
         return False
-    group = with_group_members([key], scene.services, scene.services) if document.spec.group else [key]
-    members = _members([scene.service_inputs(each) for each in group], scene)
-    case, parts = next(member for member in members if member[0].key == key)
-    return review_impairments(case, parts, scene, planned.plan.routes) != recorded
+    group = with_group_members([key], scene.services, scene.services) if resource.spec.group else [key]
+    members = _with_candidates([scene.service_inputs(member_key) for member_key in group], scene)
+    service, candidates = next(member for member in members if member[0].key == key)
+    return review_impairments(service, candidates, scene, planned.plan.routes) != recorded
 
 
-def _is_due(planned: PlannedService, old: World, world: World) -> bool:
+def _is_due(planned: PlannedService, old_world: World, world: World) -> bool:
     """Return whether a scheduled change is due, or the proposed write has an outdated time or revision."""
-    if planned.write is not None and (world.clock != old.clock or world.revisions is not old.revisions):
+    if planned.write is not None and (
+        world.clock != old_world.clock or world.revisions is not old_world.revisions
+    ):
         return True
-    due = planned.plan.next_change_at
-    return due is not None and world.clock >= due
+    due_at = planned.plan.next_change_at
+    return due_at is not None and world.clock >= due_at
 
 
-def _touches(override: Override, document: GlobalService, names: Collection[str]) -> bool:
-    may_apply = bool(document.spec.targets) if names_address(override.cluster) else override.cluster in names
-    return may_apply and override.service in ("", str(document.service))
+def _override_applies(override: Override, resource: GlobalService, names: Collection[str]) -> bool:
+    may_apply = bool(resource.spec.targets) if names_address(override.cluster) else override.cluster in names
+    return may_apply and override.service in ("", str(resource.service))
 
 
 class _CostChanges:

@@ -56,31 +56,35 @@ class FallbackRank(IntEnum):
 
 
 class CandidateCluster(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A candidate cluster. `healthy` and `degraded` are the percentages of load its endpoints can carry.
-
-    `nominal` counts all its endpoints and `fit` the healthy ones. `percent` is its ramp or drain level: 1 to
-    100 in rotation, otherwise 0. `because` explains any state other than normal. `key` is its ledger key.
-    `factor` is the overprovisioning factor of its endpoints, in percent. `served_last` means that it was
-    in rotation until just now, or until all clusters failed together. `drain_percent` is the level that its
-    drains leave it, also while it is out of rotation.
-    """
+    """A cluster on one access path of a service, and how much load it may take."""
 
     cluster: str
     access: Access
     phase: RotationPhase
     standing: RotationStatus
+    """Whether health, overrides and policy put the cluster in rotation, before the ledger applies."""
     percent: int
+    """The ramp or drain level: 1 to 100 in rotation, otherwise 0."""
     healthy: int = 0
+    """The percentage of the load that its healthy endpoints can carry."""
     degraded: int = 0
+    """The percentage of the load that its degraded endpoints can carry."""
     nominal: int = 0
+    """The number of all its endpoints."""
     fit: int = 0
+    """The number of its healthy endpoints."""
     weight: int = 0
     because: Because | None = None
+    """The reason for any state other than normal."""
     rank: FallbackRank = FallbackRank.NONE
     key: str = ""
+    """Its key in the service's ledger."""
     factor: int = DEFAULT_FACTOR
+    """The overprovisioning factor of its endpoints, in percent."""
     served_last: bool = False
+    """Whether it was in rotation until just now, or until all clusters failed together."""
     drain_percent: int = 100
+    """The level that its drains leave it, also while it is out of rotation."""
 
 
 CandidateClusters = Mapping[tuple[str, Access], CandidateCluster]
@@ -88,34 +92,47 @@ CandidateClusters = Mapping[tuple[str, Access], CandidateCluster]
 
 def build_candidates(case: ServiceInputs) -> dict[tuple[str, Access], CandidateCluster]:
     """Return all members of a service as seen by a source with no failed links."""
-    found: dict[tuple[str, Access], CandidateCluster] = {}
+    candidates: dict[tuple[str, Access], CandidateCluster] = {}
     weights = case.spec.routing.weights
-    for name in case.names:
-        if _is_fully_eligible(case, name):
-            found.update(_fully_eligible_candidates(name, case.counts[name], weights.get(name, 0)))
+    for cluster_name in case.names:
+        if _is_fully_eligible(case, cluster_name):
+            candidates.update(
+                _fully_eligible_candidates(
+                    cluster_name, case.counts[cluster_name], weights.get(cluster_name, 0)
+                )
+            )
         else:
-            found.update({(name, access): build_candidate(case, name, access, None) for access in ACCESSES})
-    return found
+            candidates.update(
+                {
+                    (cluster_name, access): build_candidate(case, cluster_name, access, None)
+                    for access in ACCESSES
+                }
+            )
+    return candidates
 
 
-def _is_fully_eligible(case: ServiceInputs, name: str) -> bool:
+def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     """Return whether a cluster is certain to be fully in rotation on every access path."""
-    view, counts = case.fleet[name], case.counts[name]
-    if case.is_eventful or case.intents[name] is not NO_OVERRIDES or case.spec.routing.policy is not None:
+    view, counts = service.fleet[cluster_name], service.counts[cluster_name]
+    if (
+        service.is_eventful
+        or service.intents[cluster_name] is not NO_OVERRIDES
+        or service.spec.routing.policy is not None
+    ):
         return False
-    if not view.is_fully_healthy or counts.healthy <= 0 or name in case.destinations:
+    if not view.is_fully_healthy or counts.healthy <= 0 or cluster_name in service.destinations:
         return False
-    served = case.reports[name].served
+    served = service.reports[cluster_name].served
     return served.ingress == view.gateways(Side.INGRESS) and served.public == view.gateways(Side.PUBLIC)
 
 
 @lru_cache(maxsize=1 << 14)
-def _fully_eligible_candidates(name: str, counts: EndpointCounts, weight: int) -> CandidateClusters:
+def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight: int) -> CandidateClusters:
     """Return what `build_candidate` would for each access path when `_is_fully_eligible` holds. Services
     share the result."""
     return {
-        (name, access): CandidateCluster(
-            cluster=name,
+        (cluster_name, access): CandidateCluster(
+            cluster=cluster_name,
             access=access,
             phase=RotationPhase.IN,
             standing=IN,
@@ -127,7 +144,7 @@ def _fully_eligible_candidates(name: str, counts: EndpointCounts, weight: int) -
             fit=counts.healthy,
             weight=weight,
             rank=FallbackRank.ABLE,
-            key=f"{name}/{access}",
+            key=f"{cluster_name}/{access}",
         )
         for access in ACCESSES
     }
@@ -135,91 +152,93 @@ def _fully_eligible_candidates(name: str, counts: EndpointCounts, weight: int) -
 
 def build_candidate(case: ServiceInputs, name: str, access: Access, source: str | None) -> CandidateCluster:
     """Return one member as the cluster `source` sees it. None stands for a source with no failed links."""
-    view, wanted = case.view(name, access), case.overrides_for(name, access)
-    standing = _by_policy(case, view, rotation_status(case, name, access, source))
-    key = f"{name}/{access}"
-    phase, percent, because = _phase(case, view, key, standing, wanted)
-    if case.ledger.impaired and name in case.ledger.impaired and wanted.force_up is None:
-        percent, because = _shifted(name, case.ledger.impaired[name], percent, because)
+    view, overrides = case.view(name, access), case.overrides_for(name, access)
+    status = _apply_policy(case, view, rotation_status(case, name, access, source))
+    ledger_key = f"{name}/{access}"
+    phase, percent, because = _phase(case, view, ledger_key, status, overrides)
+    if case.ledger.impaired and name in case.ledger.impaired and overrides.force_up is None:
+        percent, because = _apply_shift(name, case.ledger.impaired[name], percent, because)
     counts = case.counts_for(name, access)
-    healthy, degraded = _availabilities(counts, wanted)
+    healthy, degraded = _availabilities(counts, overrides)
     return CandidateCluster(
         cluster=name,
         access=access,
         phase=phase,
-        standing=standing,
+        standing=status,
         percent=percent,
         healthy=healthy,
         degraded=degraded,
         nominal=counts.total,
         fit=counts.healthy,
-        weight=_weight(case, name, wanted),
+        weight=_weight(case, name, overrides),
         because=because,
-        rank=_rank(phase, healthy + degraded, because),
-        key=key,
+        rank=_fallback_rank(phase, healthy + degraded, because),
+        key=ledger_key,
         factor=counts.factor,
-        served_last=phase is not RotationPhase.IN and _served_last(case, key, wanted),
-        drain_percent=drain_percent(wanted, case.now),
+        served_last=phase is not RotationPhase.IN and _served_last(case, ledger_key, overrides),
+        drain_percent=drain_percent(overrides, case.now),
     )
 
 
-def _served_last(case: ServiceInputs, key: str, wanted: ActiveOverrides) -> bool:
-    absence = case.ledger.out.get(key)
-    is_recent = absence is None or is_shared(absence, case.spec, case.now)
-    return is_recent and drain_percent(wanted, case.now) > 0
+def _served_last(service: ServiceInputs, key: str, overrides: ActiveOverrides) -> bool:
+    absence = service.ledger.out.get(key)
+    is_recent = absence is None or is_shared(absence, service.spec, service.now)
+    return is_recent and drain_percent(overrides, service.now) > 0
 
 
-def _shifted(
-    name: str, record: Impairment, percent: int, because: Because | None
+def _apply_shift(
+    cluster_name: str, impairment: Impairment, percent: int, because: Because | None
 ) -> tuple[int, Because | None]:
     """Cap a cluster's level at the step of its gray failure shift. A lower ramp or drain stays in effect."""
-    cap = max(1, record.percent)
+    cap = max(1, impairment.percent)
     if cap >= 100 or cap > percent:
         return percent, because
-    values = {"cluster": name, "percent": str(cap)}
-    if record.state is ImpairmentState.COMPARING:
+    values = {"cluster": cluster_name, "percent": str(cap)}
+    if impairment.state is ImpairmentState.COMPARING:
         return cap, Because(Reason.COMPARING, values)
-    if record.state is ImpairmentState.RECOVERING and cap > record.trickle:
+    if impairment.state is ImpairmentState.RECOVERING and cap > impairment.trickle:
         return cap, Because(Reason.RAMPING, values)
-    return cap, Because(Reason.IMPAIRED, values | {"symptom": record.evidence.symptom.value})
+    return cap, Because(Reason.IMPAIRED, values | {"symptom": impairment.evidence.symptom.value})
 
 
 def rotation_status(case: ServiceInputs, name: str, access: Access, source: str | None) -> RotationStatus:
     """Return whether a cluster's health and overrides put it in rotation on one access path."""
-    view, wanted = case.view(name, access), case.intents[name]
-    found = case.destinations.get(name) if access is Access.PUBLIC else None
-    if found is not None and found.are_targets:
-        return evaluate_targets(view, found, wanted)
-    status = evaluate_rotation(view, case.reports.get(name), access, wanted, source)
-    if found is not None and status.is_in and not found.healthy and wanted.force_up is None:
-        return all_failing(view, found)
+    view, overrides = case.view(name, access), case.intents[name]
+    destinations = case.destinations.get(name) if access is Access.PUBLIC else None
+    if destinations is not None and destinations.are_targets:
+        return evaluate_targets(view, destinations, overrides)
+    status = evaluate_rotation(view, case.reports.get(name), access, overrides, source)
+    if destinations is not None and status.is_in and not destinations.healthy and overrides.force_up is None:
+        return all_failing(view, destinations)
     return status
 
 
-def _by_policy(case: ServiceInputs, view: ClusterView, standing: RotationStatus) -> RotationStatus:
+def _apply_policy(service: ServiceInputs, view: ClusterView, standing: RotationStatus) -> RotationStatus:
     """Apply the service's placement policy. Even force-up cannot enable a forbidden cluster."""
-    policy = case.spec.routing.policy
+    policy = service.spec.routing.policy
     if policy is None or not policy.forbids(view.name, view.region):
         return standing
-    what = f"region {view.region}" if policy.forbids_region(view.region) else "clusters"
-    because = Because(Reason.FORBIDDEN, {"cluster": view.name, "policy": what})
+    rule = f"region {view.region}" if policy.forbids_region(view.region) else "clusters"
+    because = Because(Reason.FORBIDDEN, {"cluster": view.name, "policy": rule})
     return RotationStatus(is_in=False, addressable=False, because=because)
 
 
-def _rank(phase: RotationPhase, carries: int, because: Because | None) -> FallbackRank:
+def _fallback_rank(phase: RotationPhase, available_percent: int, because: Because | None) -> FallbackRank:
     if phase is RotationPhase.IN:
-        return FallbackRank.ABLE if carries > 0 else FallbackRank.NONE
+        return FallbackRank.ABLE if available_percent > 0 else FallbackRank.NONE
     if phase is RotationPhase.DRAINED:
         return FallbackRank.DRAINED
-    waits = (
+    awaits_failback = (
         phase is RotationPhase.HELD and because is not None and because.reason is not Reason.RETURN_UNRECORDED
     )
-    return FallbackRank.WAITS if waits else FallbackRank.NONE
+    return FallbackRank.WAITS if awaits_failback else FallbackRank.NONE
 
 
 def drain_percent(wanted: ActiveOverrides, now: float) -> int:
     """Return the percentage of its share (0 to 100) that a cluster keeps under its most advanced drain."""
-    return min((100 - drain_ramp(wanted, i).percent(now) for i in range(len(wanted.drains))), default=100)
+    return min(
+        (100 - drain_ramp(wanted, index).percent(now) for index in range(len(wanted.drains))), default=100
+    )
 
 
 def drain_ramp(wanted: ActiveOverrides, index: int = 0) -> StepRamp:
@@ -233,11 +252,11 @@ def cancelled_drain_percent(case: ServiceInputs, wanted: ActiveOverrides, key: s
     recorded = case.ledger.drains.get(key)
     if recorded is None or wanted.drains:
         return None
-    name, _, access = key.partition("/")
+    cluster_name, _, access = key.partition("/")
     return max(
         1,
         min(
-            ramp_percent(case, case.view(name, Access(access)), key),
+            ramp_percent(case, case.view(cluster_name, Access(access)), key),
             100 - StepRamp(*recorded).percent(case.now),
         ),
     )
@@ -255,10 +274,10 @@ def ramp_percent(case: ServiceInputs, view: ClusterView, key: str) -> int:
     """Return the progress of a ramp-up. The ramp pauses while the cluster's agent is silent."""
     if key in case.ledger.held:
         return max(1, min(100, case.ledger.held[key]))
-    stairs = recovery_ramp(case, key)
-    if stairs is None:
+    ramp = recovery_ramp(case, key)
+    if ramp is None:
         return 100
-    return stairs.percent(case.now if view.stands_at is None else min(case.now, view.stands_at))
+    return ramp.percent(case.now if view.stands_at is None else min(case.now, view.stands_at))
 
 
 def failback_blocker(
@@ -268,30 +287,30 @@ def failback_blocker(
 
     `gtm.routing.ledger_updates` overrides this when no other cluster is in rotation.
     """
-    named = {"cluster": view.name}
+    values = {"cluster": view.name}
     if wanted.force_up is not None:
         return None
     if view.stands_at is not None:
-        return Because(Reason.AWAITING_FAILBACK, named | {"failback": "its agent is silent"})
+        return Because(Reason.AWAITING_FAILBACK, values | {"failback": "its agent is silent"})
     absence = case.ledger.out.get(key)
     if absence is not None and (
         absence.reason in DELIBERATE_ABSENCES or is_shared(absence, case.spec, case.now)
     ):
         return None
-    reusable = reuse_at(case.ledger.penalty.get(key))
-    if reusable is not None and case.now < reusable:
-        return Because(Reason.DAMPED, named)
-    dwells = dwell_until(case, key)
-    if dwells is not None and case.now < dwells:
-        return Because(Reason.DWELLS, named | {"dwell": render_duration(case.spec.routing.dwell or 0)})
+    reusable_at = reuse_at(case.ledger.penalty.get(key))
+    if reusable_at is not None and case.now < reusable_at:
+        return Because(Reason.DAMPED, values)
+    dwell_ends_at = dwell_until(case, key)
+    if dwell_ends_at is not None and case.now < dwell_ends_at:
+        return Because(Reason.DWELLS, values | {"dwell": render_duration(case.spec.routing.dwell or 0)})
     failback = case.spec.routing.failback
     if failback == "manual":
-        return Because(Reason.AWAITING_FAILBACK, named | {"failback": "manual"})
+        return Because(Reason.AWAITING_FAILBACK, values | {"failback": "manual"})
     if isinstance(failback, DelayedFailback):
-        due = failback_at(case, key)
-        if due is None or case.now < due:
+        due_at = failback_at(case, key)
+        if due_at is None or case.now < due_at:
             after = f"after {render_duration(failback.after)}"
-            return Because(Reason.AWAITING_FAILBACK, named | {"failback": after})
+            return Because(Reason.AWAITING_FAILBACK, values | {"failback": after})
     return None
 
 
@@ -311,35 +330,39 @@ def failback_at(case: ServiceInputs, key: str) -> float | None:
 
 
 def _phase(
-    case: ServiceInputs, view: ClusterView, key: str, standing: RotationStatus, wanted: ActiveOverrides
+    service: ServiceInputs, view: ClusterView, key: str, standing: RotationStatus, overrides: ActiveOverrides
 ) -> tuple[RotationPhase, int, Because | None]:
     if not standing.is_in:
         return RotationPhase.OUT, 0, standing.because
-    if wanted is NO_OVERRIDES and not case.is_eventful:
+    if overrides is NO_OVERRIDES and not service.is_eventful:
         return RotationPhase.IN, 100, standing.because
-    named = {"cluster": view.name}
-    left = drain_percent(wanted, case.now)
-    if left <= 0:
-        return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, named)
-    if key in case.ledger.out:
-        why = failback_blocker(case, view, key, wanted) or Because(Reason.RETURN_UNRECORDED, named)
-        return RotationPhase.HELD, 0, why
-    undone = cancelled_drain_percent(case, wanted, key)
-    if undone is not None:
-        return RotationPhase.IN, undone, Because(Reason.RAMPING, named | {"percent": str(undone)})
-    ramped = ramp_percent(case, view, key)
-    percent = max(1, ramped * left // 100)
-    if left < 100:
-        return RotationPhase.IN, percent, Because(Reason.DRAINING, named | {"percent": str(percent)})
-    if ramped < 100:
-        return RotationPhase.IN, percent, Because(Reason.RAMPING, named | {"percent": str(percent)})
+    values = {"cluster": view.name}
+    remaining_percent = drain_percent(overrides, service.now)
+    if remaining_percent <= 0:
+        return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
+    if key in service.ledger.out:
+        because = failback_blocker(service, view, key, overrides) or Because(Reason.RETURN_UNRECORDED, values)
+        return RotationPhase.HELD, 0, because
+    cancelled_percent = cancelled_drain_percent(service, overrides, key)
+    if cancelled_percent is not None:
+        return (
+            RotationPhase.IN,
+            cancelled_percent,
+            Because(Reason.RAMPING, values | {"percent": str(cancelled_percent)}),
+        )
+    ramped_percent = ramp_percent(service, view, key)
+    percent = max(1, ramped_percent * remaining_percent // 100)
+    if remaining_percent < 100:
+        return RotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})
+    if ramped_percent < 100:
+        return RotationPhase.IN, percent, Because(Reason.RAMPING, values | {"percent": str(percent)})
     return RotationPhase.IN, 100, standing.because
 
 
-def _availabilities(counts: EndpointCounts, wanted: ActiveOverrides) -> tuple[int, int]:
+def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple[int, int]:
     if not counts.exported:
         return 0, 0
-    if wanted.force_up is not None:
+    if overrides.force_up is not None:
         return 100, 0
     return _availability_percent(counts.healthy, counts), _availability_percent(counts.degraded, counts)
 
@@ -349,7 +372,7 @@ def _availability_percent(fit: int, counts: EndpointCounts) -> int:
     return max(1, availability(fit, counts.total, counts.factor)) if fit > 0 else 0
 
 
-def _weight(case: ServiceInputs, name: str, wanted: ActiveOverrides) -> int:
-    if wanted.weight is not None and wanted.weight.weight is not None:
-        return max(0, wanted.weight.weight)
-    return case.spec.routing.weights.get(name, 0)
+def _weight(service: ServiceInputs, cluster_name: str, overrides: ActiveOverrides) -> int:
+    if overrides.weight is not None and overrides.weight.weight is not None:
+        return max(0, overrides.weight.weight)
+    return service.spec.routing.weights.get(cluster_name, 0)

@@ -62,7 +62,7 @@ class LocalityLoad:
 
 @dataclass(frozen=True, slots=True)
 class AssignmentLoads:
-    """The load of each locality by priority. `refused` is the percentage that gets a 503."""
+    """The load of each locality by priority. `rejected_percent` is the percentage that gets a 503."""
 
     priorities: PriorityLoads
     localities: tuple[tuple[LocalityLoad, ...], ...]
@@ -83,15 +83,19 @@ def priority_loads(
     if not levels:
         return PriorityLoads((), (), ())
     threshold = int(100 * (min(100, panic_threshold_percent) / 100))
-    healthy = [availability(lv.healthy, _eligible(lv), overprovisioning_percent) for lv in levels]
-    degraded = [availability(lv.degraded, _eligible(lv), overprovisioning_percent) for lv in levels]
+    healthy = [
+        availability(level.healthy, _eligible_hosts(level), overprovisioning_percent) for level in levels
+    ]
+    degraded = [
+        availability(level.degraded, _eligible_hosts(level), overprovisioning_percent) for level in levels
+    ]
     total = min(100, sum(healthy) + sum(degraded))
-    panic = tuple(total != 100 and _fit_percent(lv) < threshold for lv in levels)
-    none = (0,) * len(levels)
+    panic = tuple(total != 100 and _available_percent(level) < threshold for level in levels)
+    zeros = (0,) * len(levels)
     if all(panic):
-        return PriorityLoads(_by_hosts(levels), none, panic)
+        return PriorityLoads(_split_by_host_count(levels), zeros, panic)
     if total == 0:  # panic is off: Envoy sends everything to the first level, which rejects it
-        return PriorityLoads((100, *none[1:]), none, panic)
+        return PriorityLoads((100, *zeros[1:]), zeros, panic)
     loads = distribute_load(healthy, degraded)
     return PriorityLoads(loads[0], loads[1], panic)
 
@@ -109,18 +113,18 @@ def assignment_loads(
     priority's hosts share its load evenly and locality weights are ignored.
     """
     loads = priority_loads(
-        [_level(level) for level in levels],
+        [_priority_level(level) for level in levels],
         overprovisioning_percent=overprovisioning_percent,
         panic_threshold_percent=panic_threshold_percent,
     )
-    found = tuple(
+    locality_loads = tuple(
         _panic_loads(level, load) if panics else _level_loads(level, load, degraded, overprovisioning_percent)
         for level, load, degraded, panics in zip(
             _weighted(levels, locality_weighted), loads.healthy, loads.degraded, loads.panic, strict=True
         )
     )
-    given = sum(part.total for parts in found for part in parts)
-    return AssignmentLoads(loads, found, max(0.0, 100.0 - given))
+    assigned_percent = sum(load.total for level_loads in locality_loads for load in level_loads)
+    return AssignmentLoads(loads, locality_loads, max(0.0, 100.0 - assigned_percent))
 
 
 def availability(fit: int, eligible: int, overprovisioning_percent: int = 140) -> int:
@@ -145,35 +149,35 @@ def distribute_load(
     total = min(100, sum(healthy) + sum(degraded))
     if total == 0:
         return (0,) * len(healthy), (0,) * len(degraded)
-    left = 100
+    remaining = 100
     loads: list[list[int]] = []
     for available in (healthy, degraded):
-        part = []
+        level_loads = []
         for percent in available:
-            part.append(min(left, percent * 100 // total))
-            left -= part[-1]
-        loads.append(part)
-    takes_rest = healthy if any(healthy) else degraded
-    first = next(index for index, percent in enumerate(takes_rest) if percent > 0)
-    loads[0 if takes_rest is healthy else 1][first] += left
+            level_loads.append(min(remaining, percent * 100 // total))
+            remaining -= level_loads[-1]
+        loads.append(level_loads)
+    remainder_receivers = healthy if any(healthy) else degraded
+    first = next(index for index, percent in enumerate(remainder_receivers) if percent > 0)
+    loads[0 if remainder_receivers is healthy else 1][first] += remaining
     return tuple(loads[0]), tuple(loads[1])
 
 
-def _eligible(level: PriorityLevel) -> int:
+def _eligible_hosts(level: PriorityLevel) -> int:
     return level.hosts - level.excluded
 
 
-def _fit_percent(level: PriorityLevel) -> float:
-    eligible = _eligible(level)
+def _available_percent(level: PriorityLevel) -> float:
+    eligible = _eligible_hosts(level)
     return 100.0 * level.healthy / eligible + 100.0 * level.degraded / eligible if eligible > 0 else 0.0
 
 
-def _level(level: Sequence[LocalityHosts]) -> PriorityLevel:
+def _priority_level(level: Sequence[LocalityHosts]) -> PriorityLevel:
     return PriorityLevel(
-        hosts=sum(each.hosts for each in level),
-        healthy=sum(each.healthy for each in level),
-        degraded=sum(each.degraded for each in level),
-        excluded=sum(each.excluded for each in level),
+        hosts=sum(locality.hosts for locality in level),
+        healthy=sum(locality.healthy for locality in level),
+        degraded=sum(locality.degraded for locality in level),
+        excluded=sum(locality.excluded for locality in level),
     )
 
 
@@ -181,43 +185,50 @@ def _weighted(
     levels: Sequence[Sequence[LocalityHosts]], locality_weighted: bool
 ) -> Sequence[Sequence[LocalityHosts]]:
     """Return the levels, with weights cleared unless locality-weighted balancing is on."""
-    return levels if locality_weighted else [[replace(each, weight=0) for each in level] for level in levels]
+    return (
+        levels
+        if locality_weighted
+        else [[replace(locality, weight=0) for locality in level] for level in levels]
+    )
 
 
 def _panic_loads(level: Sequence[LocalityHosts], load: int) -> tuple[LocalityLoad, ...]:
-    return tuple(LocalityLoad(panic=part) for part in _split(load, [each.hosts for each in level]))
+    return tuple(LocalityLoad(panic=share) for share in _split(load, [locality.hosts for locality in level]))
 
 
 def _level_loads(
     level: Sequence[LocalityHosts], healthy: int, degraded: int, overprovisioning_percent: int
 ) -> tuple[LocalityLoad, ...]:
-    parts = [
-        _by_weight(level, load, fit, overprovisioning_percent)
-        for load, fit in (
-            (healthy, [each.healthy for each in level]),
-            (degraded, [each.degraded for each in level]),
+    splits = [
+        _split_by_weight(level, load, available_hosts, overprovisioning_percent)
+        for load, available_hosts in (
+            (healthy, [locality.healthy for locality in level]),
+            (degraded, [locality.degraded for locality in level]),
         )
     ]
-    return tuple(LocalityLoad(healthy=well, degraded=poorly) for well, poorly in zip(*parts, strict=True))
+    return tuple(
+        LocalityLoad(healthy=healthy_load, degraded=degraded_load)
+        for healthy_load, degraded_load in zip(*splits, strict=True)
+    )
 
 
-def _by_weight(
-    level: Sequence[LocalityHosts], load: int, fit: Sequence[int], overprovisioning_percent: int
+def _split_by_weight(
+    level: Sequence[LocalityHosts], load: int, available_hosts: Sequence[int], overprovisioning_percent: int
 ) -> list[float]:
     """Split a level's load by effective weight, or by available hosts if all weights are zero."""
     weights = [
-        effective_weight(each.weight, hosts, each.hosts - each.excluded, overprovisioning_percent)
-        for each, hosts in zip(level, fit, strict=True)
+        effective_weight(locality.weight, hosts, locality.hosts - locality.excluded, overprovisioning_percent)
+        for locality, hosts in zip(level, available_hosts, strict=True)
     ]
-    return _split(load, weights if any(weights) else fit)
+    return _split(load, weights if any(weights) else available_hosts)
 
 
-def _split(load: int, parts: Sequence[float]) -> list[float]:
-    total = sum(parts)
-    return [load * part / total if total else 0.0 for part in parts]
+def _split(load: int, weights: Sequence[float]) -> list[float]:
+    total = sum(weights)
+    return [load * weight / total if total else 0.0 for weight in weights]
 
 
-def _by_hosts(levels: Sequence[PriorityLevel]) -> tuple[int, ...]:
+def _split_by_host_count(levels: Sequence[PriorityLevel]) -> tuple[int, ...]:
     total = sum(level.hosts for level in levels)
     if total == 0:
         return (100, *(0 for _ in levels[1:]))

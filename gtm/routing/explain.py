@@ -68,7 +68,7 @@ class ExplanationLine(msgspec.Struct, frozen=True, kw_only=True):
 
     `step`: cluster, report, target, local, hosts, override, fact, traffic, impairment, load, eligibility,
     share, constraint, fallback, excluded, outcome, gateways, ejection, scope, ttl, next.
-    `subject` is a cluster, a source or the service; `source` stands on lines that hold for one source only.
+    `subject` is a cluster, a source or the service; `source` is set if the line applies to one source.
     """
 
     step: str
@@ -87,96 +87,112 @@ def explain_service(
     next scheduled change come last.
     """
     key = str(service)
-    found = plan.services.get(key)
-    case = next((each for each in all_service_inputs(world, view_fleet(world)) if str(each.key) == key), None)
-    if found is None or case is None:
+    service_plan = plan.services.get(key)
+    inputs = next(
+        (
+            candidate_inputs
+            for candidate_inputs in all_service_inputs(world, view_fleet(world))
+            if str(candidate_inputs.key) == key
+        ),
+        None,
+    )
+    if service_plan is None or inputs is None:
         return ()
     lines: list[ExplanationLine] = []
-    for name in case.names:
-        lines += _evidence(case, plan, name)
+    for name in inputs.names:
+        lines += _evidence_lines(inputs, plan, name)
     lines += [
-        ExplanationLine(step="target", subject=each.cluster, text=str(each))
-        for each in target_statuses(world, case)
+        ExplanationLine(step="target", subject=status.cluster, text=str(status))
+        for status in target_statuses(world, inputs)
     ]
-    for address in sorted({override.cluster for override in case.overrides.values()} - set(case.names)):
-        lines += _overrides(case, address, plan.plan_time)
-    if found.hosts:
-        told = "" if case.spec.hosts else ", taken from the clusters' own ingress controllers"
-        lines.append(ExplanationLine(step="hosts", subject=key, text=f"served as {_list(found.hosts)}{told}"))
-    if not case.reports and not case.spec.targets:
+    for address in sorted({override.cluster for override in inputs.overrides.values()} - set(inputs.names)):
+        lines += _override_lines(inputs, address, plan.plan_time)
+    if service_plan.hosts:
+        hosts_note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
+        lines.append(
+            ExplanationLine(
+                step="hosts", subject=key, text=f"served as {_join_names(service_plan.hosts)}{hosts_note}"
+            )
+        )
+    if not inputs.reports and not inputs.spec.targets:
         lines.append(ExplanationLine(step="report", subject=key, text="no cluster exports this service"))
     lines += [
         ExplanationLine(step=step, subject=subject, text=text)
-        for step, subject, text in describe_traffic(case, world.current_signals(case.key))
+        for step, subject, text in describe_traffic(inputs, world.current_signals(inputs.key))
     ]
-    lines += _loads(case, plan, world) + _deviations(case, world)
-    hidden = _hidden_from(case, world)
-    for route in found.routes:
+    lines += _load_lines(inputs, plan, world) + _deviation_lines(inputs, world)
+    hidden = _scope_lines(inputs, world)
+    for route in service_plan.routes:
         if source is None or route.source == source:
-            lines += hidden.get(route.source, []) + _route(case, route) + _gateways(case, route)
-    return (*lines, *_timing(found, world, case.key, plan.plan_time, source))
+            lines += (
+                hidden.get(route.source, []) + _route_lines(inputs, route) + _gateway_lines(inputs, route)
+            )
+    return (*lines, *_timing_lines(service_plan, world, inputs.key, plan.plan_time, source))
 
 
-def _hidden_from(case: ServiceInputs, world: World) -> dict[Source, list[ExplanationLine]]:
+def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[ExplanationLine]]:
     """Explain, for each cluster whose callers cannot call the service, what hides it."""
-    document = world.documents.get(DocumentKey("GlobalService", *case.key))
-    if not isinstance(document, GlobalService):
+    resource = world.documents.get(DocumentKey("GlobalService", *service.key))
+    if not isinstance(resource, GlobalService):
         return {}
     egress = read_egress_hosts(world.documents_of(Sidecar).values())
-    found, declared = {}, service_declaration(document)
+    lines, declaration = {}, service_declaration(resource)
     for name, cluster in world.clusters().items():
-        if why := cluster_scope(cluster, egress).why_hidden(declared, is_exporter=name in case.reports):
+        if reason := cluster_scope(cluster, egress).why_hidden(
+            declaration, is_exporter=name in service.reports
+        ):
             source = Source(SourceKind.CLUSTER, name)
-            text = f"callers in {name} cannot call this service: {why}"
-            found[source] = [ExplanationLine(step="scope", subject=name, text=text, source=str(source))]
-    return found
+            text = f"callers in {name} cannot call this service: {reason}"
+            lines[source] = [ExplanationLine(step="scope", subject=name, text=text, source=str(source))]
+    return lines
 
 
-def _deviations(case: ServiceInputs, world: World) -> list[ExplanationLine]:
+def _deviation_lines(service: ServiceInputs, world: World) -> list[ExplanationLine]:
     """Describe the gateway reports that make real traffic differ from the plan or the service's settings."""
     lines = []
     for cluster, gateways in sorted(world.gateways.items()):
         for name, status in sorted(gateways.items()):
-            if count := status.ejected.get(str(case.key)):
+            if count := status.ejected.get(str(service.key)):
                 hosts = "1 endpoint or peer gateway" if count == 1 else f"{count} endpoints or peer gateways"
                 text = f"gateway {name} has ejected {hosts}, so its traffic may differ from the plan"
                 lines.append(ExplanationLine(step="ejection", subject=cluster, text=text))
-            if status.old_bootstrap and case.spec.adaptive_concurrency and cluster in case.reports:
+            if status.old_bootstrap and service.spec.adaptive_concurrency and cluster in service.reports:
                 text = f"gateway {name} does not apply adaptiveConcurrency: restart it with a new bootstrap"
                 lines.append(ExplanationLine(step="gateways", subject=cluster, text=text))
     return lines
 
 
-def _loads(case: ServiceInputs, plan: RoutingPlan, world: World) -> list[ExplanationLine]:
-    loads = service_loads(case, plan, demand_of(world))
+def _load_lines(service: ServiceInputs, plan: RoutingPlan, world: World) -> list[ExplanationLine]:
+    loads = service_loads(service, plan, demand_of(world))
     if loads is None:
         return []
     lines = [
         ExplanationLine(
             step="load",
-            subject=each.cluster,
-            text=f"{each.load:g} requests/s (limit {each.limit:g}, capacity {each.capacity:g})",
+            subject=cluster_load.cluster,
+            text=f"{cluster_load.load:g} requests/s "
+            f"(limit {cluster_load.limit:g}, capacity {cluster_load.capacity:g})",
         )
-        for each in loads.clusters
+        for cluster_load in loads.clusters
     ]
-    over = f", {loads.unserved:g} over capacity" if loads.unserved > 0 else ""
+    excess_note = f", {loads.unserved:g} over capacity" if loads.unserved > 0 else ""
     return [
         *lines,
         ExplanationLine(
-            step="load", subject=str(case.key), text=(f"{loads.demand:g} requests/s in total{over}")
+            step="load", subject=str(service.key), text=(f"{loads.demand:g} requests/s in total{excess_note}")
         ),
     ]
 
 
-def _evidence(case: ServiceInputs, plan: RoutingPlan, name: str) -> list[ExplanationLine]:
+def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, name: str) -> list[ExplanationLine]:
     verdict = plan.clusters.get(name)
     lines = (
         [ExplanationLine(step="cluster", subject=name, text=_describe_liveness(verdict, plan.plan_time))]
         if verdict
         else []
     )
-    report = case.reports.get(name)
-    if (targets := case.targets_of(name)) is not None:
+    report = service.reports.get(name)
+    if (targets := service.targets_of(name)) is not None:
         text = f"{targets.healthy} of {len(targets.all)} targets healthy"
         lines.append(ExplanationLine(step="report", subject=name, text=text))
     elif report is None:
@@ -184,7 +200,7 @@ def _evidence(case: ServiceInputs, plan: RoutingPlan, name: str) -> list[Explana
     if report is not None:
         text = (
             f"{report.healthy} of {report.total} endpoints healthy, {report.degraded} degraded; served by "
-            f"ingress {_list(report.served.ingress)}, public {_list(report.served.public)}"
+            f"ingress {_join_names(report.served.ingress)}, public {_join_names(report.served.public)}"
             + (
                 f"; using the last known health because the probe is inconclusive: {report.doubt}"
                 if report.doubt
@@ -192,13 +208,15 @@ def _evidence(case: ServiceInputs, plan: RoutingPlan, name: str) -> list[Explana
             )
         )
         lines.append(ExplanationLine(step="report", subject=name, text=text))
-    return lines + _overrides(case, name, plan.plan_time) + _facts(case, name, plan.plan_time)
+    return (
+        lines + _override_lines(service, name, plan.plan_time) + _ledger_lines(service, name, plan.plan_time)
+    )
 
 
-def _overrides(case: ServiceInputs, subject: str, now: float) -> list[ExplanationLine]:
+def _override_lines(service: ServiceInputs, subject: str, now: float) -> list[ExplanationLine]:
     """Describe the overrides of a cluster or an address."""
     lines = []
-    for override_id, override in case.overrides.items():
+    for override_id, override in service.overrides.items():
         if override.cluster == subject:
             text = f"{override.action} by {override.owner}, {_describe_expiry(override, now)} ({override_id})"
             lines.append(ExplanationLine(step="override", subject=subject, text=f"{text}: {override.reason}"))
@@ -208,55 +226,66 @@ def _overrides(case: ServiceInputs, subject: str, now: float) -> list[Explanatio
 def _describe_expiry(override: Override, now: float) -> str:
     if override.expires_at is None:
         return "until removed"
-    left = override.expires_at - now
-    return f"for {humanize_duration(left)} more" if left > 0 else f"ended {humanize_duration(-left)} ago"
+    remaining_s = override.expires_at - now
+    return (
+        f"for {humanize_duration(remaining_s)} more"
+        if remaining_s > 0
+        else f"ended {humanize_duration(-remaining_s)} ago"
+    )
 
 
-def _facts(case: ServiceInputs, name: str, now: float) -> list[ExplanationLine]:
+def _ledger_lines(service: ServiceInputs, name: str, now: float) -> list[ExplanationLine]:
     texts = []
     for access in Access:
         key = ledger_key(name, access)
-        if key in case.ledger.out:
-            absence = case.ledger.out[key]
+        if key in service.ledger.out:
+            absence = service.ledger.out[key]
             texts.append(
                 f"{access} out of rotation for {humanize_duration(now - absence.at)}: {absence.reason}"
             )
-        if key in case.ledger.returned:
-            texts.append(f"{access} recovered {humanize_duration(now - case.ledger.returned[key])} ago")
-        if key in case.ledger.held:
-            texts.append(f"{access} ramp paused at {case.ledger.held[key]} %")
-        if key in case.ledger.drains:
-            texts.append(f"{access} drained for {humanize_duration(now - case.ledger.drains[key][0])}")
-    if name in case.ledger.declined:
-        texts.append(f"fell below half healthy {humanize_duration(now - case.ledger.declined[name])} ago")
+        if key in service.ledger.returned:
+            texts.append(f"{access} recovered {humanize_duration(now - service.ledger.returned[key])} ago")
+        if key in service.ledger.held:
+            texts.append(f"{access} ramp paused at {service.ledger.held[key]} %")
+        if key in service.ledger.drains:
+            texts.append(f"{access} drained for {humanize_duration(now - service.ledger.drains[key][0])}")
+    if name in service.ledger.declined:
+        texts.append(f"fell below half healthy {humanize_duration(now - service.ledger.declined[name])} ago")
     return [ExplanationLine(step="fact", subject=name, text=text) for text in texts]
 
 
-def _route(case: ServiceInputs, route: Route) -> list[ExplanationLine]:
+def _route_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine]:
     source = str(route.source)
     lines = [
         ExplanationLine(
-            step="eligibility", subject=name, text=_eligibility(case, name, route.source), source=source
+            step="eligibility",
+            subject=name,
+            text=_describe_eligibility(service, name, route.source),
+            source=source,
         )
-        for name in case.names
+        for name in service.names
     ]
     lines += [
         ExplanationLine(
-            step="share", subject=each.cluster, text=f"{each.weight} %: {each.because}", source=source
+            step="share", subject=target.cluster, text=f"{target.weight} %: {target.because}", source=source
         )
-        for each in route.targets
+        for target in route.targets
     ]
     lines += [
         ExplanationLine(step="constraint", subject=subject, text=text, source=source)
         for subject, text in _constraints(route)
     ]
     lines += [
-        ExplanationLine(step="fallback", subject=each.cluster, text=f"{rank}: {each.because}", source=source)
-        for rank, each in enumerate(route.fallbacks, start=1)
+        ExplanationLine(
+            step="fallback", subject=fallback.cluster, text=f"{rank}: {fallback.because}", source=source
+        )
+        for rank, fallback in enumerate(route.fallbacks, start=1)
     ]
     lines += [
-        ExplanationLine(step="excluded", subject=each.cluster, text=str(each.because), source=source)
-        for each in route.excluded
+        ExplanationLine(
+            step="excluded", subject=exclusion.cluster, text=str(exclusion.because), source=source
+        )
+        for exclusion in route.excluded
     ]
     if route.outcome is not None:
         lines.append(ExplanationLine(step="outcome", subject=source, text=str(route.outcome), source=source))
@@ -267,14 +296,14 @@ def _constraints(route: Route) -> list[tuple[str, str]]:
     """Return the reasons that keep the first choice from taking all traffic, most severe first."""
     if route.outcome is not None:
         return [(route.source.name, str(route.outcome))]
-    listed = [
-        *((each.cluster, each.because) for each in route.targets),
-        *((each.cluster, each.because) for each in route.fallbacks),
-        *((each.cluster, each.because) for each in route.excluded),
+    reasons = [
+        *((target.cluster, target.because) for target in route.targets),
+        *((fallback.cluster, fallback.because) for fallback in route.fallbacks),
+        *((exclusion.cluster, exclusion.because) for exclusion in route.excluded),
     ]
     binding = sorted(
         (CONSTRAINT_REASONS.index(because.reason), cluster, str(because))
-        for cluster, because in listed
+        for cluster, because in reasons
         if because.reason in CONSTRAINT_REASONS
     )
     if not binding:
@@ -282,26 +311,32 @@ def _constraints(route: Route) -> list[tuple[str, str]]:
     return [(cluster, text) for _, cluster, text in binding]
 
 
-def _gateways(case: ServiceInputs, route: Route) -> list[ExplanationLine]:
+def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine]:
     """Describe how a cluster's gateways split traffic between plans, using Envoy's arithmetic."""
     if route.source.kind is not SourceKind.CLUSTER or not route.targets:
         return []
     levels = [
-        [_locality_hosts(case, route.source.name, each.cluster, each.weight) for each in route.targets],
-        *([_locality_hosts(case, route.source.name, each.cluster, 100)] for each in route.fallbacks),
+        [
+            _locality_hosts(service, route.source.name, target.cluster, target.weight)
+            for target in route.targets
+        ],
+        *(
+            [_locality_hosts(service, route.source.name, fallback.cluster, 100)]
+            for fallback in route.fallbacks
+        ),
     ]
-    threshold = GATEWAY_PANIC_PERCENT if case.spec.routing.all_down == "failOpen" else 0
-    found = assignment_loads(
+    threshold = GATEWAY_PANIC_PERCENT if service.spec.routing.all_down == "failOpen" else 0
+    predicted = assignment_loads(
         levels, overprovisioning_percent=GATEWAY_FACTOR, panic_threshold_percent=threshold
     )
-    names = [[each.cluster for each in route.targets], *([each.cluster] for each in route.fallbacks)]
+    names = [[target.cluster for target in route.targets], *([target.cluster] for target in route.fallbacks)]
     shares = [
         f"{name} {load.total:.0f} %"
-        for level, loads in zip(names, found.localities, strict=True)
+        for level, loads in zip(names, predicted.localities, strict=True)
         for name, load in zip(level, loads, strict=True)
         if load.total > 0
     ]
-    refused = [f"{found.refused:.0f} % refused"] if found.refused > 0 else []
+    refused = [f"{predicted.refused:.0f} % refused"] if predicted.refused > 0 else []
     text = ", ".join([*shares, *refused])
     if route.fallbacks:
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
@@ -309,66 +344,79 @@ def _gateways(case: ServiceInputs, route: Route) -> list[ExplanationLine]:
     return [ExplanationLine(step="gateways", subject=route.source.name, text=text, source=source)]
 
 
-def _locality_hosts(case: ServiceInputs, caller: str, name: str, weight: int) -> LocalityHosts:
+def _locality_hosts(service: ServiceInputs, caller: str, name: str, weight: int) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
-    counts = case.counts[name]
+    counts = service.counts[name]
     if name == caller:
         return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
     return LocalityHosts(weight, 1, 1)
 
 
-def _eligibility(case: ServiceInputs, name: str, source: Source) -> str:
+def _describe_eligibility(service: ServiceInputs, name: str, source: Source) -> str:
     caller = source.name if source.kind is SourceKind.CLUSTER else None
-    access = Access.PUBLIC if caller is None else Access.LOCAL if caller == name else Access.INGRESS
-    part = build_candidate(case, name, access, caller)
-    return f"{access}: {_describe_candidate(part)}; decided by: {_deciding_rule(case, name, access, caller)}"
+    if caller is None:
+        access = Access.PUBLIC
+    elif caller == name:
+        access = Access.LOCAL
+    else:
+        access = Access.INGRESS
+    candidate = build_candidate(service, name, access, caller)
+    rule = _deciding_rule(service, name, access, caller)
+    return f"{access}: {_describe_candidate(candidate)}; decided by: {rule}"
 
 
-def _describe_candidate(part: CandidateCluster) -> str:
-    why = f" ({part.because})" if part.because is not None else ""
-    if part.phase is not RotationPhase.IN:
-        return f"{part.phase}{why}"
-    return f"in rotation, {part.healthy} % available, allowed {part.percent} % of its share{why}"
+def _describe_candidate(candidate: CandidateCluster) -> str:
+    reason = f" ({candidate.because})" if candidate.because is not None else ""
+    if candidate.phase is not RotationPhase.IN:
+        return f"{candidate.phase}{reason}"
+    return f"in rotation, {candidate.healthy} % available, allowed {candidate.percent} % of its share{reason}"
 
 
-def _deciding_rule(case: ServiceInputs, name: str, access: Access, caller: str | None) -> str:
+def _deciding_rule(service: ServiceInputs, name: str, access: Access, caller: str | None) -> str:
     """Return the row of the decision table in `gtm.health.rotation_status` that matched."""
-    standing = rotation_status(case, name, access, caller)
-    if standing.because is not None:
-        return standing.because.reason.value
-    if case.targets_of(name, access) is not None:
+    status = rotation_status(service, name, access, caller)
+    if status.because is not None:
+        return status.because.reason.value
+    if service.targets_of(name, access) is not None:
         return "the health of its targets"
     return "its current health report" if access in SIDES else "its health report, for local callers"
 
 
 def _describe_liveness(verdict: ClusterVerdict, now: float) -> str:
-    parts = ["no agent" if verdict.agentless else verdict.liveness.value]
+    facts = ["no agent" if verdict.agentless else verdict.liveness.value]
     if verdict.liveness is not Liveness.FRESH and verdict.silent_since is not None:
-        parts.append(f"no heartbeat for {now - verdict.silent_since:.0f} s")
+        facts.append(f"no heartbeat for {now - verdict.silent_since:.0f} s")
     if not verdict.active:
-        parts.append("not active")
+        facts.append("not active")
     if verdict.sides_out:
-        parts.append(f"unreachable by quorum on {_list(verdict.sides_out)}")
+        facts.append(f"unreachable by quorum on {_join_names(verdict.sides_out)}")
     if verdict.links_down:
-        parts.append(f"unreachable from {_list(verdict.links_down)}")
-    return "; ".join(parts)
+        facts.append(f"unreachable from {_join_names(verdict.links_down)}")
+    return "; ".join(facts)
 
 
-def _timing(
-    found: ServicePlan, world: World, key: ServiceKey, now: float, source: Source | None
+def _timing_lines(
+    service_plan: ServicePlan, world: World, key: ServiceKey, now: float, source: Source | None
 ) -> tuple[ExplanationLine, ...]:
-    when, service = found.next_change_at, str(key)
+    change_at, service = service_plan.next_change_at, str(key)
     changes = []
-    if when is not None:
-        told = "; ".join(_next_shares(world, key, when, source)[:MOST_CHANGES])
-        clock = f"{when % 86400 // 3600:02.0f}:{when % 3600 // 60:02.0f}:{when % 60 // 1:02.0f} UTC"
-        changes.append(f"in {when - now:.0f} s, at {clock}: {told or 'the TTL or the ledger changes'}")
+    if change_at is not None:
+        share_changes = "; ".join(_next_shares(world, key, change_at, source)[:MOST_CHANGES])
+        hour = change_at % 86400 // 3600
+        minute = change_at % 3600 // 60
+        second = change_at % 60 // 1
+        clock = f"{hour:02.0f}:{minute:02.0f}:{second:02.0f} UTC"
+        changes.append(
+            f"in {change_at - now:.0f} s, at {clock}: {share_changes or 'the TTL or the ledger changes'}"
+        )
     # A rollout's next step depends on its checks, so the plan does not schedule it.
     if (rollout := world.rollouts.get(key)) and rollout.active:
         state = f"rollout {key.namespace}/{rollout.name} ({rollout.phase.value})"
         changes.append(f"{state}: {rollout.message}" if rollout.message else state)
     return (
-        ExplanationLine(step="ttl", subject=service, text=f"DNS answers may be cached for {found.ttl_s} s"),
+        ExplanationLine(
+            step="ttl", subject=service, text=f"DNS answers may be cached for {service_plan.ttl_s} s"
+        ),
         *(
             ExplanationLine(step="next", subject=service, text=text)
             for text in changes or ["no change is scheduled"]
@@ -376,24 +424,24 @@ def _timing(
     )
 
 
-def _next_shares(world: World, key: ServiceKey, when: float, source: Source | None) -> list[str]:
-    """Describe the shares that change by `when`, planning only this service and its group."""
-    own = world.global_services()[key].spec.group
+def _next_shares(world: World, key: ServiceKey, change_at: float, source: Source | None) -> list[str]:
+    """Describe the shares that change by `change_at`, planning only this service and its group."""
+    group = world.global_services()[key].spec.group
     documents = {
-        name: document
-        for name, document in world.documents.items()
-        if not isinstance(document, GlobalService)
-        or document.service == key
-        or (own is not None and document.spec.group == own)
+        name: resource
+        for name, resource in world.documents.items()
+        if not isinstance(resource, GlobalService)
+        or resource.service == key
+        or (group is not None and resource.spec.group == group)
     }
-    alone = world.evolve(documents=Map(documents))
-    later = compute_plan(alone.evolve(clock=when))[0]
+    reduced_world = world.evolve(documents=Map(documents))
+    later_plan = compute_plan(reduced_world.evolve(clock=change_at))[0]
     return [
-        f"{each.cluster} {each.before} to {each.after} % for {each.source}"
-        for each in compare_plans(compute_plan(alone)[0], later).shares
-        if each.service == str(key) and (source is None or each.source == str(source))
+        f"{change.cluster} {change.before} to {change.after} % for {change.source}"
+        for change in compare_plans(compute_plan(reduced_world)[0], later_plan).shares
+        if change.service == str(key) and (source is None or change.source == str(source))
     ]
 
 
-def _list(names: tuple[str, ...]) -> str:
+def _join_names(names: tuple[str, ...]) -> str:
     return ", ".join(names) or "none"

@@ -19,22 +19,23 @@ UNLIMITED = 1 << 40
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowInstance:
-    """A flow problem with integer amounts and unit costs.
-
-    `supply` is by source. A negative `cost[i, j]` means that source i may not use cluster j. Units above
-    `easy[i, j]` cost `beyond` more, and the first `kept[i, j]` units cost `sticks` less; None turns either
-    off. Step k of cluster j is `widths[j, k]` wide and costs `units[k]` per unit, rising with k. A unit that
-    no cluster takes costs `unserved`.
-    """
+    """A flow problem with integer amounts and unit costs."""
 
     supply: Matrix
+    """The units that each source sends."""
     cost: Matrix
+    """The unit cost from source i to cluster j. A negative cost forbids the arc."""
     widths: Matrix
+    """The units that fit into step k of cluster j."""
     units: Sequence[int]
+    """The unit cost of each step, in rising order."""
     unserved: int
+    """The cost of a unit that no cluster takes."""
     easy: Matrix | None = None
+    """The units on each arc above which `over_cap_cost` is added. None means no caps."""
     beyond: int = 0
     kept: Matrix | None = None
+    """The first units on each arc, which cost `settled_discount` less. None means no discount."""
     sticks: int = 0
 
 
@@ -44,12 +45,12 @@ def total_cost(instance: FlowInstance, flows: npt.NDArray[np.float64] | Matrix) 
     if instance.easy is not None:
         cost += float(np.maximum(flows - instance.easy, 0).sum()) * instance.beyond
     if instance.kept is not None:
-        kept = instance.kept if instance.easy is None else np.minimum(instance.kept, instance.easy)
-        cost -= float(np.minimum(flows, kept).sum()) * instance.sticks
-    for load, widths in zip(flows.sum(axis=0), instance.widths.tolist(), strict=True):
-        left = float(load)
-        for width, unit in zip(widths, instance.units, strict=True):
-            taken = min(left, float(width))
-            cost += taken * unit
-            left -= taken
+        settled = instance.kept if instance.easy is None else np.minimum(instance.kept, instance.easy)
+        cost -= float(np.minimum(flows, settled).sum()) * instance.sticks
+    for load, step_widths in zip(flows.sum(axis=0), instance.widths.tolist(), strict=True):
+        remaining = float(load)
+        for width, step_cost in zip(step_widths, instance.units, strict=True):
+            taken = min(remaining, float(width))
+            cost += taken * step_cost
+            remaining -= taken
     return cost + float(instance.supply.sum() - flows.sum()) * instance.unserved

@@ -57,23 +57,23 @@ def review_impairments(
     detector = detector_of(case.spec)
     if detector.settings.action == "ignore" or not needs_review(scene.world, case.key, case.spec):
         return {}
-    levels: dict[str, int] = {}
-    for (name, _), part in parts.items():
-        if part.rank is FallbackRank.ABLE:
-            levels[name] = max(part.percent, levels.get(name, 0))
+    percent_by_cluster: dict[str, int] = {}
+    for (name, _), candidate in parts.items():
+        if candidate.rank is FallbackRank.ABLE:
+            percent_by_cluster[name] = max(candidate.percent, percent_by_cluster.get(name, 0))
     signals = {
         name: signal.without_failed_latency()
         for name, signal in scene.world.current_signals(case.key).items()
-        if name in levels
+        if name in percent_by_cluster
     }
-    view = _ServiceView(case, scene, routes, levels, signals)
+    view = _ServiceView(case, scene, routes, percent_by_cluster, signals)
     context = ShiftContext(
         now=case.now,
         detector=detector,
         ramp=case.spec.routing.ramp,
-        clusters=levels,
+        clusters=percent_by_cluster,
         signals=signals,
-        forced_up=[name for name in levels if case.intents[name].force_up is not None],
+        forced_up=[name for name in percent_by_cluster if case.intents[name].force_up is not None],
         is_idle=view.is_idle,
         receivers=view.receivers,
         utilisation_without=view.utilisation_without,
@@ -82,61 +82,65 @@ def review_impairments(
         members=case.names,
     )
     before = case.ledger.impaired or {}
-    found = next_impairments(context, before)
-    return {name: _penalise(before.get(name), record, case.now) for name, record in found.items()}
+    impairments = next_impairments(context, before)
+    return {
+        name: _penalise(before.get(name), impairment, case.now) for name, impairment in impairments.items()
+    }
 
 
 def describe_traffic(case: ServiceInputs, signals: Mapping[str, Signal]) -> Iterator[tuple[str, str, str]]:
     """Yield (step, cluster, text) for `gtm explain`: each cluster's signal, limits and impairment."""
     detector, records = detector_of(case.spec), case.ledger.impaired or {}
-    for name in case.names if signals or records else ():
-        own, record = signals.get(name), records.get(name)
-        yield "traffic", name, _describe_signal(own) if own is not None else "no data"
-        if record is None or record.state in (ImpairmentState.BASELINE, ImpairmentState.RECOVERED):
+    if not signals and not records:
+        return
+    for name in case.names:
+        signal, impairment = signals.get(name), records.get(name)
+        yield "traffic", name, _describe_signal(signal) if signal is not None else "no data"
+        if impairment is None or impairment.state in (ImpairmentState.BASELINE, ImpairmentState.RECOVERED):
             continue
-        evidence, age = record.evidence, humanize_duration(case.now - record.since)
-        yield "impairment", name, f"{record.state} for {age}; {record.effect}"
-        detector = GrayFailureDetector(detector.settings, record.usual_latency_ms)
+        evidence, age = impairment.evidence, humanize_duration(case.now - impairment.since)
+        yield "impairment", name, f"{impairment.state} for {age}; {impairment.effect}"
+        detector = GrayFailureDetector(detector.settings, impairment.usual_latency_ms)
         limits = f"{100 * detector.error_limit(evidence.peer_error_ratio):.1f} % errors"
         if evidence.peer_latency_ms is not None:
             limits += f", p90 {detector.latency_limit_ms(evidence.peer_latency_ms):.0f} ms"
         yield "impairment", name, f"when detected: {evidence} (limits: {limits})"
-        if record.is_confirmed and record.percent < 100:
-            yield "impairment", name, f"waiting for {_describe_wait(case, record, own)}"
+        if impairment.is_confirmed and impairment.percent < 100:
+            yield "impairment", name, f"waiting for {_describe_wait(case, impairment, signal)}"
 
 
-def _describe_wait(case: ServiceInputs, record: Impairment, own: Signal | None) -> str:
+def _describe_wait(service: ServiceInputs, impairment: Impairment, signal: Signal | None) -> str:
     """Return what must happen before a shifted cluster gets more traffic."""
-    if own is None:
+    if signal is None:
         return "a traffic signal from the cluster"
-    blocker = _return_blocker(case, record)
-    if record.unsure_since is not None:
+    blocker = _return_blocker(service, impairment)
+    if impairment.unsure_since is not None:
         text = "more requests, because the sample shows neither a failure nor a recovery"
-        left_s = record.unsure_since + damped_wait_s(record, UNSURE_S) - case.now
-        return text if blocker else f"{text}; the share doubles in {humanize_duration(max(0.0, left_s))}"
-    if record.state is ImpairmentState.IMPAIRED:
+        remaining_s = impairment.unsure_since + damped_wait_s(impairment, UNSURE_S) - service.now
+        return text if blocker else f"{text}; the share doubles in {humanize_duration(max(0.0, remaining_s))}"
+    if impairment.state is ImpairmentState.IMPAIRED:
         return "enough good requests to show that the failure has ended"
-    left_s = record.since + damped_wait_s(record, HEALTHY_S) - case.now
-    if left_s > 0:
-        return f"the cluster to stay healthy for another {humanize_duration(left_s)}"
+    remaining_s = impairment.since + damped_wait_s(impairment, HEALTHY_S) - service.now
+    if remaining_s > 0:
+        return f"the cluster to stay healthy for another {humanize_duration(remaining_s)}"
     return blocker or "the next step of the ramp"
 
 
-def _return_blocker(case: ServiceInputs, record: Impairment) -> str | None:
+def _return_blocker(service: ServiceInputs, impairment: Impairment) -> str | None:
     """Return what a healthy cluster must wait for before it ramps up, or None if it need not wait."""
-    routing = case.spec.routing
+    routing = service.spec.routing
     if routing.failback == "manual":
         return "a force-up, because routing.failback is manual"
-    shifted_at = record.penalty[0] if record.penalty is not None else record.since
-    ends = {
-        "flap damping": reuse_at(record.penalty) or 0.0,
+    shifted_at = impairment.penalty[0] if impairment.penalty is not None else impairment.since
+    end_times = {
+        "flap damping": reuse_at(impairment.penalty) or 0.0,
         "routing.dwell": shifted_at + (routing.dwell or 0.0),
     }
     if isinstance(routing.failback, DelayedFailback):
-        ends["routing.failback.after"] = record.since + routing.failback.after
-    reason = max(ends, key=ends.__getitem__)
-    left_s = ends[reason] - case.now
-    return f"{reason}, which ends in {humanize_duration(left_s)}" if left_s > 0 else None
+        end_times["routing.failback.after"] = impairment.since + routing.failback.after
+    reason = max(end_times, key=end_times.__getitem__)
+    remaining_s = end_times[reason] - service.now
+    return f"{reason}, which ends in {humanize_duration(remaining_s)}" if remaining_s > 0 else None
 
 
 def _describe_signal(signal: Signal) -> str:
@@ -154,7 +158,7 @@ def _describe_signal(signal: Signal) -> str:
     return text if latency is None else f"{text}; p90 {latency:.0f} ms"
 
 
-def _penalise(before: Impairment | None, record: Impairment, now: float) -> Impairment:
+def _penalise(before: Impairment | None, impairment: Impairment, now: float) -> Impairment:
     """Count the start of a shift, and a relapse during the return, as a failure for flap damping.
 
     A shift that resumes after an undo belongs to the same failure.
@@ -165,19 +169,20 @@ def _penalise(before: Impairment | None, record: Impairment, now: float) -> Impa
         and before.penalty is not None
         and (before.percent < 100 or before.penalty[0] >= before.since)
     )
-    if was_shifting or record.state is not ImpairmentState.IMPAIRED or record.percent >= 100:
-        return record
-    return replace(record, penalty=penalty_after_failure(record.penalty, now))
+    if was_shifting or impairment.state is not ImpairmentState.IMPAIRED or impairment.percent >= 100:
+        return impairment
+    return replace(impairment, penalty=penalty_after_failure(impairment.penalty, now))
 
 
 @dataclass(frozen=True)
 class _ServiceView:
-    """Answers the state machine's questions. `levels` holds the percentage of each cluster in rotation."""
+    """Answers the state machine's questions about one service."""
 
     case: ServiceInputs
     scene: FleetInputs
     routes: Sequence[Route]
     levels: Mapping[str, int]
+    """The ramp or drain level of each cluster in rotation."""
     signals: Mapping[str, Signal]
 
     @cached_property
@@ -185,24 +190,26 @@ class _ServiceView:
         return offered_load(self.scene.demand, str(self.case.key))
 
     @cached_property
-    def _planned(self) -> Mapping[str, float]:
+    def _planned_loads(self) -> Mapping[str, float]:
         """Requests/s by cluster. If demand is unknown, any source may have some."""
-        found: dict[str, float] = {}
+        loads: dict[str, float] = {}
         for route in self.routes:
             rate = self._demand.get(str(route.source), 0.0) if self._demand else math.inf
             for target in route.targets:
-                found[target.cluster] = found.get(target.cluster, 0.0) + rate * target.weight / 100
-        return found
+                loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
+        return loads
 
     @cached_property
     def _shifted(self) -> list[str]:
-        return [name for name, record in (self.case.ledger.impaired or {}).items() if record.percent < 100]
+        return [
+            name for name, impairment in (self.case.ledger.impaired or {}).items() if impairment.percent < 100
+        ]
 
     def _routes_to(self, name: str) -> list[Route]:
-        return [route for route in self.routes if any(each.cluster == name for each in route.targets)]
+        return [route for route in self.routes if any(target.cluster == name for target in route.targets)]
 
     def is_idle(self, name: str) -> bool:
-        return name in self.scene.world.heartbeats and self._planned.get(name, 0.0) < IDLE_BELOW
+        return name in self.scene.world.heartbeats and self._planned_loads.get(name, 0.0) < IDLE_BELOW
 
     def receivers(self, name: str) -> list[str]:
         """Return the other targets of the cluster's routes, or else the first fallback, unless shifted."""
@@ -219,37 +226,43 @@ class _ServiceView:
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
         """
-        own, public = self.signals.get(name), 0.0
+        signal, public_fraction = self.signals.get(name), 0.0
         sources = [route.source for route in self._routes_to(name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         gateways = sum(source.kind is SourceKind.CLUSTER and source.name in self.levels for source in sources)
-        if own is not None and own.attempts and gateways == 1:
-            public = own.callers.get(CallerClass.PUBLIC, (0, 0))[0] / own.attempts
+        if signal is not None and signal.attempts and gateways == 1:
+            public_fraction = signal.callers.get(CallerClass.PUBLIC, (0, 0))[0] / signal.attempts
         for percent in range(1, 100):
-            if percent * (1 - public + public * percent / 100) >= 100 * share - 1e-9:
+            if percent * (1 - public_fraction + public_fraction * percent / 100) >= 100 * share - 1e-9:
                 return percent
         return 100
 
     def utilisation_without(self, name: str, shifted: Collection[str]) -> float:
-        case, routes = self.case, self._routes_to(name)
+        service, routes = self.case, self._routes_to(name)
         allowed = {target.cluster for route in routes for target in route.targets}
         allowed.update(fallback.cluster for route in routes for fallback in route.fallbacks)
-        sharing = [other for other in self.levels if other == name or other in allowed or not routes]
-        others = [other for other in sharing if other != name and other not in shifted]
+        sharing = [cluster for cluster in self.levels if cluster == name or cluster in allowed or not routes]
+        others = [cluster for cluster in sharing if cluster != name and cluster not in shifted]
         # A shift that is not in `shifted` gives way to this one, so its cluster counts in full.
-        levels = {**self.levels, **dict.fromkeys(self._shifted, 100)}
-        endpoints = {other: case.counts[other].healthy * levels[other] / 100 for other in others}
-        rates = endpoint_rates(case, case.spec.capacity)
+        percent_by_cluster = {**self.levels, **dict.fromkeys(self._shifted, 100)}
+        endpoints = {
+            cluster: service.counts[cluster].healthy * percent_by_cluster[cluster] / 100 for cluster in others
+        }
+        rates = endpoint_rates(service, service.spec.capacity)
         if rates:
-            loads = {other: each.requests_per_second for other, each in self.signals.items()}
-            load = sum((self._planned if self._demand else loads).get(other, 0.0) for other in sharing)
-            room = sum(min(count * rates[other], self._at_most(other)) for other, count in endpoints.items())
+            loads = {cluster: signal.requests_per_second for cluster, signal in self.signals.items()}
+            load = sum(
+                (self._planned_loads if self._demand else loads).get(cluster, 0.0) for cluster in sharing
+            )
+            capacity = sum(
+                min(count * rates[cluster], self._max_load(cluster)) for cluster, count in endpoints.items()
+            )
         else:
-            load = sum(case.counts[other].healthy for other in sharing)
-            room = MAX_LOAD_GROWTH * sum(endpoints.values())
-        return load / room if room > 0 else math.inf
+            load = sum(service.counts[cluster].healthy for cluster in sharing)
+            capacity = MAX_LOAD_GROWTH * sum(endpoints.values())
+        return load / capacity if capacity > 0 else math.inf
 
-    def _at_most(self, name: str) -> float:
+    def _max_load(self, name: str) -> float:
         limit = self.case.spec.capacity.limits.get(name) if self.case.spec.capacity else None
         return limit.at_most if limit is not None and limit.at_most is not None else math.inf
 

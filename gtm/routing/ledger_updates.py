@@ -91,40 +91,42 @@ def service_write(
     `settled` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
     `impaired` holds the gray failures to record, and None leaves those unchanged.
     """
-    old = case.ledger
+    old_ledger = case.ledger
     draft = _LedgerDraft(
         case,
-        dict(old.out),
-        dict(old.returned),
-        dict(old.penalty),
-        dict(old.held),
-        dict(old.declined),
-        dict(old.drains),
-        old.settled if settled is None else settled,
+        dict(old_ledger.out),
+        dict(old_ledger.returned),
+        dict(old_ledger.penalty),
+        dict(old_ledger.held),
+        dict(old_ledger.declined),
+        dict(old_ledger.drains),
+        old_ledger.settled if settled is None else settled,
     )
     if settled is not None:
         draft.reasons.append(
             "settled shares cleared" if settled is msgspec.UNSET else "settled shares moved one step"
         )
     _forget_undeclared(draft)
-    for part in parts.values():
+    for candidate in parts.values():
         if len(draft.touched) >= MAX_CLUSTERS_PER_WRITE:
             break
-        if case.is_eventful or part.phase is not RotationPhase.IN or part.percent < 100:
-            _transition(draft, part, parts)
+        if case.is_eventful or candidate.phase is not RotationPhase.IN or candidate.percent < 100:
+            _transition(draft, candidate, parts)
     if draft.out:
         for access in Access:
-            _record_shared_outage(draft, [part for part in parts.values() if part.access is access])
+            _record_shared_outage(
+                draft, [candidate for candidate in parts.values() if candidate.access is access]
+            )
     for name in case.names:
         if name in draft.declined or is_below_half_healthy(case.counts[name]):
             _record_below_half(draft, name, any(is_damped(parts[name, access]) for access in Access))
     record = _ledger(draft)
     if impaired is not None:
         record = msgspec.structs.replace(record, impaired=dict(impaired) or msgspec.UNSET)
-        draft.reasons += _impairment_changes(old.impaired or {}, impaired)
-    if record.failed != old.failed:
+        draft.reasons += _impairment_changes(old_ledger.impaired or {}, impaired)
+    if record.failed != old_ledger.failed:
         draft.reasons.append(f"addresses that fail their health check: {len(record.failed or ())}")
-    if record == old or not draft.reasons:
+    if record == old_ledger or not draft.reasons:
         return None
     return LedgerWrite(
         key=keys.service_ledger(case.key),
@@ -147,132 +149,145 @@ def orphan_writes(world: World, services: Iterable[ServiceKey]) -> tuple[LedgerW
     )
 
 
-def _transition(draft: _LedgerDraft, part: CandidateCluster, parts: CandidateClusters) -> None:
-    key = part.key
-    if part.phase is RotationPhase.DRAINED:
-        _record_removal(draft, part, key, part.because.reason if part.because is not None else Reason.DRAINED)
-    elif part.phase is RotationPhase.OUT:
-        is_confirmed = not _failed_provisionally(draft.case, part)
-        if part.because is not None and part.because.reason in RAMP_AFTER_REASONS and is_confirmed:
-            _record_removal(draft, part, key, part.because.reason)
+def _transition(draft: _LedgerDraft, candidate: CandidateCluster, candidates: CandidateClusters) -> None:
+    key = candidate.key
+    if candidate.phase is RotationPhase.DRAINED:
+        _record_removal(
+            draft,
+            candidate,
+            key,
+            candidate.because.reason if candidate.because is not None else Reason.DRAINED,
+        )
+    elif candidate.phase is RotationPhase.OUT:
+        is_confirmed = not _failed_provisionally(draft.case, candidate)
+        if candidate.because is not None and candidate.because.reason in RAMP_AFTER_REASONS and is_confirmed:
+            _record_removal(draft, candidate, key, candidate.because.reason)
     elif key in draft.out:
-        _record_recovery(draft, part, key, alone=not _others_in_rotation(draft.case, parts, part))
+        _record_recovery(
+            draft, candidate, key, alone=not _others_in_rotation(draft.case, candidates, candidate)
+        )
     else:
-        _record_ramp_progress(draft, part, key)
+        _record_ramp_progress(draft, candidate, key)
 
 
-def _record_removal(draft: _LedgerDraft, part: CandidateCluster, key: str, reason: Reason) -> None:
+def _record_removal(draft: _LedgerDraft, candidate: CandidateCluster, key: str, reason: Reason) -> None:
     now = draft.case.now
-    standing = draft.out.get(key)
-    if standing is None:
+    absence = draft.out.get(key)
+    if absence is None:
         draft.out[key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
             draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)
-        draft.note(part.cluster, f"{key} is out: {reason.value}")
-    elif (standing.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
-        since = standing.at if reason.value in DELIBERATE_ABSENCES else now
+        draft.note(candidate.cluster, f"{key} is out: {reason.value}")
+    elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
+        since = absence.at if reason.value in DELIBERATE_ABSENCES else now
         draft.out[key] = OutOfRotation(at=since, reason=reason.value)
-        draft.note(part.cluster, f"{key} stays out: {reason.value}")
+        draft.note(candidate.cluster, f"{key} stays out: {reason.value}")
     draft.drains.pop(key, None)
-    was_back = draft.returned.pop(key, None) is not None
-    if standing is not None and was_back and reason.value not in DELIBERATE_ABSENCES:
+    had_recovered = draft.returned.pop(key, None) is not None
+    if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
         draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)  # it flapped before failback
-    if draft.held.pop(key, None) is not None or was_back:
-        draft.note(part.cluster, f"{key} stopped recovering")
+    if draft.held.pop(key, None) is not None or had_recovered:
+        draft.note(candidate.cluster, f"{key} stopped recovering")
 
 
-def _record_recovery(draft: _LedgerDraft, part: CandidateCluster, key: str, *, alone: bool) -> None:
-    case = draft.case
-    view = case.view(part.cluster, part.access)
-    if alone or is_shared(draft.out[key], case.spec, case.now):
+def _record_recovery(draft: _LedgerDraft, candidate: CandidateCluster, key: str, *, alone: bool) -> None:
+    service = draft.case
+    view = service.view(candidate.cluster, candidate.access)
+    if alone or is_shared(draft.out[key], service.spec, service.now):
         del draft.out[key]
         draft.returned.pop(key, None)
-        why = "no other cluster is in rotation" if alone else "all clusters had failed together"
-        draft.note(part.cluster, f"{key} recovered and takes traffic at once: {why}")
-    elif failback_blocker(case, view, key, case.intents[part.cluster]) is None:
+        reason = "no other cluster is in rotation" if alone else "all clusters had failed together"
+        draft.note(candidate.cluster, f"{key} recovered and takes traffic at once: {reason}")
+    elif failback_blocker(service, view, key, service.intents[candidate.cluster]) is None:
         del draft.out[key]
-        draft.returned[key] = case.now
-        draft.note(part.cluster, f"{key} recovered and is ramping up")
+        draft.returned[key] = service.now
+        draft.note(candidate.cluster, f"{key} recovered and is ramping up")
     elif key not in draft.returned:
-        draft.returned[key] = case.now
-        draft.note(part.cluster, f"{key} recovered and is waiting for failback")
+        draft.returned[key] = service.now
+        draft.note(candidate.cluster, f"{key} recovered and is waiting for failback")
 
 
-def _record_shared_outage(draft: _LedgerDraft, parts: Sequence[CandidateCluster]) -> None:
+def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateCluster]) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
-    case = draft.case
-    has_healthy = any(part.phase in (RotationPhase.IN, RotationPhase.HELD) for part in parts)
-    for part in parts:
-        absence = draft.out.get(part.key)
+    service = draft.case
+    has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
+    for candidate in candidates:
+        absence = draft.out.get(candidate.key)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                draft.out[part.key] = msgspec.structs.replace(absence, replaced_at=case.now)
-                draft.reasons.append(f"{part.key} is still out after all clusters failed together")
-        elif absence.replaced_at is not msgspec.UNSET and is_shared(absence, case.spec, case.now):
-            draft.out[part.key] = msgspec.structs.replace(absence, replaced_at=msgspec.UNSET)
-            draft.reasons.append(f"{part.key} shares the outage of all clusters again")
-        elif not absence.shared and case.now - absence.at <= failure_window_s(case.spec):
-            draft.out[part.key] = msgspec.structs.replace(absence, shared=True)
-            draft.reasons.append(f"{part.key} failed together with all other clusters")
-            penalized_at, points = draft.penalty.get(part.key, (None, 0.0))
+                draft.out[candidate.key] = msgspec.structs.replace(absence, replaced_at=service.now)
+                draft.reasons.append(f"{candidate.key} is still out after all clusters failed together")
+        elif absence.replaced_at is not msgspec.UNSET and is_shared(absence, service.spec, service.now):
+            draft.out[candidate.key] = msgspec.structs.replace(absence, replaced_at=msgspec.UNSET)
+            draft.reasons.append(f"{candidate.key} shares the outage of all clusters again")
+        elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
+            draft.out[candidate.key] = msgspec.structs.replace(absence, shared=True)
+            draft.reasons.append(f"{candidate.key} failed together with all other clusters")
+            penalized_at, points = draft.penalty.get(candidate.key, (None, 0.0))
             if penalized_at == absence.at:
-                draft.penalty[part.key] = (absence.at, max(0.0, points - PENALTY_PER_FAILURE))
+                draft.penalty[candidate.key] = (absence.at, max(0.0, points - PENALTY_PER_FAILURE))
 
 
-def _record_ramp_progress(draft: _LedgerDraft, part: CandidateCluster, key: str) -> None:
+def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
-    case = draft.case
-    view = case.view(part.cluster, part.access)
-    stairs = recovery_ramp(case, key)
-    if _record_drain(draft, part, key):
+    service = draft.case
+    view = service.view(candidate.cluster, candidate.access)
+    ramp = recovery_ramp(service, key)
+    if _record_drain(draft, candidate, key):
         return
-    if view.stands_at is not None and stairs is not None and ramp_percent(case, view, key) < 100:
+    if view.stands_at is not None and ramp is not None and ramp_percent(service, view, key) < 100:
         del draft.returned[key]
-        draft.held[key] = ramp_percent(case, view, key)
-        draft.note(part.cluster, f"{key} paused at {draft.held[key]} % while {part.cluster} is silent")
+        draft.held[key] = ramp_percent(service, view, key)
+        draft.note(
+            candidate.cluster, f"{key} paused at {draft.held[key]} % while {candidate.cluster} is silent"
+        )
     elif view.stands_at is None and key in draft.held:
-        shape = case.spec.routing.ramp
-        draft.returned[key] = resume_ramp(draft.held.pop(key), case.now, shape.step, shape.every).since
-        draft.note(part.cluster, f"{key} resumed ramping up")
-    elif stairs is not None and case.now >= stairs.end + case.spec.dns.ttl.max:
+        ramp_settings = service.spec.routing.ramp
+        draft.returned[key] = resume_ramp(
+            draft.held.pop(key), service.now, ramp_settings.step, ramp_settings.every
+        ).since
+        draft.note(candidate.cluster, f"{key} resumed ramping up")
+    elif ramp is not None and service.now >= ramp.end + service.spec.dns.ttl.max:
         del draft.returned[key]
-        draft.note(part.cluster, f"{key} has ramped up")
+        draft.note(candidate.cluster, f"{key} has ramped up")
 
 
-def _record_drain(draft: _LedgerDraft, part: CandidateCluster, key: str) -> bool:
+def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
-    case, wanted = draft.case, draft.case.overrides_for(part.cluster, part.access)
-    if wanted.drains:
-        furthest = max(wanted.drains, key=lambda drain: _drain_progress(case, drain))
-        shape = (furthest.created_at, furthest.step, furthest.every_s)
-        if draft.drains.get(key) != shape and all(map(math.isfinite, shape)):
-            draft.drains[key] = shape
-            draft.note(part.cluster, f"{key} is being drained")
+    service, overrides = draft.case, draft.case.overrides_for(candidate.cluster, candidate.access)
+    if overrides.drains:
+        furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
+        drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
+        if draft.drains.get(key) != drain_schedule and all(map(math.isfinite, drain_schedule)):
+            draft.drains[key] = drain_schedule
+            draft.note(candidate.cluster, f"{key} is being drained")
         return False
-    undone = cancelled_drain_percent(case, wanted, key)
-    if undone is None:
+    cancelled_percent = cancelled_drain_percent(service, overrides, key)
+    if cancelled_percent is None:
         return False
     del draft.drains[key]
     draft.returned.pop(key, None)
-    if case.view(part.cluster, part.access).stands_at is not None:
-        draft.held[key] = undone
-    elif undone < 100:
-        shape_up = case.spec.routing.ramp
-        draft.returned[key] = resume_ramp(undone, case.now, shape_up.step, shape_up.every).since
+    if service.view(candidate.cluster, candidate.access).stands_at is not None:
+        draft.held[key] = cancelled_percent
+    elif cancelled_percent < 100:
+        ramp_settings = service.spec.routing.ramp
+        draft.returned[key] = resume_ramp(
+            cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
+        ).since
         draft.held.pop(key, None)
-    draft.note(part.cluster, f"{key} is no longer drained and ramps up from {undone} %")
+    draft.note(candidate.cluster, f"{key} is no longer drained and ramps up from {cancelled_percent} %")
     return True
 
 
-def _drain_progress(case: ServiceInputs, drain: Override) -> int:
-    return StepRamp(drain.created_at, drain.step, drain.every_s).percent(case.now)
+def _drain_progress(service: ServiceInputs, drain: Override) -> int:
+    return StepRamp(drain.created_at, drain.step, drain.every_s).percent(service.now)
 
 
-def _record_below_half(draft: _LedgerDraft, name: str, damped: bool) -> None:
+def _record_below_half(draft: _LedgerDraft, name: str, is_suppressed: bool) -> None:
     """Record that a cluster is under half healthy. A flapping one recovers only when damping ends."""
-    is_low = is_below_half_healthy(draft.case.counts[name]) or (damped and name in draft.declined)
+    is_low = is_below_half_healthy(draft.case.counts[name]) or (is_suppressed and name in draft.declined)
     if is_low and name not in draft.declined:
         draft.declined[name] = draft.case.now
         draft.note(name, f"{name} fell below half of its endpoints")
@@ -290,7 +305,7 @@ def _forget_undeclared(draft: _LedgerDraft) -> None:
 
 def _ledger(draft: _LedgerDraft) -> ServiceLedger:
     """Return the ledger record without penalties that have decayed."""
-    lively = {
+    penalties = {
         key: penalty
         for key, penalty in draft.penalty.items()
         if decayed_penalty(penalty, draft.case.now) >= FORGET_BELOW
@@ -298,7 +313,7 @@ def _ledger(draft: _LedgerDraft) -> ServiceLedger:
     return ServiceLedger(
         out=draft.out,
         returned=draft.returned,
-        penalty=lively,
+        penalty=penalties,
         held=draft.held,
         declined=draft.declined,
         drains=draft.drains,
@@ -309,44 +324,57 @@ def _ledger(draft: _LedgerDraft) -> ServiceLedger:
 
 
 def _impairment_changes(old: Mapping[str, Impairment], new: Mapping[str, Impairment]) -> list[str]:
-    changed = {name: each for name, each in new.items() if old.get(name) != each}
+    changed = {name: impairment for name, impairment in new.items() if old.get(name) != impairment}
     return [f"{name} has no gray failure" for name in old if name not in new] + [
-        f"{name} gray failure is {each.state}: {each.evidence}; {each.effect}"
-        for name, each in changed.items()
+        f"{name} gray failure is {impairment.state}: {impairment.evidence}; {impairment.effect}"
+        for name, impairment in changed.items()
     ]
 
 
-def _failed_addresses(case: ServiceInputs) -> tuple[str, ...]:
-    found = (each for own in case.destinations.values() for each in own.all)
-    return tuple(sorted({each.id for each in found if each.value and not (each.healthy or each.provisional)}))
+def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
+    addresses = (address for destinations in service.destinations.values() for address in destinations.all)
+    return tuple(
+        sorted(
+            {
+                address.id
+                for address in addresses
+                if address.value and not (address.healthy or address.provisional)
+            }
+        )
+    )
 
 
-def _failed_provisionally(case: ServiceInputs, part: CandidateCluster) -> bool:
+def _failed_provisionally(service: ServiceInputs, candidate: CandidateCluster) -> bool:
     """Return whether a cluster is out only by first checks. The ledger waits until `fall` confirms them."""
-    destinations = case.destinations.get(part.cluster) if part.access is Access.PUBLIC else None
-    if destinations is None or destinations.healthy or part.because is None:
+    destinations = service.destinations.get(candidate.cluster) if candidate.access is Access.PUBLIC else None
+    if destinations is None or destinations.healthy or candidate.because is None:
         return False
     is_provisional = any(address.provisional and address.value for address in destinations.all)
-    return is_provisional and part.because.reason is Reason.NO_HEALTHY
+    return is_provisional and candidate.because.reason is Reason.NO_HEALTHY
 
 
-def _others_in_rotation(case: ServiceInputs, parts: CandidateClusters, recovered: CandidateCluster) -> bool:
+def _others_in_rotation(
+    service: ServiceInputs, candidates: CandidateClusters, recovered: CandidateCluster
+) -> bool:
     """Return whether another cluster is in rotation for the same callers, or is likely to be back at once."""
-    side = Access.PUBLIC if recovered.access is Access.PUBLIC else Access.INGRESS
+    access = Access.PUBLIC if recovered.access is Access.PUBLIC else Access.INGRESS
     return any(
-        part.phase is RotationPhase.IN
-        or (part.served_last and (part.phase is RotationPhase.HELD or _failed_provisionally(case, part)))
-        for part in parts.values()
-        if part.cluster != recovered.cluster and part.access is side
+        candidate.phase is RotationPhase.IN
+        or (
+            candidate.served_last
+            and (candidate.phase is RotationPhase.HELD or _failed_provisionally(service, candidate))
+        )
+        for candidate in candidates.values()
+        if candidate.cluster != recovered.cluster and candidate.access is access
     )
 
 
 def _compares(world: World, draft: _LedgerDraft) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: this ledger, the votes, and each changed cluster's records."""
     key = draft.case.key
-    rests_on = [keys.service_ledger(key)]
+    compared_keys = [keys.service_ledger(key)]
     voters = sorted(world.target_votes.get(key, ()))[:MAX_VOTES_PER_WRITE]
-    rests_on += [keys.target_votes(witness, key) for witness in voters]
+    compared_keys += [keys.target_votes(witness, key) for witness in voters]
     for name in sorted(draft.touched):
-        rests_on += [keys.service_report(name, key), keys.cluster_ledger(name)]
-    return tuple((each, world.revisions.get(each, 0)) for each in rests_on)
+        compared_keys += [keys.service_report(name, key), keys.cluster_ledger(name)]
+    return tuple((store_key, world.revisions.get(store_key, 0)) for store_key in compared_keys)

@@ -30,7 +30,7 @@ OwnResults = dict[TargetAddress, bool | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalResults:
-    """A node's own results for one service. `connected` means that it reaches the store.
+    """A node's own results for one service. `is_connected` means that it reaches the store.
 
     `failed_gateways` and `passed_gateways` hold the names of agents' public gateways, by cluster. The caller
     leaves out the failures on which a quorum can decide.
@@ -44,107 +44,130 @@ class LocalResults:
 
 def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalResults) -> ServicePlan | None:
     """Return the service's plan with the node's own results applied, or None if the shared plan holds."""
-    document = scene.services.get(key)
-    if document is None or document.spec.without_quorum == "hold":
+    resource = scene.services.get(key)
+    if resource is None or resource.spec.without_quorum == "hold":
         return None
-    case = scene.service_inputs(key)
-    own = {name: results for name in case.names if (results := _own_results(case, name, local))}
-    failing = {name for name in own if any(each.healthy and own[name][each] is False for each in own[name])}
+    service = scene.service_inputs(key)
+    own_results = {name: results for name in service.names if (results := _own_results(service, name, local))}
+    failing = {
+        name
+        for name in own_results
+        if any(address.healthy and own_results[name][address] is False for address in own_results[name])
+    }
     if not failing:
         return None
-    shared = _plan(case, scene)
-    in_use = {target.cluster for route in shared.routes if _is_dns(route) for target in route.targets}
-    routes, clusters = dict(enumerate(shared.routes)), dict(shared.clusters)
-    waiting = {row for row, route in routes.items() if _is_dns(route)}
+    shared_plan = _plan(service, scene)
+    in_use = {
+        target.cluster for route in shared_plan.routes if _is_client_route(route) for target in route.targets
+    }
+    routes, clusters = dict(enumerate(shared_plan.routes)), dict(shared_plan.clusters)
+    pending_rows = {row for row, route in routes.items() if _is_client_route(route)}
     # Only if nothing in rotation passes may a cluster return before its recovery is recorded.
-    for recovers in (False, True):
-        seen = _as_seen(case, own, in_use, recovers=recovers)
-        passing = {name for name, found in seen.destinations.items() if _passes(found, own.get(name, {}))}
-        passing |= {name for name in own.keys() - seen.destinations.keys() if True in own[name].values()}
-        plan = _plan(seen, scene)
-        accepted = {row for row in waiting if _is_acceptable(plan.routes[row], passing)}
+    for allow_recovery in (False, True):
+        local_view = _with_own_results(service, own_results, in_use, recovers=allow_recovery)
+        passing = {
+            name
+            for name, destinations in local_view.destinations.items()
+            if _passes(destinations, own_results.get(name, {}))
+        }
+        passing |= {
+            name
+            for name in own_results.keys() - local_view.destinations.keys()
+            if True in own_results[name].values()
+        }
+        plan = _plan(local_view, scene)
+        accepted = {row for row in pending_rows if _is_acceptable(plan.routes[row], passing)}
         for row in accepted:
             routes[row] = plan.routes[row]
-            clusters |= {each.cluster: plan.clusters[each.cluster] for each in routes[row].targets}
-        waiting -= accepted
-        if not waiting:
+            clusters |= {target.cluster: plan.clusters[target.cluster] for target in routes[row].targets}
+        pending_rows -= accepted
+        if not pending_rows:
             break
-    same_routes = all(routes[row].weights == route.weights for row, route in enumerate(shared.routes))
-    if same_routes and clusters == shared.clusters:
+    same_routes = all(routes[row].weights == route.weights for row, route in enumerate(shared_plan.routes))
+    if same_routes and clusters == shared_plan.clusters:
         return None
     return replace(
-        shared, routes=tuple(routes.values()), clusters=clusters, ttl_s=round(case.spec.dns.ttl.min)
+        shared_plan, routes=tuple(routes.values()), clusters=clusters, ttl_s=round(service.spec.dns.ttl.min)
     )
 
 
-def _own_results(case: ServiceInputs, name: str, local: LocalResults) -> OwnResults:
-    found = case.destinations.get(name)
+def _own_results(service: ServiceInputs, name: str, local_results: LocalResults) -> OwnResults:
+    destinations = service.destinations.get(name)
     by_gateway: dict[str, bool] = {}
-    if (found is None or not found.are_targets) and name in case.reports:
-        view = case.fleet[name]
-        usable = usable_gateways(view, case.reports[name], Side.PUBLIC)
-        gateways = [each for each in view.verdict.gateways if each.name in usable]
-        found = found or ServiceVotes(case.spec).of_gateways(gateways)
-        for passed, names in ((True, local.passed_gateways), (False, local.failed_gateways)):
-            listed = [each for each in gateways if each.name in names.get(name, ())]
+    if (destinations is None or not destinations.are_targets) and name in service.reports:
+        view = service.fleet[name]
+        usable = usable_gateways(view, service.reports[name], Side.PUBLIC)
+        gateways = [gateway for gateway in view.verdict.gateways if gateway.name in usable]
+        destinations = destinations or ServiceVotes(service.spec).of_gateways(gateways)
+        for passed, names in ((True, local_results.passed_gateways), (False, local_results.failed_gateways)):
+            listed = [gateway for gateway in gateways if gateway.name in names.get(name, ())]
             by_gateway |= {address: passed for gateway in listed for address in gateway.addresses}
-    if found is None:
+    if destinations is None:
         return {}
-    return {each: _own_result(each, by_gateway.get(each.value), found, local) for each in found.all}
+    return {
+        address: _own_result(address, by_gateway.get(address.value), destinations, local_results)
+        for address in destinations.all
+    }
 
 
 def _own_result(
-    destination: TargetAddress, gateway: bool | None, found: ClusterDestinations, local: LocalResults
+    destination: TargetAddress,
+    gateway_passed: bool | None,
+    destinations: ClusterDestinations,
+    local_results: LocalResults,
 ) -> bool | None:
-    if gateway is False or not destination.checked:
-        return bool(destination.value) if found.are_targets else gateway
-    if local.connected and destination.sites >= QUORUM_SITES:
+    if gateway_passed is False or not destination.checked:
+        return bool(destination.value) if destinations.are_targets else gateway_passed
+    if local_results.connected and destination.sites >= QUORUM_SITES:
         return destination.healthy
-    result = destination.result_of(local.votes)
+    result = destination.result_of(local_results.votes)
     return None if result is None else result.healthy
 
 
-def _as_seen(
-    case: ServiceInputs, own: Mapping[str, OwnResults], in_use: set[str], *, recovers: bool
+def _with_own_results(
+    service: ServiceInputs, own_results: Mapping[str, OwnResults], in_use: set[str], *, recovers: bool
 ) -> ServiceInputs:
     """Return the inputs with the node's results. A cluster that is not in use must pass to be chosen."""
-    destinations = dict(case.destinations)
-    for name, results in own.items():
+    destinations = dict(service.destinations)
+    for name, results in own_results.items():
         healthy = {
-            each: (each.healthy and result is not False) or (recovers and result is True)
-            for each, result in results.items()
+            address: (address.healthy and result is not False) or (recovers and result is True)
+            for address, result in results.items()
         }
         if name not in in_use and True not in results.values():
             healthy = dict.fromkeys(healthy, False)
         # A node without IPv6 fails every IPv6 address. That must not empty the answers of one family.
-        families = {":" in each.value for each in healthy if healthy[each]}
+        families = {":" in address.value for address in healthy if healthy[address]}
         if families:
-            healthy |= {each: each.healthy for each in healthy if (":" in each.value) not in families}
-        if any(healthy[each] != each.healthy for each in healthy):
-            are_targets = name in case.destinations and case.destinations[name].are_targets
-            changed = tuple([replace(each, healthy=healthy[each]) for each in healthy])
+            healthy |= {
+                address: address.healthy for address in healthy if (":" in address.value) not in families
+            }
+        if any(healthy[address] != address.healthy for address in healthy):
+            are_targets = name in service.destinations and service.destinations[name].are_targets
+            changed = tuple([replace(address, healthy=healthy[address]) for address in healthy])
             destinations[name] = ClusterDestinations(changed, are_targets)
-    ledger = replace(case.ledger, declined={})
+    ledger = replace(service.ledger, declined={})
     if recovers:
         ledger = replace(ledger, out={}, returned={}, held={})
-    return dataclasses.replace(case, destinations=destinations, ledger=ledger)
+    return dataclasses.replace(service, destinations=destinations, ledger=ledger)
 
 
-def _passes(found: ClusterDestinations, results: OwnResults) -> bool:
-    passed = {each.id for each, result in results.items() if result}
-    return any(each.healthy and each.id in passed for each in found.all)
+def _passes(destinations: ClusterDestinations, results: OwnResults) -> bool:
+    passed = {address.id for address, result in results.items() if result}
+    return any(address.healthy and address.id in passed for address in destinations.all)
 
 
-def _plan(case: ServiceInputs, scene: FleetInputs) -> ServicePlan:
-    group = with_group_members([case.key], scene.services, scene.services) if case.spec.group else ()
-    cases = [case, *(scene.service_inputs(key) for key in group if key != case.key)]
+def _plan(service: ServiceInputs, fleet: FleetInputs) -> ServicePlan:
+    group = with_group_members([service.key], fleet.services, fleet.services) if service.spec.group else ()
+    services = [service, *(fleet.service_inputs(key) for key in group if key != service.key)]
     members = apply_failover_groups(
-        [(each, build_candidates(each)) for each in cases], lambda each: service_endpoints_needed(each, scene)
+        [(member, build_candidates(member)) for member in services],
+        lambda member: service_endpoints_needed(member, fleet),
     )
-    return plan_service(case, members[0][1], scene).plan
+    return plan_service(service, members[0][1], fleet).plan
 
 
-def _is_dns(route: Route) -> bool:
+def _is_client_route(route: Route) -> bool:
     return route.source.kind is SourceKind.CLIENTS
 
 

@@ -51,15 +51,15 @@ from gtm.routing.ttl import next_change_at, ttl_s
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServicePlanResult:
-    """One service's plan. `settled` holds shares to record, if any. `whole` is false for a partial plan.
-
-    `loads` holds the service's load against each ceiling, if its demand and capacity are known.
-    """
+    """One service's plan and its by-products."""
 
     plan: ServicePlan
     settled: BudgetedShares | msgspec.UnsetType | None
+    """The shares to record, if any."""
     whole: bool
+    """False for a partial plan."""
     loads: Mapping[Ceiling, float]
+    """The service's load against each ceiling, if its demand and capacity are known."""
 
 
 def plan_service(
@@ -75,55 +75,61 @@ def plan_service(
     faster, but the plan is partial. `pressed` holds the service's flows when shared ceilings bind.
     """
     spec = case.spec
-    fallback = spec.routing.all_down
+    all_down = spec.routing.all_down
+    fallback_cname = all_down.cname if isinstance(all_down, AllDownFallback) else None
     routes = _routes_without_failed(case, parts, scene, previous) if previous is not None else None
-    whole = routes is None
-    steps = BudgetedRoutes(routes=routes) if routes is not None else _routes(case, parts, scene, pressed)
+    is_complete = routes is None
+    budgeted = BudgetedRoutes(routes=routes) if routes is not None else _routes(case, parts, scene, pressed)
     if case.rollout is not None and not case.rollout.moves_subsets:
-        steps = dataclasses.replace(
-            steps, routes=_moved_routes(case, case.rollout, parts, scene, steps.routes)
+        budgeted = dataclasses.replace(
+            budgeted, routes=_moved_routes(case, case.rollout, parts, scene, budgeted.routes)
         )
-    times = [at for at in (next_change_at(case, parts), steps.due) if at is not None]
+    times = [at for at in (next_change_at(case, parts), budgeted.due) if at is not None]
     clusters = {name: _service_cluster(case, name) for name in case.names if case.counts[name].exported}
     plan = ServicePlan(
         hosts=spec.hosts or reported_hosts(case.reports),
-        routes=_client_routes(steps.routes)
+        routes=_client_routes(budgeted.routes)
         if spec.targets and not (spec.ports and case.reports)
-        else steps.routes,
-        clusters=clusters | _unreachable_last_resorts(case, clusters, steps.routes),
+        else budgeted.routes,
+        clusters=clusters | _unreachable_last_resorts(case, clusters, budgeted.routes),
         ttl_s=ttl_s(case, parts),
         max_answers=spec.dns.max_answers,
-        fallback_addresses=fallback.addresses if isinstance(fallback, AllDownFallback) else (),
-        fallback_cname=(isinstance(fallback, AllDownFallback) and fallback.cname) or msgspec.UNSET,
+        fallback_addresses=all_down.addresses if isinstance(all_down, AllDownFallback) else (),
+        fallback_cname=fallback_cname or msgspec.UNSET,
         next_change_at=min(times, default=None),
-        impaired={name: each for name, each in (case.ledger.impaired or {}).items() if each.is_confirmed}
+        impaired={
+            name: impairment
+            for name, impairment in (case.ledger.impaired or {}).items()
+            if impairment.is_confirmed
+        }
         or msgspec.UNSET,
     )
     if case.rollout is not None and case.rollout.moves_subsets:
         plan = replace(plan, subset_split=split_subsets(case.rollout, plan.routes, case.reports))
     loads = _loads(case, scene, plan.routes) if scene.ceilings else {}
-    return ServicePlanResult(plan=plan, settled=steps.settled, whole=whole, loads=loads)
+    return ServicePlanResult(plan=plan, settled=budgeted.settled, whole=is_complete, loads=loads)
 
 
 def _moved_routes(
-    case: ServiceInputs,
+    service: ServiceInputs,
     rollout: RolloutRecord,
-    parts: CandidateClusters,
-    scene: FleetInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
     routes: Sequence[Route],
 ) -> tuple[Route, ...]:
     """Return the routes under a rollout between clusters."""
-    setting, capacity = _service_context(case, parts, scene), case.spec.capacity
-    view = rank_candidates(case, parts, scene, costs_of(case, scene), range(len(routes)))
+    context, capacity = _service_context(service, candidates, fleet), service.spec.capacity
+    ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), range(len(routes)))
     requests = [
-        _route_request(case, setting, scene.origins[row], seen, None) for row, seen in view.seen.items()
+        _route_request(service, context, fleet.origins[row], members, None)
+        for row, members in ranked.seen.items()
     ]
     limits = {
-        name: load_limits_of(case, capacity, rate, name, 100).limit
-        for name, rate in setting.rates.items()
+        name: load_limits_of(service, capacity, rate, name, 100).limit
+        for name, rate in context.rates.items()
         if capacity is not None
     }
-    return move_between_clusters(rollout, routes, requests, setting.demand, limits)
+    return move_between_clusters(rollout, routes, requests, context.demand, limits)
 
 
 def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
@@ -132,19 +138,21 @@ def _client_routes(routes: Sequence[Route]) -> tuple[Route, ...]:
 
 
 def _routes_without_failed(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs, previous: ServicePlan
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, previous: ServicePlan
 ) -> tuple[Route, ...] | None:
-    def answer(rows: Sequence[int]) -> Mapping[int, Route]:
-        view = rank_candidates(case, parts, scene, costs_of(case, scene), rows)
-        setting = _service_context(
-            case, parts, dataclasses.replace(scene, demand={})
+    def waterfall_routes(rows: Sequence[int]) -> Mapping[int, Route]:
+        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), rows)
+        context = _service_context(
+            service, candidates, dataclasses.replace(fleet, demand={})
         )  # the waterfall ignores it
         return {
-            row: route_source(_route_request(case, setting, scene.origins[row], seen, None))
-            for row, seen in view.seen.items()
+            row: route_source(_route_request(service, context, fleet.origins[row], members, None))
+            for row, members in ranked.seen.items()
         }
 
-    return remove_failed_clusters(case, parts, scene.origins, scene.cut, previous.routes, answer)
+    return remove_failed_clusters(
+        service, candidates, fleet.origins, fleet.cut, previous.routes, waterfall_routes
+    )
 
 
 def build_service_problem(
@@ -162,25 +170,28 @@ def service_endpoints_needed(case: ServiceInputs, scene: FleetInputs) -> float |
     )
 
 
-def _loads(case: ServiceInputs, scene: FleetInputs, routes: Sequence[Route]) -> dict[Ceiling, float]:
-    found: dict[Ceiling, float] = {}
-    demand = _known_demand(case, scene)
-    for row, route in enumerate(routes) if demand else ():
+def _loads(service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]) -> dict[Ceiling, float]:
+    loads: dict[Ceiling, float] = {}
+    demand = _known_demand(service, fleet)
+    if not demand:
+        return loads
+    for row, route in enumerate(routes):
         for target in route.targets:
             load = demand.get(row, 0.0) * target.weight / 100
-            for meter in Meter if scene.origins[row].cluster != target.cluster else (Meter.SERVED,):
+            meters = Meter if fleet.origins[row].cluster != target.cluster else (Meter.SERVED,)
+            for meter in meters:
                 ceiling = (target.cluster, meter)
-                if ceiling in scene.ceilings:
-                    counted = load * cost_per_request(case.spec.capacity, meter)
-                    found[ceiling] = found.get(ceiling, 0.0) + counted
-    return found
+                if ceiling in fleet.ceilings:
+                    counted = load * cost_per_request(service.spec.capacity, meter)
+                    loads[ceiling] = loads.get(ceiling, 0.0) + counted
+    return loads
 
 
-def _known_demand(case: ServiceInputs, scene: FleetInputs) -> Mapping[int, float]:
-    if not scene.demand or not endpoint_rates(case, case.spec.capacity):
+def _known_demand(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, float]:
+    if not fleet.demand or not endpoint_rates(service, service.spec.capacity):
         return {}
-    asked = offered_load(scene.demand, str(case.key))
-    return demand_rows(scene, asked, clients=knows_clients(asked)) if asked else {}
+    offered = offered_load(fleet.demand, str(service.key))
+    return demand_rows(fleet, offered, clients=knows_clients(offered)) if offered else {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -193,188 +204,212 @@ class _PartitionedSources:
 
 
 def _routes(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs, pressed: ConstrainedFlows | None
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
+    constrained_flows: ConstrainedFlows | None,
 ) -> BudgetedRoutes:
-    found = _partition_sources(case, parts, scene)
-    routes = dict(found.routes)
-    routes |= optimize_routes(found.problem, pressed) if found.problem is not None else {}
-    left = [row for row in range(len(scene.origins)) if row not in routes]
-    for row, seen in (
-        rank_candidates(case, parts, scene, costs_of(case, scene), left).seen.items() if left else ()
-    ):
-        routes[row] = route_source(_route_request(case, found.setting, scene.origins[row], seen, None))
-    ordered = tuple([routes[row] for row in range(len(scene.origins))])
-    if case.spec.routing.change_budget is None and case.ledger.settled is msgspec.UNSET:
+    partition = _partition_sources(service, candidates, fleet)
+    routes = dict(partition.routes)
+    if partition.problem is not None:
+        routes |= optimize_routes(partition.problem, constrained_flows)
+    unrouted_rows = [row for row in range(len(fleet.origins)) if row not in routes]
+    if unrouted_rows:
+        ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), unrouted_rows)
+        for row, members in ranked.seen.items():
+            request = _route_request(service, partition.setting, fleet.origins[row], members, None)
+            routes[row] = route_source(request)
+    ordered = tuple([routes[row] for row in range(len(fleet.origins))])
+    if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
-    return within_budget(case, ordered, found.setting.demand)
+    return within_budget(service, ordered, partition.setting.demand)
 
 
 def _partition_sources(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
 ) -> _PartitionedSources:
-    setting, costs = _service_context(case, parts, scene), costs_of(case, scene)
-    capacity, every = case.spec.capacity, range(len(scene.origins))
-    if capacity is None or not setting.demand:
+    context, costs = _service_context(service, candidates, fleet), costs_of(service, fleet)
+    capacity, all_rows = service.spec.capacity, range(len(fleet.origins))
+    if capacity is None or not context.demand:
         _, routes = _route_each_source(
-            case, parts, scene, setting, rank_candidates(case, parts, scene, costs, every)
+            service, candidates, fleet, context, rank_candidates(service, candidates, fleet, costs, all_rows)
         )
-        return _PartitionedSources(setting=setting, routes=routes, problem=None)
-    crowd = (
-        group_uniform_sources(case, parts, scene, setting.demand, costs, is_calm=setting.is_calm)
-        if setting.is_quiet
+        return _PartitionedSources(setting=context, routes=routes, problem=None)
+    uniform_sources = (
+        group_uniform_sources(service, candidates, fleet, context.demand, costs, is_calm=context.is_calm)
+        if context.is_quiet
         else None
     )
-    which = every if crowd is None else [row for row in every if row not in setting.demand]
-    view = rank_candidates(case, parts, scene, costs, which)
-    asks, routes = _route_each_source(case, parts, scene, setting, view)
-    if crowd is not None:
-        problem = build_uniform_flow_problem(case, capacity, setting.rates, crowd)
+    rows = all_rows if uniform_sources is None else [row for row in all_rows if row not in context.demand]
+    ranked = rank_candidates(service, candidates, fleet, costs, rows)
+    demands, routes = _route_each_source(service, candidates, fleet, context, ranked)
+    if uniform_sources is not None:
+        problem = build_uniform_flow_problem(service, capacity, context.rates, uniform_sources)
     else:
-        problem = build_flow_problem(case, capacity, setting.rates, asks, costs)
-    return _PartitionedSources(setting=setting, routes=routes, problem=problem)
+        problem = build_flow_problem(service, capacity, context.rates, demands, costs)
+    return _PartitionedSources(setting=context, routes=routes, problem=problem)
 
 
 def _route_each_source(
-    case: ServiceInputs,
-    parts: CandidateClusters,
-    scene: FleetInputs,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
     setting: "_ServiceContext",
-    view: RankedCandidates,
+    ranked: RankedCandidates,
 ) -> tuple[list[SourceDemand], dict[int, Route]]:
-    """Return the demand of the sources in `view` that have known demand, and the others' routes by row."""
-    asks: list[SourceDemand] = []
+    """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
+    demands: list[SourceDemand] = []
     solved: dict[tuple[int, ...], tuple[tuple[CandidateCluster, ...], Route]] = {}
     routes: dict[int, Route] = {}
-    for row, seen in view.seen.items():
-        origin = scene.origins[row]
-        caller, is_calm = origin.cluster, setting.is_calm and origin.cluster not in scene.cut
+    for row, members in ranked.seen.items():
+        origin = fleet.origins[row]
+        caller, all_eligible = origin.cluster, setting.is_calm and origin.cluster not in fleet.cut
         if row in setting.demand:
-            question = _route_request(case, setting, origin, seen, view.chains[row] if is_calm else None)
-            ask = source_demand_of(question, row, setting.demand[row])
-            if ask is not None:
-                asks.append(ask)
+            request = _route_request(
+                service, setting, origin, members, ranked.chains[row] if all_eligible else None
+            )
+            demand = source_demand_of(request, row, setting.demand[row])
+            if demand is not None:
+                demands.append(demand)
                 continue
-        elif setting.is_instant and caller not in setting.apart and seen:
-            plain = nearest_route(origin.source, caller, seen, view.chains[row], is_calm=is_calm)
-            if plain is not None:
-                routes[row] = plain
+        elif setting.is_instant and caller not in setting.apart and members:
+            nearest = nearest_route(origin.source, caller, members, ranked.chains[row], is_calm=all_eligible)
+            if nearest is not None:
+                routes[row] = nearest
                 continue
         # `solved` keeps the members alive, so their ids stay unique. Locality tiers differ by source.
-        identity = (row,) if case.spec.routing.strategy in STEPWISE else tuple(map(id, seen))
+        identity = (row,) if service.spec.routing.strategy in STEPWISE else tuple(map(id, members))
         if identity not in solved:
-            solved[identity] = (seen, route_source(_route_request(case, setting, origin, seen, None)))
+            solved[identity] = (
+                members,
+                route_source(_route_request(service, setting, origin, members, None)),
+            )
         route = solved[identity][1]
         routes[row] = route if route.source is origin.source else replace(route, source=origin.source)
-    return asks, routes
+    return demands, routes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ServiceContext:
-    """The values that all sources of one service share.
-
-    `demand` (by row) and `rates` (requests/s per endpoint, by cluster) are empty if either is unknown.
-    `apart` holds the callers that cannot use the fast path.
-    """
+    """The values that all sources of one service share."""
 
     overridden: Mapping[str, Because]
     demand: Mapping[int, float]
+    """Requests/s by row. Empty if demand or capacity is unknown."""
     rates: Mapping[str, float]
+    """Requests/s per endpoint, by cluster. Empty if demand or capacity is unknown."""
     needed: float | None
     is_quiet: bool
+    """Whether there is no weight override, no cluster below half healthy and no residency policy."""
     is_calm: bool
+    """Whether, in addition, all members are fully in rotation."""
     is_instant: bool
+    """Whether `nearest_route` gives the right route."""
     apart: Collection[str]
+    """The callers that cannot use the fast path."""
 
 
-def _service_context(case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs) -> _ServiceContext:
-    overridden = _weight_override_reasons(case)
-    rates = endpoint_rates(case, case.spec.capacity)
-    asked = offered_load(scene.demand, str(case.key)) if rates and scene.demand else {}
-    policy = case.spec.routing.policy
-    is_quiet = not overridden and not case.ledger.declined and not (policy is not None and policy.residency)
-    others = [part for part in parts.values() if part.access is not Access.LOCAL]
+def _service_context(
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
+) -> _ServiceContext:
+    overridden = _weight_override_reasons(service)
+    rates = endpoint_rates(service, service.spec.capacity)
+    offered = offered_load(fleet.demand, str(service.key)) if rates and fleet.demand else {}
+    policy = service.spec.routing.policy
+    has_no_exceptions = (
+        not overridden and not service.ledger.declined and not (policy is not None and policy.residency)
+    )
+    remote_candidates = [
+        candidate for candidate in candidates.values() if candidate.access is not Access.LOCAL
+    ]
     return _ServiceContext(
         overridden=overridden,
-        demand=demand_rows(scene, asked, clients=knows_clients(asked)) if asked else {},
-        rates=rates if asked else {},
-        needed=endpoints_needed(asked, rates),
-        is_quiet=is_quiet,
-        is_calm=is_quiet and all_fully_eligible(parts.values()),
-        is_instant=is_quiet and can_use_nearest_route(case.spec.routing, others),
-        apart={name for name in case.names if not is_fully_in_or_out(parts[name, Access.LOCAL])}
-        | scene.cut.keys(),
+        demand=demand_rows(fleet, offered, clients=knows_clients(offered)) if offered else {},
+        rates=rates if offered else {},
+        needed=endpoints_needed(offered, rates),
+        is_quiet=has_no_exceptions,
+        is_calm=has_no_exceptions and all_fully_eligible(candidates.values()),
+        is_instant=has_no_exceptions and can_use_nearest_route(service.spec.routing, remote_candidates),
+        apart={name for name in service.names if not is_fully_in_or_out(candidates[name, Access.LOCAL])}
+        | fleet.cut.keys(),
     )
 
 
 def _route_request(
-    case: ServiceInputs,
+    service: ServiceInputs,
     setting: _ServiceContext,
     origin: TrafficSource,
-    seen: tuple[CandidateCluster, ...],
+    members: tuple[CandidateCluster, ...],
     chain: tuple[Fallback, ...] | None,
 ) -> RouteRequest:
-    routing = case.spec.routing
+    routing = service.spec.routing
     tiers: Mapping[str, int] = {}
     if (assign_tiers := STRATEGIES[routing.strategy].tiers) is not None:
-        found = assign_tiers(routing, origin, seen, case.fleet, setting.overridden)
-        chain = chain if found.members is seen else None
-        routing, seen, tiers = found.routing, found.members, found.tiers
+        tiered = assign_tiers(routing, origin, members, service.fleet, setting.overridden)
+        chain = chain if tiered.members is members else None
+        routing, members, tiers = tiered.routing, tiered.members, tiered.tiers
     return RouteRequest(
         source=origin.source,
         caller=origin.cluster,
-        members=seen,
+        members=members,
         routing=routing,
-        panics=bool(case.ledger.declined)
+        panics=bool(service.ledger.declined)
         and routing.all_down != "noData"
-        and is_in_panic(seen, case.ledger.declined, setting.needed),
+        and is_in_panic(members, service.ledger.declined, setting.needed),
         overridden=setting.overridden,
         tiers=tiers,
         is_calm=chain is not None,
         chain=chain,
-        has_targets=bool(case.spec.targets),
+        has_targets=bool(service.spec.targets),
     )
 
 
-def _weight_override_reasons(case: ServiceInputs) -> Mapping[str, Because]:
-    if not case.overrides:
+def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
+    if not service.overrides:
         return {}
     return {
         name: Because(
             Reason.WEIGHT_OVERRIDE,
             {
                 "cluster": name,
-                "weight": str(wanted.weight.weight),
-                "owner": wanted.weight.owner,
-                "why": wanted.weight.reason,
+                "weight": str(overrides.weight.weight),
+                "owner": overrides.weight.owner,
+                "why": overrides.weight.reason,
             },
         )
-        for name, wanted in case.intents.items()
-        if wanted.weight is not None
+        for name, overrides in service.intents.items()
+        if overrides.weight is not None
     }
 
 
-def _service_cluster(case: ServiceInputs, name: str) -> ServiceCluster:
-    view, report, found = case.fleet[name], case.reports.get(name), case.destinations.get(name)
-    part = _cached_service_cluster(
-        case.counts[name] if report is not None or found is None else _health_counts(found),
+def _service_cluster(service: ServiceInputs, name: str) -> ServiceCluster:
+    view, report, destinations = (
+        service.fleet[name],
+        service.reports.get(name),
+        service.destinations.get(name),
+    )
+    cluster = _cached_service_cluster(
+        service.counts[name] if report is not None or destinations is None else _health_counts(destinations),
         usable_gateways(view, report, Side.INGRESS) if report is not None else (),
         usable_gateways(view, report, Side.PUBLIC) if report is not None else (),
     )
-    if found is None or not (found.are_targets or 0 < found.healthy < len(found.all)):
-        return part
-    part = replace(part, weights=found.weights() or msgspec.UNSET)
-    if cnames := found.answers(cnames=True):
-        return replace(part, cnames=cnames)
+    if destinations is None or not (
+        destinations.are_targets or 0 < destinations.healthy < len(destinations.all)
+    ):
+        return cluster
+    cluster = replace(cluster, weights=destinations.weights() or msgspec.UNSET)
+    if cnames := destinations.answers(cnames=True):
+        return replace(cluster, cnames=cnames)
     return replace(
-        part,
-        addresses=found.answers(cnames=False),
-        failed_addresses=found.failed_family() or msgspec.UNSET,
-        failed_family_is_drained=found.failed_family_is_drained or msgspec.UNSET,
+        cluster,
+        addresses=destinations.answers(cnames=False),
+        failed_addresses=destinations.failed_family() or msgspec.UNSET,
+        failed_family_is_drained=destinations.failed_family_is_drained or msgspec.UNSET,
     )
 
 
 def _unreachable_last_resorts(
-    case: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
+    service: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
 ) -> dict[str, ServiceCluster]:
     """Give all their public gateways to the clusters that DNS answers although none is usable."""
     without_addresses = [
@@ -388,7 +423,7 @@ def _unreachable_last_resorts(
     return {
         name: replace(
             clusters[name],
-            public_gateways=gateways_with_listener(case.fleet[name].verdict.gateways, Side.PUBLIC),
+            public_gateways=gateways_with_listener(service.fleet[name].verdict.gateways, Side.PUBLIC),
         )
         for name in answered.intersection(without_addresses)
     }

@@ -75,7 +75,7 @@ def target_statuses(world: World, case: ServiceInputs) -> list[TargetStatus]:
                 witness=name,
                 healthy=result.healthy,
                 counts=name in voters.voting,
-                reason=_plain(result.reason),
+                reason=_escape_controls(result.reason),
             )
             for name, vote in (votes if destination.checked or not destination.value else ())
             if name in voters.sites and (result := destination.result_of(vote)) is not None
@@ -84,16 +84,16 @@ def target_statuses(world: World, case: ServiceInputs) -> list[TargetStatus]:
     return [
         TargetStatus(
             cluster=cluster,
-            target=each.target,
-            address=each.value,
-            checked=each.checked,
-            healthy=each.healthy,
-            votes=votes_on(each),
-            weight=msgspec.UNSET if each.weight is None else each.weight,
-            drained=each.drain is not None or msgspec.UNSET,
+            target=address.target,
+            address=address.value,
+            checked=address.checked,
+            healthy=address.healthy,
+            votes=votes_on(address),
+            weight=msgspec.UNSET if address.weight is None else address.weight,
+            drained=address.drain is not None or msgspec.UNSET,
         )
-        for cluster, found in sorted(case.destinations.items())
-        for each in found.all
+        for cluster, destinations in sorted(case.destinations.items())
+        for address in destinations.all
     ]
 
 
@@ -104,6 +104,9 @@ def _describe_vote(vote: WitnessVote) -> str:
     return f"{witness}: passes" + (f" (last failure: {vote.reason})" if vote.reason else "")
 
 
-def _plain(text: str) -> str:
+def _escape_controls(text: str) -> str:
     """Escape control characters. A reason may quote a target's response, which must not drive a terminal."""
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:LONGEST_REASON])
+    return "".join(
+        character if character.isprintable() else ascii(character)[1:-1]
+        for character in text[:LONGEST_REASON]
+    )

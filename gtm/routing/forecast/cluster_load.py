@@ -66,15 +66,22 @@ def plan_loads(
 
     `earlier` is the plan that this one was derived from. The loads of unchanged services are reused.
     """
-    before = earlier.plan.services if earlier is not None else {}
+    previous_plans = earlier.plan.services if earlier is not None else {}
     demand = demand_of(world, earlier.demand if earlier is not None else None)
-    same = {key for key, each in plan.services.items() if before.get(key) is each}
-    found = {key: each for key, each in earlier.loads.items() if key in same} if earlier is not None else {}
-    for case in all_service_inputs(world, view_fleet(world), same) if demand else ():
-        loads = service_loads(case, plan, demand)
-        if loads is not None:
-            found[str(case.key)] = loads
-    return found
+    unchanged = {
+        key for key, service_plan in plan.services.items() if previous_plans.get(key) is service_plan
+    }
+    loads_by_service = (
+        {key: loads for key, loads in earlier.loads.items() if key in unchanged}
+        if earlier is not None
+        else {}
+    )
+    if demand:
+        for service in all_service_inputs(world, view_fleet(world), unchanged):
+            loads = service_loads(service, plan, demand)
+            if loads is not None:
+                loads_by_service[str(service.key)] = loads
+    return loads_by_service
 
 
 def service_loads(case: ServiceInputs, plan: RoutingPlan, demand: Demand) -> ServiceLoads | None:
@@ -82,55 +89,65 @@ def service_loads(case: ServiceInputs, plan: RoutingPlan, demand: Demand) -> Ser
     rates = offered_load(demand, str(case.key))
     if not rates or not endpoint_rates(case, case.spec.capacity) or str(case.key) not in plan.services:
         return None
-    return _service(case, plan, rates)
+    return _sum_service_loads(case, plan, rates)
 
 
 def load_changes(
     service: str, before: ServiceLoads | None, after: ServiceLoads | None
 ) -> tuple[LoadChange, ...]:
     """Return a service's load in every cluster before and after, including unchanged loads."""
-    was = {each.cluster: each for each in before.clusters} if before is not None else {}
-    will = {each.cluster: each for each in after.clusters} if after is not None else {}
+    old_loads = (
+        {cluster_load.cluster: cluster_load for cluster_load in before.clusters} if before is not None else {}
+    )
+    new_loads = (
+        {cluster_load.cluster: cluster_load for cluster_load in after.clusters} if after is not None else {}
+    )
     return tuple(
         LoadChange(
             service=service,
             cluster=cluster,
-            before=old.load if (old := was.get(cluster)) is not None else 0.0,
-            after=new.load if (new := will.get(cluster)) is not None else 0.0,
+            before=old.load if (old := old_loads.get(cluster)) is not None else 0.0,
+            after=new.load if (new := new_loads.get(cluster)) is not None else 0.0,
             limit=new.limit if new is not None else 0.0,
         )
-        for cluster in sorted(was.keys() | will.keys())
+        for cluster in sorted(old_loads.keys() | new_loads.keys())
     )
 
 
-def _service(case: ServiceInputs, plan: RoutingPlan, rates: Mapping[str, float]) -> ServiceLoads:
-    loads: dict[str, float] = dict.fromkeys(case.names, 0.0)
-    nowhere = 0.0
-    for route in plan.services[str(case.key)].routes:
+def _sum_service_loads(service: ServiceInputs, plan: RoutingPlan, rates: Mapping[str, float]) -> ServiceLoads:
+    loads: dict[str, float] = dict.fromkeys(service.names, 0.0)
+    unrouted = 0.0
+    for route in plan.services[str(service.key)].routes:
         rate = rates.get(str(route.source), 0.0)
         for target in route.targets:
             loads[target.cluster] += rate * target.weight / 100
         if not route.targets:
-            nowhere += rate
-    each = endpoint_rates(case, case.spec.capacity)
-    clusters = tuple(_cluster(case, name, load, each.get(name, 0.0)) for name, load in sorted(loads.items()))
+            unrouted += rate
+    rates_per_endpoint = endpoint_rates(service, service.spec.capacity)
+    clusters = tuple(
+        _cluster_load(service, name, load, rates_per_endpoint.get(name, 0.0))
+        for name, load in sorted(loads.items())
+    )
     return ServiceLoads(
         demand=round(sum(rates.values()), 3),
-        unserved=round(nowhere + sum(max(0.0, each.load - each.capacity) for each in clusters), 3),
+        unserved=round(
+            unrouted + sum(max(0.0, cluster_load.load - cluster_load.capacity) for cluster_load in clusters),
+            3,
+        ),
         clusters=clusters,
     )
 
 
-def _cluster(case: ServiceInputs, name: str, load: float, rate: float) -> ClusterLoad:
+def _cluster_load(service: ServiceInputs, name: str, load: float, rate: float) -> ClusterLoad:
     """Return a cluster's load, with its limit and capacity ignoring any ramp or drain."""
-    capacity = case.spec.capacity
-    limit = load_limits_of(case, capacity, rate, name, 100).limit if capacity is not None else 0.0
-    fit = case.counts[name].healthy + case.counts[name].degraded
-    whole = fit * rate
+    capacity = service.spec.capacity
+    limit = load_limits_of(service, capacity, rate, name, 100).limit if capacity is not None else 0.0
+    available_endpoints = service.counts[name].healthy + service.counts[name].degraded
+    full_capacity = available_endpoints * rate
     return ClusterLoad(
-        service=str(case.key),
+        service=str(service.key),
         cluster=name,
         load=round(load, 3),
         limit=round(limit, 3),
-        capacity=round(max(limit, whole), 3),
+        capacity=round(max(limit, full_capacity), 3),
     )

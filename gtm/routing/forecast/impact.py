@@ -83,14 +83,12 @@ class _TrafficTotals(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ForecastDemand:
-    """Requests per second by source. If no demand is reported, all sources count equally.
-
-    `sizes` holds gigabytes per request for services that declare it, and is empty if demand is unknown.
-    """
+    """Requests per second by source. If no demand is reported, all sources count equally."""
 
     rates: Rates
     is_known: bool
     sizes: Mapping[str, float]
+    """By service, for the services that declare a size. Empty if demand is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,11 +103,11 @@ class ForecastBaseline:
 
 
 def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
-    asked = _forecast_demand(world, plan)
+    demand = _forecast_demand(world, plan)
     return ForecastBaseline(
         ground=comparison_baseline(world, plan),
-        asked=asked,
-        ways=_totals_by_service(world, plan, asked),
+        asked=demand,
+        ways=_totals_by_service(world, plan, demand),
         sources=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
     )
 
@@ -144,70 +142,77 @@ def forecast(before: World, after: World) -> Outlook:
 
 
 def load_by_cluster(now: ForecastBaseline) -> dict[str, float]:
-    found: dict[str, float] = {}
+    loads: dict[str, float] = {}
     for service, route in _routes(now.ground.now.plan):
         rate = now.asked.rates.get((service, _source_name(route)), 0.0)
         for target in route.targets:
-            found[target.cluster] = found.get(target.cluster, 0.0) + rate * target.weight / 100
-    return found
+            loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
+    return loads
 
 
 def compute_impact(now: ForecastBaseline, after: World, new: RoutingPlan, changes: Comparison) -> Impact:
-    world, old, asked, ways = now.ground.world, now.ground.now.plan, now.asked, now.ways
+    world, old_plan, demand, traffic_totals = now.ground.world, now.ground.now.plan, now.asked, now.ways
     is_same = (
         after.documents is world.documents
         and demand_of(after, now.ground.now.demand) is now.ground.now.demand
     )
     if not is_same:
         # Apply the new demand to both plans, so that the result shows the cost of that demand.
-        asked = _forecast_demand(after, new)
-        ways = _totals_by_service(world, old, asked)
+        demand = _forecast_demand(after, new)
+        traffic_totals = _totals_by_service(world, old_plan, demand)
     is_same = is_same and after.vantages is world.vantages and after.profiles is world.profiles
-    was, will = _sum(ways), _sum(_totals_by_service(after, new, asked, (old, ways) if is_same else None))
+    old_totals, new_totals = (
+        _sum_totals(traffic_totals),
+        _sum_totals(_totals_by_service(after, new, demand, (old_plan, traffic_totals) if is_same else None)),
+    )
     return Impact(
         over_limit=tuple(
             f"{load.service} in {load.cluster}: {load.after:.0f}/s of {load.limit:.0f}/s"
             for load in changes.loads
             if load.after > load.limit * LIMIT_TOLERANCE and load.after > load.before
         ),
-        added_ms=_added_ms(was, will),
-        crossing_before=_percent(was),
-        crossing_after=_percent(will),
-        egress_before=_egress(was, world, asked),
-        egress_after=_egress(will, after, asked),
-        moved=_moved(changes, asked),
-        stale=_stale(now, changes),
+        added_ms=_added_ms(old_totals, new_totals),
+        crossing_before=_cross_cluster_percent(old_totals),
+        crossing_after=_cross_cluster_percent(new_totals),
+        egress_before=_egress_cost(old_totals, world, demand),
+        egress_after=_egress_cost(new_totals, after, demand),
+        moved=_moved_traffic(changes, demand),
+        stale=_stale_answers(now, changes),
     )
 
 
 def _routes(plan: RoutingPlan) -> Iterator[tuple[str, Route]]:
-    for service, found in plan.services.items():
-        for route in found.routes:
+    for service, service_plan in plan.services.items():
+        for route in service_plan.routes:
             yield service, route
 
 
 def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
-    demand = demand_of(world)
+    reported_demand = demand_of(world)
     rates: dict[tuple[str, str], float] = {}
-    for service, found in plan.services.items() if demand else ():
-        known = offered_load(demand, service)  # agents omit zero rates
-        rates |= {(service, source): known.get(source, 0.0) for source in map(_source_name, found.routes)}
+    if reported_demand:
+        for service, service_plan in plan.services.items():
+            reported_rates = offered_load(reported_demand, service)  # agents omit zero rates
+            rates |= {
+                (service, source): reported_rates.get(source, 0.0)
+                for source in map(_source_name, service_plan.routes)
+            }
     is_known = any(rates.values())
     if not is_known:
         rates = {(service, _source_name(route)): 1.0 for service, route in _routes(plan)}
-    return _ForecastDemand(rates=rates, is_known=is_known, sizes=_sizes(world) if is_known else {})
+    return _ForecastDemand(rates=rates, is_known=is_known, sizes=_request_sizes(world) if is_known else {})
 
 
 def _source_name(route: Route) -> str:
     return str(route.source)
 
 
-def _sizes(world: World) -> dict[str, float]:
+def _request_sizes(world: World) -> dict[str, float]:
     """Return gigabytes per request for the services that declare it."""
     return {
-        str(key): document.spec.capacity.kilobytes_per_request / GIGABYTE_KB
-        for key, document in world.global_services().items()
-        if document.spec.capacity is not None and document.spec.capacity.kilobytes_per_request
+        str(key): resource.spec.capacity.kilobytes_per_request / GIGABYTE_KB
+        for key, resource in world.global_services().items()
+        if resource.spec.capacity is not None and resource.spec.capacity.kilobytes_per_request
     }
 
 
@@ -215,18 +220,16 @@ def _totals_by_service(
     world: World,
     plan: RoutingPlan,
     asked: _ForecastDemand,
-    known: tuple[RoutingPlan, Mapping[str, _TrafficTotals]] | None = None,
+    previous: tuple[RoutingPlan, Mapping[str, _TrafficTotals]] | None = None,
 ) -> dict[str, _TrafficTotals]:
-    """Return totals by service. `known` holds an earlier plan with the same distances, and its totals."""
-    roads, (before, ways) = (
-        _PathCache(world),
-        (known[0].services, known[1]) if known is not None else ({}, {}),
-    )
+    """Return totals by service. `previous` holds an earlier plan with the same distances, and its totals."""
+    paths = _PathCache(world)
+    previous_plans, traffic_totals = (previous[0].services, previous[1]) if previous is not None else ({}, {})
     return {
-        service: ways[service]
-        if before.get(service) is found
-        else _service_totals(service, found.routes, asked.rates, roads, asked.sizes.get(service, 0.0))
-        for service, found in plan.services.items()
+        service: traffic_totals[service]
+        if previous_plans.get(service) is service_plan
+        else _service_totals(service, service_plan.routes, asked.rates, paths, asked.sizes.get(service, 0.0))
+        for service, service_plan in plan.services.items()
     }
 
 
@@ -236,89 +239,96 @@ class _PathCache:
     def __init__(self, world: World) -> None:
         self.fleet, self._regions = view_fleet(world), Regions(world.region_table())
         self.places = {str(origin.source): origin for origin in traffic_sources(world, self.fleet)}
-        self._known: dict[tuple[str, str], tuple[float, float | None]] = {}
+        self._paths: dict[tuple[str, str], tuple[float, float | None]] = {}
 
     def road(self, source: str, cluster: str) -> tuple[float, float | None]:
-        if (source, cluster) not in self._known:
+        if (source, cluster) not in self._paths:
             origin, view = self.places[source], self.fleet[cluster]
             price = self._regions.egress_price(origin.locality, view.locality)
-            trip = 0.0 if origin.cluster == cluster else round_trip_ms(origin, view, self._regions)
-            self._known[source, cluster] = trip, price
-        return self._known[source, cluster]
+            trip_ms = 0.0 if origin.cluster == cluster else round_trip_ms(origin, view, self._regions)
+            self._paths[source, cluster] = trip_ms, price
+        return self._paths[source, cluster]
 
 
 def _service_totals(
-    service: str, routes: Sequence[Route], rates: Rates, roads: _PathCache, size: float
+    service: str, routes: Sequence[Route], rates: Rates, paths: _PathCache, gigabytes: float
 ) -> _TrafficTotals:
-    time = timed = crossing = called = cost = 0.0
+    total_round_trip_ms = timed_requests = cross_cluster_requests = cluster_requests = hourly_cost = 0.0
     for route in routes:
         source = _source_name(route)
-        rate, origin = rates.get((service, source), 0.0), roads.places.get(source)
-        for target in route.targets if rate else ():
-            part, name = rate * target.weight / 100, target.cluster
+        rate, origin = rates.get((service, source), 0.0), paths.places.get(source)
+        if not rate:
+            continue
+        for target in route.targets:
+            target_rate, name = rate * target.weight / 100, target.cluster
             if route.source.kind is SourceKind.CLUSTER:
-                called += part
-                crossing += part if name != route.source.name else 0.0
-            if origin is None or name not in roads.fleet:
+                cluster_requests += target_rate
+                cross_cluster_requests += target_rate if name != route.source.name else 0.0
+            if origin is None or name not in paths.fleet:
                 continue
-            trip, price = roads.road(source, name)
+            trip_ms, price = paths.road(source, name)
             # Clients with an unknown location do not count towards latency.
             if _has_location(origin):
-                time, timed = time + part * trip, timed + part
+                total_round_trip_ms += target_rate * trip_ms
+                timed_requests += target_rate
             if price is not None and origin.cluster != name:
-                cost += part * size * price * HOUR_S
-    return _TrafficTotals(time, timed, crossing, called, cost)
+                hourly_cost += target_rate * gigabytes * price * HOUR_S
+    return _TrafficTotals(
+        total_round_trip_ms, timed_requests, cross_cluster_requests, cluster_requests, hourly_cost
+    )
 
 
-def _sum(ways: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
+def _sum_totals(ways: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
     return _TrafficTotals(*map(sum, zip(*ways.values(), strict=True)))
 
 
-def _added_ms(was: _TrafficTotals, will: _TrafficTotals) -> float | None:
-    if not was.timed or not will.timed or not math.isfinite(was.time + will.time):
+def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float | None:
+    if not old_totals.timed or not new_totals.timed or not math.isfinite(old_totals.time + new_totals.time):
         return None
-    return round(will.time / will.timed - was.time / was.timed, 1)
+    return round(new_totals.time / new_totals.timed - old_totals.time / old_totals.timed, 1)
 
 
-def _egress(way: _TrafficTotals, world: World, asked: _ForecastDemand) -> float | None:
-    return round(way.cost, 2) if asked.sizes and Regions(world.region_table()).has_prices else None
+def _egress_cost(totals: _TrafficTotals, world: World, asked: _ForecastDemand) -> float | None:
+    return round(totals.cost, 2) if asked.sizes and Regions(world.region_table()).has_prices else None
 
 
-def _percent(way: _TrafficTotals) -> float:
-    return round(100 * way.crossing / way.called, 1) if way.called else 0.0
+def _cross_cluster_percent(totals: _TrafficTotals) -> float:
+    return round(100 * totals.crossing / totals.called, 1) if totals.called else 0.0
 
 
 def _has_location(origin: TrafficSource) -> bool:
     return origin.cluster is not None or origin.coordinates is not None or bool(origin.locality.region)
 
 
-def _moved(changes: Comparison, asked: _ForecastDemand) -> Moved:
-    lost = sum(
-        asked.rates.get((each.service, each.source), 0.0) * (each.before - each.after) / 100
-        for each in changes.shares
-        if each.before > each.after
+def _moved_traffic(changes: Comparison, asked: _ForecastDemand) -> Moved:
+    moved_rate = sum(
+        asked.rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
+        for change in changes.shares
+        if change.before > change.after
     )
     total = sum(asked.rates.values())
     return Moved(
-        percent=round(100 * lost / total, 1) if total else 0.0,
-        per_second=round(lost, 1) if asked.is_known else None,
+        percent=round(100 * moved_rate / total, 1) if total else 0.0,
+        per_second=round(moved_rate, 1) if asked.is_known else None,
     )
 
 
-def _stale(now: ForecastBaseline, changes: Comparison) -> tuple[StaleAnswers, ...]:
+def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[StaleAnswers, ...]:
     """Estimate stale answers over time. Cached answers expire evenly over one TTL."""
     clients = [
-        (each.before - each.after, now.ground.now.plan.services[each.service].ttl_s)
-        for each in changes.shares
-        if each.source.startswith(SourceKind.CLIENTS.value) and each.before > each.after
+        (change.before - change.after, baseline.ground.now.plan.services[change.service].ttl_s)
+        for change in changes.shares
+        if change.source.startswith(SourceKind.CLIENTS.value) and change.before > change.after
     ]
     if not clients:
         return ()
-    longest = max(ttl for _, ttl in clients)
+    longest_ttl_s = max(ttl for _, ttl in clients)
     return tuple(
         StaleAnswers(
-            after_s=(at := longest * quarter / 4),
-            percent=round(sum(share * max(0.0, 1 - at / ttl) for share, ttl in clients) / now.sources, 1),
+            after_s=(after_s := longest_ttl_s * quarter / 4),
+            percent=round(
+                sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in clients) / baseline.sources, 1
+            ),
         )
         for quarter in range(5)
     )

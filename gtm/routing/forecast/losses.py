@@ -42,83 +42,100 @@ def after_loss(
 
     `connected` says whether etcd is reachable.
     """
-    scene, after = planned.memory.scene, world
-    sites = {scene.fleet[name].site for name in lost}
-    unseen = {
-        (key, name): why for key, name, why in _undetected(world, scene, lost, sites, connected=connected)
+    fleet, after = planned.memory.scene, world
+    sites = {fleet.fleet[name].site for name in lost}
+    undetected = {
+        (key, name): reason
+        for key, name, reason in _undetected(world, fleet, lost, sites, connected=connected)
     }
     for name in lost:
-        after = after if scene.fleet[name].is_agentless else mark_cluster_lost(after, name)
-    for key, document in scene.services.items():
-        seen = [name for name in lost if (key, name) not in unseen]
-        after = _fail_targets(after, scene, key, seen) if document.spec.targets else after
-    after, found = settle_and_plan(planned.memory, after)
-    services = dict(found.plan.services)
-    for key in {key for key, name in unseen if scene.service_inputs(key).targets_of(name) is None}:
+        after = after if fleet.fleet[name].is_agentless else mark_cluster_lost(after, name)
+    for key, resource in fleet.services.items():
+        detected = [name for name in lost if (key, name) not in undetected]
+        after = _fail_targets(after, fleet, key, detected) if resource.spec.targets else after
+    after, replanned = settle_and_plan(planned.memory, after)
+    services = dict(replanned.plan.services)
+    for key in {key for key, name in undetected if fleet.service_inputs(key).targets_of(name) is None}:
         # Gateways fail over by themselves, but DNS goes on as if these agents' clusters were there.
-        kept = [name for name in lost if (key, name) in unseen]
-        dns = replan(found.memory, _with_agents_of(after, world, key, kept)).plan.services[str(key)]
-        routes = [route for route in dns.routes if route.source.kind is SourceKind.CLIENTS]
+        undetected_clusters = [name for name in lost if (key, name) in undetected]
+        dns_plan = replan(
+            replanned.memory, _with_agents_of(after, world, key, undetected_clusters)
+        ).plan.services[str(key)]
+        routes = [route for route in dns_plan.routes if route.source.kind is SourceKind.CLIENTS]
         routes += [route for route in services[str(key)].routes if route.source.kind is SourceKind.CLUSTER]
         services[str(key)] = replace(services[str(key)], routes=tuple(routes))
     sentences = [
-        f"{key}: the loss of {name} would not be detected, so DNS would keep returning it: {why}"
-        for (key, name), why in unseen.items()
+        f"{key}: the loss of {name} would not be detected, so DNS would keep returning it: {reason}"
+        for (key, name), reason in undetected.items()
     ]
-    return AfterLoss(after, replace(found.plan, services=services), tuple(sentences))
+    return AfterLoss(after, replace(replanned.plan, services=services), tuple(sentences))
 
 
 def _undetected(
-    world: World, scene: FleetInputs, lost: Collection[str], sites: Collection[str], *, connected: bool
+    world: World,
+    fleet: FleetInputs,
+    lost_clusters: Collection[str],
+    sites: Collection[str],
+    *,
+    connected: bool,
 ) -> Iterator[tuple[ServiceKey, str, str]]:
     """Yield (service, cluster, why) for each lost cluster that would stay in a service's DNS answers."""
     voters = target_voters(world)
-    no_quorum = {name for name in lost if not _has_quorum(world, scene, name, sites)}
+    no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, sites)}
     checks_locally = any(voters.sites[name] not in sites for name in world.planners())
-    for key, document in scene.services.items():
-        spec, reports = document.spec, world.services.get(key, Map())
-        for name in sorted(involved_clusters(world, key, document).intersection(lost)):
-            why = None
+    for key, resource in fleet.services.items():
+        spec, reports = resource.spec, world.services.get(key, Map())
+        for name in sorted(involved_clusters(world, key, resource).intersection(lost_clusters)):
+            reason = None
             if any(target.cluster == name for target in spec.targets or ()):
-                why = undetected_live_loss(world, voters, document, name, sites)
+                reason = undetected_live_loss(world, voters, resource, name, sites)
             elif name in no_quorum and name in reports and (spec.hosts or reports[name].hosts):
                 if spec.without_quorum == "hold":
-                    why = "too few witnesses would be left for a quorum, and withoutQuorum is hold"
+                    reason = "too few witnesses would be left for a quorum, and withoutQuorum is hold"
                 elif not checks_locally:
-                    why = "too few witnesses would be left for a quorum, and no DNS node is a Witness"
+                    reason = "too few witnesses would be left for a quorum, and no DNS node is a Witness"
             in_dns = spec.hosts or (name in reports and reports[name].hosts)
-            if why is None and not connected and in_dns and spec.without_quorum == "hold":
-                why = "etcd is unreachable, and withoutQuorum is hold"
-            if why is not None:
-                yield key, name, why
+            if reason is None and not connected and in_dns and spec.without_quorum == "hold":
+                reason = "etcd is unreachable, and withoutQuorum is hold"
+            if reason is not None:
+                yield key, name, reason
 
 
-def _has_quorum(world: World, scene: FleetInputs, name: str, sites: Collection[str]) -> bool:
+def _has_quorum(world: World, fleet: FleetInputs, name: str, sites: Collection[str]) -> bool:
     """Return whether the witnesses that outlive these sites could vote an agent's cluster out."""
-    view, everyone = scene.fleet[name], electorate(world)
-    gone = frozenset(each.name for each in everyone.registered.values() if each.site in sites)
-    silent = everyone.silent | gone
-    voting = everyone.registered.keys() - silent - isolated_by(world, sites)
-    left = dataclasses.replace(everyone, silent=silent, rounds=dict.fromkeys(voting, 1))
-    jury = counted_witnesses(left, name, view.site, view.region)
+    view, all_witnesses = fleet.fleet[name], electorate(world)
+    lost_witnesses = frozenset(
+        witness.name for witness in all_witnesses.registered.values() if witness.site in sites
+    )
+    silent = all_witnesses.silent | lost_witnesses
+    voting = all_witnesses.registered.keys() - silent - isolated_by(world, sites)
+    survivors = dataclasses.replace(all_witnesses, silent=silent, rounds=dict.fromkeys(voting, 1))
+    counted = counted_witnesses(survivors, name, view.site, view.region)
     return (
-        view.ledger.lost is not None or tally(left, jury, lambda _: False, stale=False, silence=None).carried
+        view.ledger.lost is not None
+        or tally(survivors, counted, lambda _: False, stale=False, silence=None).carried
     )
 
 
-def _fail_targets(world: World, scene: FleetInputs, key: ServiceKey, clusters: Collection[str]) -> World:
+def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, clusters: Collection[str]) -> World:
     """Record these clusters' targets as failed, with votes that agree."""
-    if not any(target.cluster in clusters for target in scene.services[key].spec.targets or ()):
+    if not any(target.cluster in clusters for target in fleet.services[key].spec.targets or ()):
         return world
-    case = scene.service_inputs(key)
-    failed = [each for name in clusters if (own := case.targets_of(name)) is not None for each in own.all]
+    service = fleet.service_inputs(key)
+    failed = [
+        address
+        for name in clusters
+        if (targets := service.targets_of(name)) is not None
+        for address in targets.all
+    ]
     results: dict[str, dict[str, AddressVote]] = {}
-    for each in failed:
-        results.setdefault(each.target, {})[each.value] = _LOST
-    known = world.target_votes.get(key, Map())
-    votes = {name: TargetVotes(targets=vote.targets | results) for name, vote in known.items()}
+    for address in failed:
+        results.setdefault(address.target, {})[address.value] = _LOST
+    current_votes = world.target_votes.get(key, Map())
+    votes = {name: TargetVotes(targets=vote.targets | results) for name, vote in current_votes.items()}
     ledger = replace(
-        case.ledger, failed=tuple(sorted({*(case.ledger.failed or ()), *(e.id for e in failed)}))
+        service.ledger,
+        failed=tuple(sorted({*(service.ledger.failed or ()), *(address.id for address in failed)})),
     )
     return world.evolve(
         target_votes=world.target_votes.set(key, Map(votes)),
@@ -128,18 +145,18 @@ def _fail_targets(world: World, scene: FleetInputs, key: ServiceKey, clusters: C
 
 def _with_agents_of(after: World, before: World, key: ServiceKey, clusters: Collection[str]) -> World:
     """Undo the loss of these clusters' agents for one service."""
-    ledgers, services = after.cluster_ledgers, after.service_ledgers
+    cluster_ledgers, service_ledgers = after.cluster_ledgers, after.service_ledgers
     for name in clusters:
         if name in before.cluster_ledgers:
-            ledgers = ledgers.set(name, before.cluster_ledgers[name])
-        elif name in ledgers:
-            ledgers = ledgers.delete(name)
-    if key in services:
-        was = before.service_ledgers[key].out if key in before.service_ledgers else {}
+            cluster_ledgers = cluster_ledgers.set(name, before.cluster_ledgers[name])
+        elif name in cluster_ledgers:
+            cluster_ledgers = cluster_ledgers.delete(name)
+    if key in service_ledgers:
+        previous_out = before.service_ledgers[key].out if key in before.service_ledgers else {}
         out = {
-            at: fact
-            for at, fact in services[key].out.items()
-            if at in was or at.split("/")[0] not in clusters
+            ledger_key: absence
+            for ledger_key, absence in service_ledgers[key].out.items()
+            if ledger_key in previous_out or ledger_key.split("/")[0] not in clusters
         }
-        services = services.set(key, replace(services[key], out=out))
-    return after.evolve(cluster_ledgers=ledgers, service_ledgers=services)
+        service_ledgers = service_ledgers.set(key, replace(service_ledgers[key], out=out))
+    return after.evolve(cluster_ledgers=cluster_ledgers, service_ledgers=service_ledgers)

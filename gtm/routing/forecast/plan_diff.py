@@ -66,7 +66,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class ComparisonBaseline:
-    """The baseline state and plan for comparisons. `still` holds its loads as unchanged entries."""
+    """The baseline state and plan for comparisons. `unchanged_loads` holds its loads as unchanged entries."""
 
     world: World
     now: PlanWithLoads
@@ -75,8 +75,11 @@ class ComparisonBaseline:
 
 def comparison_baseline(world: World, plan: RoutingPlan) -> ComparisonBaseline:
     loads = plan_loads(world, plan)
-    still = {service: load_changes(service, found, found) for service, found in loads.items()}
-    return ComparisonBaseline(world, PlanWithLoads(plan, demand_of(world), loads), still)
+    unchanged_loads = {
+        service: load_changes(service, service_loads, service_loads)
+        for service, service_loads in loads.items()
+    }
+    return ComparisonBaseline(world, PlanWithLoads(plan, demand_of(world), loads), unchanged_loads)
 
 
 def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
@@ -84,23 +87,23 @@ def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
     shares: list[ShareChange] = []
     outcomes: list[str] = []
     for service in sorted(before.services.keys() | after.services.keys()):
-        if before.services.get(service) is (same := after.services.get(service)):
-            outcomes += _outcomes(service, same.routes if same is not None else ())
+        if before.services.get(service) is (service_plan := after.services.get(service)):
+            outcomes += _outcomes(service, service_plan.routes if service_plan is not None else ())
             continue
         old = _routes(before, service)
         new = _routes(after, service)
         for source in sorted(old.keys() | new.keys()):
-            was, will = _shares(old.get(source)), _shares(new.get(source))
+            old_shares, new_shares = _shares(old.get(source)), _shares(new.get(source))
             shares += [
                 ShareChange(
                     service=service,
                     source=source,
                     cluster=cluster,
-                    before=was.get(cluster, 0),
-                    after=will.get(cluster, 0),
+                    before=old_shares.get(cluster, 0),
+                    after=new_shares.get(cluster, 0),
                 )
-                for cluster in sorted(was.keys() | will.keys())
-                if was.get(cluster, 0) != will.get(cluster, 0)
+                for cluster in sorted(old_shares.keys() | new_shares.keys())
+                if old_shares.get(cluster, 0) != new_shares.get(cluster, 0)
             ]
         outcomes += _outcomes(service, new.values())
     return Comparison(shares=tuple(shares), outcomes=tuple(outcomes))
@@ -115,38 +118,46 @@ def compare_worlds(before: World, after: World) -> Comparison:
 
 
 def compare_with_baseline(before: ComparisonBaseline, after: World, new: RoutingPlan) -> Comparison:
-    was, will = before.now.loads, plan_loads(after, new, before.now)
+    old_loads, new_loads = before.now.loads, plan_loads(after, new, before.now)
     loads: list[LoadChange] = []
-    for service in sorted(was.keys() | will.keys()):
-        old, found = was.get(service), will.get(service)
-        loads += before.still[service] if old is found else load_changes(service, old, found)
+    for service in sorted(old_loads.keys() | new_loads.keys()):
+        old_service_loads, new_service_loads = old_loads.get(service), new_loads.get(service)
+        loads += (
+            before.still[service]
+            if old_service_loads is new_service_loads
+            else load_changes(service, old_service_loads, new_service_loads)
+        )
     return replace(
         compare_plans(before.now.plan, new),
         loads=tuple(loads),
         totals=_totals(loads),
-        unserved={service: each.unserved for service, each in will.items() if each.unserved > 0},
+        unserved={
+            service: service_loads.unserved
+            for service, service_loads in new_loads.items()
+            if service_loads.unserved > 0
+        },
     )
 
 
 def _outcomes(service: str, routes: Iterable[Route]) -> list[str]:
-    return sorted(f"{service} from {each.source}: {each.outcome}" for each in routes if each.outcome)
+    return sorted(f"{service} from {route.source}: {route.outcome}" for route in routes if route.outcome)
 
 
 def _totals(loads: Iterable[LoadChange]) -> tuple[ClusterTotal, ...]:
     sums: dict[str, list[float]] = {}
     for load in loads:
-        parts = sums.setdefault(load.cluster, [0.0, 0.0, 0.0])
+        cluster_sums = sums.setdefault(load.cluster, [0.0, 0.0, 0.0])
         for index, amount in enumerate((load.before, load.after, load.limit)):
-            parts[index] += amount
+            cluster_sums[index] += amount
     return tuple(
-        ClusterTotal(cluster=name, before=round(b, 3), after=round(a, 3), limit=round(limit, 3))
-        for name, (b, a, limit) in sorted(sums.items())
+        ClusterTotal(cluster=name, before=round(before, 3), after=round(after, 3), limit=round(limit, 3))
+        for name, (before, after, limit) in sorted(sums.items())
     )
 
 
 def _routes(plan: RoutingPlan, service: str) -> dict[str, Route]:
-    found = plan.services.get(service)
-    return {str(route.source): route for route in found.routes} if found is not None else {}
+    service_plan = plan.services.get(service)
+    return {str(route.source): route for route in service_plan.routes} if service_plan is not None else {}
 
 
 def _shares(route: Route | None) -> dict[str, int]:

@@ -72,17 +72,22 @@ def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, public: b
     agents would report them. In a large fleet not every agent probes every cluster, but a gateway then
     detects the failure itself, with the same effect.
     """
-    down, ledgers, vantages = Withdrawal(at=world.clock), world.cluster_ledgers, world.vantages
-    for source, cluster in (way for one, other in links for way in ((one, other), (other, one))):
+    down = Withdrawal(at=world.clock)
+    ledgers, vantages = world.cluster_ledgers, world.vantages
+    for source, cluster in (
+        direction for first, second in links for direction in ((first, second), (second, first))
+    ):
         ledger = ledgers.get(cluster, ClusterLedger())
         ledgers = ledgers.set(cluster, replace(ledger, links={**ledger.links, source: down}))
-        seen = vantages.get(source, Map())
-        if cluster in seen:
-            sights = {
-                name: replace(sight, ingress=False, public=sight.public and not public)
-                for name, sight in seen[cluster].gateways.items()
+        observed = vantages.get(source, Map())
+        if cluster in observed:
+            observations = {
+                name: replace(observation, ingress=False, public=observation.public and not public)
+                for name, observation in observed[cluster].gateways.items()
             }
-            vantages = vantages.set(source, seen.set(cluster, replace(seen[cluster], gateways=sights)))
+            vantages = vantages.set(
+                source, observed.set(cluster, replace(observed[cluster], gateways=observations))
+            )
     return world.evolve(cluster_ledgers=ledgers, vantages=vantages)
 
 
@@ -118,11 +123,11 @@ def with_override_changes(world: World, ended: Iterable[str], added: Iterable[Ov
 def _without_history(ledger: ServiceLedger, clusters: Container[str]) -> ServiceLedger:
     """Remove these clusters' history from a ledger. The next plan records whatever still applies."""
 
-    def others(facts: dict[str, object]) -> dict[str, object]:
+    def without_clusters_facts(facts: dict[str, object]) -> dict[str, object]:
         return {key: fact for key, fact in facts.items() if key.partition("/")[0] not in clusters}
 
-    names = ("out", "returned", "penalty", "held", "drains")
-    return replace(ledger, **{name: others(getattr(ledger, name)) for name in names})
+    field_names = ("out", "returned", "penalty", "held", "drains")
+    return replace(ledger, **{name: without_clusters_facts(getattr(ledger, name)) for name in field_names})
 
 
 def with_demand(world: World, wanted: Wanted) -> World:
@@ -131,19 +136,19 @@ def with_demand(world: World, wanted: Wanted) -> World:
     `wanted` holds requests/s by service (`namespace/name`) and source (`cluster:eu`, `clients:us`). Client
     demand goes into the first cluster's report, because only its sum matters.
     """
-    named = {(service, source) for service, rates in wanted.items() for source in rates}
-    reports = {cluster: _without_loads(found, named) for cluster, found in world.loads.items()}
-    anywhere = next(iter(world.clusters()), "")
-    asked: dict[str, list[ServiceLoad]] = {}
+    replaced = {(service, source) for service, rates in wanted.items() for source in rates}
+    reports = {cluster: _without_loads(shards, replaced) for cluster, shards in world.loads.items()}
+    first_cluster = next(iter(world.clusters()), "")
+    loads_by_cluster: dict[str, list[ServiceLoad]] = {}
     for service, rates in sorted(wanted.items()):
         for source, rate in sorted(rates.items()):
             kind, _, name = source.partition(":")
-            place = name if kind == SourceKind.CLUSTER.value else anywhere
+            reporter = name if kind == SourceKind.CLUSTER.value else first_cluster
             load = ServiceLoad(service=service, source=source, requests_per_second=rate)
-            asked.setdefault(place, []).append(load)
-    for cluster, loads in asked.items():
-        known = reports.get(cluster, Map())
-        reports[cluster] = known.set(SHARD, LoadReport(loads=tuple(loads)))
+            loads_by_cluster.setdefault(reporter, []).append(load)
+    for cluster, loads in loads_by_cluster.items():
+        shards = reports.get(cluster, Map())
+        reports[cluster] = shards.set(SHARD, LoadReport(loads=tuple(loads)))
     return settle_ledgers(world.evolve(loads=Map(reports)))
 
 
@@ -173,9 +178,9 @@ def _is_already_in_plan(world: World, write: LedgerWrite) -> bool:
         return False
     key = ServiceKey.parse(write.key.removeprefix(keys.cluster_ledger("")))
     old, new = world.service_ledgers.get(key, ServiceLedger()), write.record
-    left = [absence for name, absence in new.out.items() if old.out.get(name) != absence]
+    new_absences = [absence for name, absence in new.out.items() if old.out.get(name) != absence]
     return new == replace(old, out=old.out | new.out, penalty=new.penalty) and not any(
-        absence.reason in DELIBERATE_ABSENCES for absence in left
+        absence.reason in DELIBERATE_ABSENCES for absence in new_absences
     )
 
 
@@ -185,45 +190,48 @@ def apply_facts(world: World, writes: Iterable[LedgerWrite]) -> World:
     for write in writes:
         if all(world.revisions.get(key, 0) == revision for key, revision in write.compares):
             latest += 1
-            world = _record(world, write, latest)
+            world = _apply_write(world, write, latest)
     return world
 
 
 def failure_combinations(clusters: Sequence[str], *, each: bool, pairs: bool) -> list[tuple[str, ...]]:
     """Return the sets of clusters to fail together: each single cluster, each pair, or both."""
-    found: list[tuple[str, ...]] = [(name,) for name in clusters] if each else []
-    return found + (list(combinations(clusters, 2)) if pairs else [])
+    cluster_sets: list[tuple[str, ...]] = [(name,) for name in clusters] if each else []
+    return cluster_sets + (list(combinations(clusters, 2)) if pairs else [])
 
 
-def _without_loads(reports: Map[str, LoadReport], named: Container[tuple[str, str]]) -> Map[str, LoadReport]:
+def _without_loads(
+    reports: Map[str, LoadReport], replaced: Container[tuple[str, str]]
+) -> Map[str, LoadReport]:
     return Map(
         {
             shard: replace(
-                report, loads=tuple(each for each in report.loads if (each.service, each.source) not in named)
+                report,
+                loads=tuple(load for load in report.loads if (load.service, load.source) not in replaced),
             )
             for shard, report in reports.items()
         }
     )
 
 
-def _record(world: World, write: LedgerWrite, revision: int) -> World:
-    revisions = (
-        world.revisions.set(write.key, revision)
-        if write.record is not None
-        else world.revisions.delete(write.key)
-        if write.key in world.revisions
-        else world.revisions
-    )
+def _apply_write(world: World, write: LedgerWrite, revision: int) -> World:
+    revisions = world.revisions
+    if write.record is not None:
+        revisions = revisions.set(write.key, revision)
+    elif write.key in revisions:
+        revisions = revisions.delete(write.key)
     world = world.evolve(position=world.position._replace(revision=revision), revisions=revisions)
     name = write.key.removeprefix(keys.cluster_ledger(""))
     if "/" in name:
         service = ServiceKey.parse(name)
-        ledgers = _put(world.service_ledgers, service, write.record, ServiceLedger)
+        ledgers = _set_or_delete(world.service_ledgers, service, write.record, ServiceLedger)
         return world.evolve(service_ledgers=ledgers)
-    return world.evolve(cluster_ledgers=_put(world.cluster_ledgers, name, write.record, ClusterLedger))
+    return world.evolve(
+        cluster_ledgers=_set_or_delete(world.cluster_ledgers, name, write.record, ClusterLedger)
+    )
 
 
-def _put(records: Map[K, R], key: K, record: object, kind: type[R]) -> Map[K, R]:
+def _set_or_delete(records: Map[K, R], key: K, record: object, kind: type[R]) -> Map[K, R]:
     if isinstance(record, kind):
         return records.set(key, record)
     return records.delete(key) if key in records else records

@@ -28,11 +28,11 @@ def check_switch(world: World, ended: Sequence[str], added: Sequence[Override]) 
     overrides = world.overrides
     for name in ended:
         overrides = overrides.delete(name) if name in overrides else overrides
-    refusals: list[str] = []
+    rejections: list[str] = []
     for number, override in enumerate(added):
-        refusals += check_override(world.evolve(overrides=overrides), override)
+        rejections += check_override(world.evolve(overrides=overrides), override)
         overrides = overrides.set(f"switch-{number}", override)
-    return refusals + check_wait(world, ended, added)
+    return rejections + check_wait(world, ended, added)
 
 
 def check_override(world: World, override: Override) -> list[str]:
@@ -42,67 +42,68 @@ def check_override(world: World, override: Override) -> list[str]:
     or leave fewer than half of its endpoints, taking other active overrides into account. The drain of an
     address must not remove the last address of an IP version either.
     """
-    faults = _unknown(world, override)
-    if faults or override.action is Action.FORCE_UP:
-        return faults
+    errors = _validation_errors(world, override)
+    if errors or override.action is Action.FORCE_UP:
+        return errors
     world = _with_drains_complete(world)
     before = compute_plan(settle_ledgers(world))[0]
     after = compute_plan(with_override_changes(world, (), [override]))[0]
-    refusals: list[str] = []
+    rejections: list[str] = []
     is_address = names_address(override.cluster)
     for service, plan in after.services.items():
         applies = plan != before.services[service] if is_address else override.cluster in plan.clusters
         if applies and override.service in ("", service):
             last_cluster = _check_last_cluster(override, service, before, after)
-            refusals += last_cluster
+            rejections += last_cluster
             if is_address and not last_cluster:
-                refusals += _check_last_of_family(override, service, before, after)
-            refusals += _check_only_impaired_left(override, service, before, after)
-            refusals += _check_endpoints_left(override, service, before, after)
-            refusals += _check_minimum_clusters(world, override, service, before, after)
-    return refusals
+                rejections += _check_last_of_family(override, service, before, after)
+            rejections += _check_only_impaired_left(override, service, before, after)
+            rejections += _check_endpoints_left(override, service, before, after)
+            rejections += _check_minimum_clusters(world, override, service, before, after)
+    return rejections
 
 
 def _with_drains_complete(world: World) -> World:
     """Treat drains in progress as complete, because their remaining capacity is about to go."""
     complete = {
-        override_id: replace(each, created_at=world.clock, step=1.0)
-        for override_id, each in world.overrides.items()
-        if each.action is Action.DRAIN
+        override_id: replace(override, created_at=world.clock, step=1.0)
+        for override_id, override in world.overrides.items()
+        if override.action is Action.DRAIN
     }
     return world.evolve(overrides=world.overrides.update(complete))
 
 
-def _unknown(world: World, override: Override) -> list[str]:
-    faults = []
+def _validation_errors(world: World, override: Override) -> list[str]:
+    errors = []
     clusters = world.cluster_names()
     if override.cluster not in clusters and not names_address(override.cluster):
         known = ", ".join(clusters) or "none"
-        faults.append(
+        errors.append(
             f"{override.action} of {override.cluster}: there is no such cluster (there are: {known})"
         )
     services = {str(key) for key in world.global_services()}
     if override.service and override.service not in services:
-        faults.append(f"{override.action} of {override.cluster}: there is no service {override.service}")
+        errors.append(f"{override.action} of {override.cluster}: there is no service {override.service}")
     if override.action is Action.WEIGHT and (override.weight is None or override.weight < 0):
-        faults.append(f"weight of {override.cluster}: needs a weight of 0 or more")
-    return faults
+        errors.append(f"weight of {override.cluster}: needs a weight of 0 or more")
+    return errors
 
 
 def _check_last_cluster(
     override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
-    hurt = [
+    broken_routes = [
         route
         for route in after.services[service].routes
-        if _has_no_healthy_target(route) and not _has_no_healthy_target(_same(before, service, route))
+        if _has_no_healthy_target(route)
+        and not _has_no_healthy_target(_matching_route(before, service, route))
     ]
-    if not hurt:
+    if not broken_routes:
         return []
-    sources = ", ".join(str(route.source) for route in hurt)
-    last = "address" if names_address(override.cluster) else "cluster"
-    what = f"{service}: {override.action} of {override.cluster} removes the last {last} in rotation"
-    return [f"{what} for {sources}; forecast: {_forecast(hurt[0])}"]
+    sources = ", ".join(str(route.source) for route in broken_routes)
+    noun = "address" if names_address(override.cluster) else "cluster"
+    summary = f"{service}: {override.action} of {override.cluster} removes the last {noun} in rotation"
+    return [f"{summary} for {sources}; forecast: {_describe_forecast(broken_routes[0])}"]
 
 
 def _check_last_of_family(
@@ -124,63 +125,77 @@ def _check_only_impaired_left(
     override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
     records = before.services[service].impaired or {}
-    impaired = {name for name, each in records.items() if each.state is ImpairmentState.IMPAIRED}
-    if not impaired or not (left := _usable(after, service)) or left - impaired:
+    impaired = {name for name, impairment in records.items() if impairment.state is ImpairmentState.IMPAIRED}
+    if not impaired or not (usable_after := _usable_clusters(after, service)) or usable_after - impaired:
         return []
-    if not _usable(before, service) - impaired:
+    if not _usable_clusters(before, service) - impaired:
         return []
-    numbers = "; ".join(f"{name}: {records[name].evidence}" for name in sorted(left))
-    return [f"{service}: {override.action} of {override.cluster} leaves only impaired clusters ({numbers})"]
+    evidence = "; ".join(f"{name}: {records[name].evidence}" for name in sorted(usable_after))
+    return [f"{service}: {override.action} of {override.cluster} leaves only impaired clusters ({evidence})"]
 
 
 def _check_endpoints_left(
     override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
     clusters = after.services[service].clusters
-    if any(clusters[name].has_targets for name in _usable(after, service) if name in clusters):
+    if any(clusters[name].has_targets for name in _usable_clusters(after, service) if name in clusters):
         return []  # one target may be a load balancer or a CDN, so their number says nothing about capacity
-    left, total = _endpoints_left(after, service)
-    had, _ = _endpoints_left(before, service)
+    healthy_after, total = _endpoints_left(after, service)
+    healthy_before, _ = _endpoints_left(before, service)
     needed = -(-total * NEEDED_PERCENT // 100)
-    if left >= needed or left >= had or left == 0:
+    if healthy_after >= needed or healthy_after >= healthy_before or healthy_after == 0:
         return []
     route = after.services[service].routes[0]
-    what = f"{service}: {override.action} of {override.cluster} leaves {left} healthy of {total} endpoints"
-    return [f"{what}, fewer than the {needed} needed; forecast for {route.source}: {_forecast(route)}"]
+    summary = (
+        f"{service}: {override.action} of {override.cluster} "
+        f"leaves {healthy_after} healthy of {total} endpoints"
+    )
+    return [
+        f"{summary}, fewer than the {needed} needed; forecast for {route.source}: {_describe_forecast(route)}"
+    ]
 
 
 def _check_minimum_clusters(
     world: World, override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
     needed = world.global_services()[ServiceKey.parse(service)].spec.routing.minimum_clusters or 1
-    had, left = _usable(before, service), _usable(after, service)
-    if len(left) >= needed or len(left) >= len(had) or not left:
+    usable_before, usable_after = _usable_clusters(before, service), _usable_clusters(after, service)
+    if len(usable_after) >= needed or len(usable_after) >= len(usable_before) or not usable_after:
         return []
-    what = f"{service}: {override.action} of {override.cluster} leaves {len(left)} of {len(had)} clusters"
-    return [f"{what} in rotation ({', '.join(sorted(left))}), fewer than its minimumClusters {needed}"]
+    summary = (
+        f"{service}: {override.action} of {override.cluster} "
+        f"leaves {len(usable_after)} of {len(usable_before)} clusters"
+    )
+    return [
+        f"{summary} in rotation ({', '.join(sorted(usable_after))}), fewer than its minimumClusters {needed}"
+    ]
 
 
 def _endpoints_left(plan: RoutingPlan, service: str) -> tuple[int, int]:
     """Return the number of healthy endpoints in usable clusters, and the number of all endpoints."""
-    found = plan.services.get(service)
-    if found is None:
+    service_plan = plan.services.get(service)
+    if service_plan is None:
         return 0, 0
-    usable = _usable(plan, service)
-    healthy = sum(part.healthy for name, part in found.clusters.items() if name in usable)
-    return healthy, sum(part.total for part in found.clusters.values())
+    usable = _usable_clusters(plan, service)
+    healthy = sum(cluster.healthy for name, cluster in service_plan.clusters.items() if name in usable)
+    return healthy, sum(cluster.total for cluster in service_plan.clusters.values())
 
 
-def _usable(plan: RoutingPlan, service: str) -> set[str]:
+def _usable_clusters(plan: RoutingPlan, service: str) -> set[str]:
     """Return the clusters that are a healthy target or an undrained fallback for any source."""
     usable: set[str] = set()
-    found = plan.services.get(service)
-    for route in found.routes if found is not None else ():
+    service_plan = plan.services.get(service)
+    if service_plan is None:
+        return usable
+    for route in service_plan.routes:
         usable |= {
             target.cluster
             for target in route.targets
             if target.because.reason not in NO_HEALTHY_CLUSTER_REASONS
         }
-        usable |= {each.cluster for each in route.fallbacks if each.because.reason is not Reason.DRAINED}
+        usable |= {
+            fallback.cluster for fallback in route.fallbacks if fallback.because.reason is not Reason.DRAINED
+        }
     return usable
 
 
@@ -192,12 +207,12 @@ def _has_no_healthy_target(route: Route | None) -> bool:
     )
 
 
-def _same(plan: RoutingPlan, service: str, route: Route) -> Route | None:
-    found = plan.services.get(service)
-    return found.route(route.source) if found is not None else None
+def _matching_route(plan: RoutingPlan, service: str, route: Route) -> Route | None:
+    service_plan = plan.services.get(service)
+    return service_plan.route(route.source) if service_plan is not None else None
 
 
-def _forecast(route: Route) -> str:
+def _describe_forecast(route: Route) -> str:
     if not route.targets:
         return str(route.outcome) if route.outcome is not None else "no answer"
     shares = ", ".join(f"{target.cluster} {target.weight} %" for target in route.targets)

@@ -24,60 +24,62 @@ def check_wait(world: World, ended: Sequence[str], added: Sequence[Override]) ->
     A change is rejected if, within a service's waitPeriod, it moves that service's traffic to or from a
     cluster that was not just overridden. Changes made together count as one.
     """
-    gone = [world.overrides[name] for name in ended if name in world.overrides]
-    changed = [each for each in gone if in_force(each, world.clock)] + list(added)
+    ended_overrides = [world.overrides[name] for name in ended if name in world.overrides]
+    changed = [override for override in ended_overrides if in_force(override, world.clock)] + list(added)
     waits: Waits = {}
     for service, period_s in _periods(world):
-        concerned = {each.cluster for each in changed if each.service in ("", service)}
-        last = _recent_overrides(world, service, period_s)
-        if last and not concerned <= last.keys():
-            waits[service] = _wait(world, last, period_s)
+        changed_clusters = {override.cluster for override in changed if override.service in ("", service)}
+        last_change_at = _recent_overrides(world, service, period_s)
+        if last_change_at and not changed_clusters <= last_change_at.keys():
+            waits[service] = _remaining_wait(world, last_change_at, period_s)
     if not waits:
         return []
-    moved: dict[str, list[ShareChange]] = {}
+    changes_by_service: dict[str, list[ShareChange]] = {}
     for share in compare_worlds(settle_ledgers(world), with_override_changes(world, ended, added)).shares:
         if share.service in waits:
-            moved.setdefault(share.service, []).append(share)
-    return _refusals({service: waits[service] for service in moved}, moved)
+            changes_by_service.setdefault(share.service, []).append(share)
+    return _rejections({service: waits[service] for service in changes_by_service}, changes_by_service)
 
 
 def check_drill_wait(world: World, only: str = "") -> list[str]:
     """Return why a drill, or a rollout of the service `only`, must wait: an override was changed recently."""
-    found = {
-        service: _wait(world, last, period_s)
+    waits = {
+        service: _remaining_wait(world, last_change_at, period_s)
         for service, period_s in _periods(world)
-        if only in ("", service) and (last := _recent_overrides(world, service, period_s))
+        if only in ("", service) and (last_change_at := _recent_overrides(world, service, period_s))
     }
-    return _refusals(found, {})
+    return _rejections(waits, {})
 
 
 def override_end_records(world: World, ended: Sequence[str]) -> dict[str, ClearedOverrides]:
     """Return, by cluster, the end times to record for these overrides. Drill overrides are ignored."""
-    found: dict[str, dict[str, float]] = {}
+    end_times: dict[str, dict[str, float]] = {}
     for name in ended:
         override = world.overrides.get(name)
         if override is None or name.startswith(DRILL_PREFIX):
             continue
-        cluster, expires = override.cluster, override.expires_at
-        at = found.setdefault(cluster, dict(world.cleared.get(cluster, ClearedOverrides()).at))
-        ends = world.clock if expires is None else min(world.clock, expires)
-        at[override.service] = max(ends, at.get(override.service, 0.0))
-    return {cluster: ClearedOverrides(at=at) for cluster, at in found.items()}
+        cluster, expires_at = override.cluster, override.expires_at
+        times_by_service = end_times.setdefault(
+            cluster, dict(world.cleared.get(cluster, ClearedOverrides()).at)
+        )
+        ended_at = world.clock if expires_at is None else min(world.clock, expires_at)
+        times_by_service[override.service] = max(ended_at, times_by_service.get(override.service, 0.0))
+    return {cluster: ClearedOverrides(at=times_by_service) for cluster, times_by_service in end_times.items()}
 
 
 def override_restore_records(world: World, overrides: Sequence[Override]) -> dict[str, ClearedOverrides]:
     """Return, by cluster, records that these restored overrides took effect now, whatever their age."""
-    found: dict[str, ClearedOverrides] = {}
-    for each in overrides:
-        known = found.get(each.cluster, world.cleared.get(each.cluster, ClearedOverrides()))
-        found[each.cluster] = ClearedOverrides(at={**known.at, each.service: world.clock})
-    return found
+    records: dict[str, ClearedOverrides] = {}
+    for override in overrides:
+        record = records.get(override.cluster, world.cleared.get(override.cluster, ClearedOverrides()))
+        records[override.cluster] = ClearedOverrides(at={**record.at, override.service: world.clock})
+    return records
 
 
 def _periods(world: World) -> Iterator[tuple[str, float]]:
-    for key, document in world.global_services().items():
-        if document.spec.routing.wait_period:
-            yield str(key), document.spec.routing.wait_period
+    for key, resource in world.global_services().items():
+        if resource.spec.routing.wait_period:
+            yield str(key), resource.spec.routing.wait_period
 
 
 def _recent_overrides(world: World, service: str, within_s: float) -> dict[str, float]:
@@ -96,36 +98,38 @@ def _recent_overrides(world: World, service: str, within_s: float) -> dict[str, 
             times.append((override.cluster, override.created_at))
             if override.expires_at is not None and not in_force(override, world.clock):
                 times.append((override.cluster, override.expires_at))
-    found: dict[str, float] = {}
+    last_change_at: dict[str, float] = {}
     for cluster, at in times:
         if at and world.clock - at < within_s:
-            found[cluster] = max(at, found.get(cluster, 0.0))
-    return found
+            last_change_at[cluster] = max(at, last_change_at.get(cluster, 0.0))
+    return last_change_at
 
 
-def _wait(world: World, last: dict[str, float], period_s: float) -> tuple[float, str]:
-    cluster = max(last, key=lambda name: (last[name], name))
-    since = max(0.0, world.clock - last[cluster])
-    why = (
-        f"{cluster} was switched {humanize_duration(since)} ago, its waitPeriod is "
+def _remaining_wait(world: World, last_change_at: dict[str, float], period_s: float) -> tuple[float, str]:
+    cluster = max(last_change_at, key=lambda name: (last_change_at[name], name))
+    elapsed_s = max(0.0, world.clock - last_change_at[cluster])
+    reason = (
+        f"{cluster} was switched {humanize_duration(elapsed_s)} ago, its waitPeriod is "
         f"{render_duration(period_s)}"
     )
-    return period_s - since, why
+    return period_s - elapsed_s, reason
 
 
-def _refusals(waits: Waits, moved: dict[str, list[ShareChange]]) -> list[str]:
+def _rejections(waits: Waits, changes_by_service: dict[str, list[ShareChange]]) -> list[str]:
     """Return one message, about the service with the longest wait."""
     if not waits:
         return []
     service = max(waits, key=lambda name: (waits[name][0], name))
-    left, why = waits[service]
+    remaining_s, reason = waits[service]
     others = f" (and {len(waits) - 1} other services)" if len(waits) > 1 else ""
-    text = f"{service}{others}: wait {humanize_duration(left)} more: {why}"
-    shares = moved.get(service, [])
+    text = f"{service}{others}: wait {humanize_duration(remaining_s)} more: {reason}"
+    shares = changes_by_service.get(service, [])
     if shares:
         source = shares[0].source
-        parts = [
-            f"{each.cluster} {each.before} -> {each.after} %" for each in shares if each.source == source
+        changes = [
+            f"{change.cluster} {change.before} -> {change.after} %"
+            for change in shares
+            if change.source == source
         ]
-        text += f"; forecast for {source}: {', '.join(parts)}"
+        text += f"; forecast for {source}: {', '.join(changes)}"
     return [text]

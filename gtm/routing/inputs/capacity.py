@@ -17,17 +17,24 @@ def endpoint_rates(case: ServiceInputs, capacity: CapacityPart | None) -> Mappin
     if capacity is None:
         return {}
     if not capacity.requests_per_second:
-        each = capacity.requests_per_second_per_endpoint
-        return dict.fromkeys(case.names, each) if each is not None else {}
+        rate = capacity.requests_per_second_per_endpoint
+        return dict.fromkeys(case.names, rate) if rate is not None else {}
     totals = {name: case.counts[name].total for name in case.names}
-    known = {n: r for n, r in capacity.requests_per_second.items() if totals.get(n, 0) > 0}
-    usual = capacity.requests_per_second_per_endpoint
-    if usual is None:
-        listed = sum(totals[name] for name in known)
-        if not listed:
+    cluster_rates = {
+        name: cluster_rate
+        for name, cluster_rate in capacity.requests_per_second.items()
+        if totals.get(name, 0) > 0
+    }
+    default_rate = capacity.requests_per_second_per_endpoint
+    if default_rate is None:
+        endpoint_count = sum(totals[name] for name in cluster_rates)
+        if not endpoint_count:
             return {}
-        usual = sum(known.values()) / listed
-    return {name: known[name] / totals[name] if name in known else usual for name in case.names}
+        default_rate = sum(cluster_rates.values()) / endpoint_count
+    return {
+        name: cluster_rates[name] / totals[name] if name in cluster_rates else default_rate
+        for name in case.names
+    }
 
 
 def endpoints_needed(demand: Mapping[str, float], rates: Mapping[str, float]) -> float | None:

@@ -35,19 +35,19 @@ Ceilings = Mapping[Ceiling, float]
 
 def ceilings_of(world: World, fleet: Mapping[str, ClusterView]) -> Ceilings:
     """Return the ceilings from Cluster resources, and those that agents report for gateways in use."""
-    found: dict[Ceiling, float] = {}
+    ceilings: dict[Ceiling, float] = {}
     for name, cluster in world.clusters().items():
         limits = cluster.spec.limits or ClusterLimitsPart()
-        gateways = _in_use(fleet[name]) if name in fleet else ()
+        gateways = _gateways_in_use(fleet[name]) if name in fleet else ()
         amounts = {
             Meter.SERVED: limits.requests_per_second,
             Meter.INGRESS: limits.ingress_requests_per_second
-            or _sum(gateways, lambda each: each.requests_per_second),
+            or _combined_limit(gateways, lambda gateway_limits: gateway_limits.requests_per_second),
             Meter.MEGABITS: limits.ingress_megabits_per_second
-            or _sum(gateways, lambda each: each.megabits_per_second),
+            or _combined_limit(gateways, lambda gateway_limits: gateway_limits.megabits_per_second),
         }
-        found |= {(name, meter): amount for meter, amount in amounts.items() if amount is not None}
-    return found
+        ceilings |= {(name, meter): amount for meter, amount in amounts.items() if amount is not None}
+    return ceilings
 
 
 def cost_per_request(capacity: CapacityPart | None, meter: Meter) -> float:
@@ -63,22 +63,26 @@ def render_limit(meter: Meter, amount: float) -> str:
     return f"{amount:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
 
 
-def _in_use(view: ClusterView) -> tuple[Gateway, ...]:
+def _gateways_in_use(view: ClusterView) -> tuple[Gateway, ...]:
     names = {*view.verdict.ingress_gateways, *view.verdict.public_gateways}
     return tuple(gateway for gateway in view.verdict.gateways if gateway.name in names)
 
 
-def _sum(gateways: Iterable[Gateway], read: Callable[[GatewayLimits], float | None]) -> float | None:
+def _combined_limit(
+    gateways: Iterable[Gateway], get_limit: Callable[[GatewayLimits], float | None]
+) -> float | None:
     """Return the gateways' combined limit, or None unless each reports a valid figure."""
-    amounts = [read(each.limits) if each.limits is not msgspec.UNSET else None for each in gateways]
+    amounts = [
+        get_limit(gateway.limits) if gateway.limits is not msgspec.UNSET else None for gateway in gateways
+    ]
     known = [amount for amount in amounts if amount is not None and 0 < amount < math.inf]
     return sum(known) if known and len(known) == len(amounts) else None
 
 
 def exceeds_any_ceiling(ceilings: Ceilings, loads: Iterable[Mapping[Ceiling, float]]) -> bool:
     total = dict.fromkeys(ceilings, 0.0)
-    for part in loads:
-        for ceiling, load in part.items():
+    for service_loads in loads:
+        for ceiling, load in service_loads.items():
             if ceiling in total:
                 total[ceiling] += load
     return any(load > ceilings[ceiling] * TOLERANCE for ceiling, load in total.items())

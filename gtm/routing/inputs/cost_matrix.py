@@ -27,13 +27,14 @@ Matrix = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CostMatrix:
-    """The costs, indexed by `rows[str(source)]` and `columns[cluster]`. `crosses` is 1 across regions."""
+    """The costs, indexed by `rows[str(source)]` and `columns[cluster]`."""
 
     rows: Mapping[str, int]
     client_rows: tuple[int, ...]
     columns: Mapping[str, int]
     matrix: Matrix
     crosses: Matrix
+    """1 where the source and the cluster are in different regions, otherwise 0."""
 
 
 def build_cost_matrix(
@@ -50,34 +51,40 @@ def build_cost_matrix(
     columns = {name: index for index, name in enumerate(fleet)}
     rows = {str(origin.source): index for index, origin in enumerate(origins)}
     matrix = np.empty((len(origins), len(columns)), dtype=np.int64)
-    crosses = np.zeros(matrix.shape, dtype=np.int64)
-    kept_rows: dict[int, int] = {}
-    kept_columns: set[str] = set()
+    crosses_region = np.zeros(matrix.shape, dtype=np.int64)
+    reused_rows: dict[int, int] = {}
+    reused_columns: set[str] = set()
     if previous is not None:
-        known, old = {origin.source: origin for origin in previous[0]}, previous[1]
-        kept_rows = {
+        old_origins, old = {origin.source: origin for origin in previous[0]}, previous[1]
+        reused_rows = {
             index: old.rows[str(origin.source)]
             for index, origin in enumerate(origins)
-            if known.get(origin.source) is origin
+            if old_origins.get(origin.source) is origin
         }
-        kept_columns = (columns.keys() & old.columns.keys()).difference(moved)
-        here = np.ix_(list(kept_rows), [columns[name] for name in kept_columns])
-        there = np.ix_(list(kept_rows.values()), [old.columns[name] for name in kept_columns])
+        reused_columns = (columns.keys() & old.columns.keys()).difference(moved)
+        new_cells = np.ix_(list(reused_rows), [columns[name] for name in reused_columns])
+        old_cells = np.ix_(list(reused_rows.values()), [old.columns[name] for name in reused_columns])
         # Drop the tie-break by name, which depends on the column's position.
-        matrix[here], crosses[here] = old.matrix[there] // NAMES * NAMES, old.crosses[there]
-    new_columns = columns.keys() - kept_columns
+        matrix[new_cells], crosses_region[new_cells] = (
+            old.matrix[old_cells] // NAMES * NAMES,
+            old.crosses[old_cells],
+        )
+    new_columns = columns.keys() - reused_columns
     for index, origin in enumerate(origins):
-        for name in new_columns if index in kept_rows else columns:
-            price, tie = price_ms(origin, fleet[name], regions)
-            matrix[index, columns[name]] = price * RING + min(DISTANCES - 1, int(tie * DISTANCES)) * NAMES
-            crosses[index, columns[name]] = _crosses(origin, fleet[name])
+        columns_to_compute = new_columns if index in reused_rows else columns
+        for name in columns_to_compute:
+            price, tie_breaker = price_ms(origin, fleet[name], regions)
+            matrix[index, columns[name]] = (
+                price * RING + min(DISTANCES - 1, int(tie_breaker * DISTANCES)) * NAMES
+            )
+            crosses_region[index, columns[name]] = _crosses(origin, fleet[name])
     matrix += np.minimum(np.arange(len(columns)), NAMES - 1)
     if previous is not None and not new_columns:
         old = previous[1]
         if rows == old.rows and np.array_equal(matrix, old.matrix):
             return old
     clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
-    return CostMatrix(rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses=crosses)
+    return CostMatrix(rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses=crosses_region)
 
 
 def changed_costs(before: CostMatrix, after: CostMatrix) -> Matrix:
@@ -89,8 +96,8 @@ def order_differs(
     before: CostMatrix, after: CostMatrix, rows: Collection[int], columns: Sequence[int]
 ) -> bool:
     """Return whether the order of these clusters changed for any of these sources."""
-    part = np.ix_(sorted(rows), columns)
-    old, new = before.matrix[part], after.matrix[part]
+    cells = np.ix_(sorted(rows), columns)
+    old, new = before.matrix[cells], after.matrix[cells]
     return not np.array_equal(columns_by_cost(old), columns_by_cost(new))
 
 

@@ -30,17 +30,17 @@ Offered = Mapping[str, Mapping[str, float]]
 
 
 class ClusterLoadReports(NamedTuple):
-    """One cluster's load reports and their totals. `landed` means that it is LOST and its demand has moved.
-
-    `source` names its callers. `own` holds their demand by service, and `clients` holds client demand by
-    service and source.
-    """
+    """One cluster's load reports and their totals."""
 
     source: str
+    """The name of the cluster's own callers as a traffic source."""
     reports: Map[str, LoadReport]
     landed: bool
+    """Whether the cluster has been LOST for so long that its demand is dropped."""
     own: Mapping[str, float]
+    """The demand of the cluster's own callers, by service."""
     clients: Offered
+    """The demand of clients, by service and source."""
 
 
 Demand = Mapping[str, ClusterLoadReports]
@@ -49,27 +49,31 @@ Demand = Mapping[str, ClusterLoadReports]
 
 def demand_of(world: World, previous: Demand | None = None) -> Demand:
     """Return all known demand, reusing the entries of `previous` whose reports are unchanged."""
-    known = previous or {}
-    found = {}
+    previous_demand = previous or {}
+    demand = {}
     for cluster, reports in sorted(world.loads.items()):
-        landed, old = _demand_has_moved(world, cluster), known.get(cluster)
-        if old is not None and old.reports is reports and old.landed == landed:
-            found[cluster] = old
+        demand_has_moved, old = _demand_has_moved(world, cluster), previous_demand.get(cluster)
+        if old is not None and old.reports is reports and old.landed == demand_has_moved:
+            demand[cluster] = old
         elif reports:
-            found[cluster] = _sum_load_reports(cluster, reports, landed)
-    if previous is not None and len(found) == len(previous) and all(found[c] is known.get(c) for c in found):
+            demand[cluster] = _sum_load_reports(cluster, reports, demand_has_moved)
+    if (
+        previous is not None
+        and len(demand) == len(previous)
+        and all(demand[name] is previous_demand.get(name) for name in demand)
+    ):
         return previous
-    return found
+    return demand
 
 
 def next_demand_expiry(world: World, demand: Demand) -> float | None:
     """Return the next plan time at which a LOST cluster's demand is dropped."""
     times = [
         ledger.lost.at + LOST_DEMAND_EXPIRY_S
-        for cluster, heard in demand.items()
-        if not heard.landed
+        for cluster, report in demand.items()
+        if not report.landed
         and (ledger := world.cluster_ledgers.get(cluster, ClusterLedger())).lost is not None
-        and (heard.clients or heard.own)
+        and (report.clients or report.own)
     ]
     return min((at for at in times if math.isfinite(at) and at > world.clock), default=None)
 
@@ -79,11 +83,12 @@ def offered_load(demand: Demand, service: str) -> dict[str, float]:
 
     Unreported client localities are omitted. They count as unknown only if all of them are unreported.
     """
-    found = {heard.source: heard.own.get(service, 0.0) for heard in demand.values()}
-    for heard in demand.values():
-        for source, rate in heard.clients.get(service, {}).items() if heard.clients else ():
-            found[source] = min(MAX_REQUEST_RATE, found.get(source, 0.0) + rate)
-    return found if any(found.values()) else {}
+    rates = {report.source: report.own.get(service, 0.0) for report in demand.values()}
+    for report in demand.values():
+        if report.clients:
+            for source, rate in report.clients.get(service, {}).items():
+                rates[source] = min(MAX_REQUEST_RATE, rates.get(source, 0.0) + rate)
+    return rates if any(rates.values()) else {}
 
 
 def knows_clients(rates: Mapping[str, float]) -> bool:
@@ -94,22 +99,22 @@ def knows_clients(rates: Mapping[str, float]) -> bool:
 def changed_services(before: Demand, after: Demand) -> frozenset[str]:
     if before is after:
         return frozenset()
-    nothing = ClusterLoadReports("", Map(), False, {}, {})
-    moved: set[str] = set()
+    no_reports = ClusterLoadReports("", Map(), False, {}, {})
+    changed: set[str] = set()
     for cluster in before.keys() | after.keys():
-        old, new = before.get(cluster, nothing), after.get(cluster, nothing)
+        old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        moved |= _differing(old.own, new.own) | _differing(old.clients, new.clients)
-        if old is nothing or new is nothing:
+        changed |= _differing(old.own, new.own) | _differing(old.clients, new.clients)
+        if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
-            for heard in (*before.values(), *after.values()):
-                moved |= heard.own.keys() | heard.clients.keys()
-    return frozenset(moved)
+            for report in (*before.values(), *after.values()):
+                changed |= report.own.keys() | report.clients.keys()
+    return frozenset(changed)
 
 
-def _differing(was: Mapping[str, object], now: Mapping[str, object]) -> set[str]:
-    return {service for service in was.keys() | now.keys() if was.get(service) != now.get(service)}
+def _differing(before: Mapping[str, object], after: Mapping[str, object]) -> set[str]:
+    return {service for service in before.keys() | after.keys() if before.get(service) != after.get(service)}
 
 
 def _demand_has_moved(world: World, cluster: str) -> bool:
@@ -117,24 +122,28 @@ def _demand_has_moved(world: World, cluster: str) -> bool:
     if ledger is None or ledger.lost is None or not world.clock >= ledger.lost.at + LOST_DEMAND_EXPIRY_S:
         return False
     return any(
-        other != cluster and world.cluster_ledgers.get(other, ClusterLedger()).lost is None
-        for other in world.loads
+        reporter != cluster and world.cluster_ledgers.get(reporter, ClusterLedger()).lost is None
+        for reporter in world.loads
     )
 
 
-def _sum_load_reports(cluster: str, reports: Map[str, LoadReport], landed: bool) -> ClusterLoadReports:
-    own = CLUSTER + cluster
+def _sum_load_reports(
+    cluster: str, reports: Map[str, LoadReport], demand_has_moved: bool
+) -> ClusterLoadReports:
+    local_source = CLUSTER + cluster
     callers: dict[str, float] = {}
     clients: dict[str, dict[str, float]] = {}
-    for _, report in () if landed else sorted(reports.items()):
+    if demand_has_moved:
+        return ClusterLoadReports(local_source, reports, demand_has_moved, callers, clients)
+    for _, report in sorted(reports.items()):
         for load in report.loads:
             rate = load.requests_per_second
             if not math.isfinite(rate):
                 continue
             rate = rate if rate >= MIN_REQUEST_RATE else 0.0
-            if load.source == own:
+            if load.source == local_source:
                 callers[load.service] = min(MAX_REQUEST_RATE, callers.get(load.service, 0.0) + rate)
             elif load.source.startswith(CLIENTS):
-                part = clients.setdefault(load.service, {})
-                part[load.source] = min(MAX_REQUEST_RATE, part.get(load.source, 0.0) + rate)
-    return ClusterLoadReports(own, reports, landed, callers, clients)
+                client_rates = clients.setdefault(load.service, {})
+                client_rates[load.source] = min(MAX_REQUEST_RATE, client_rates.get(load.source, 0.0) + rate)
+    return ClusterLoadReports(local_source, reports, demand_has_moved, callers, clients)

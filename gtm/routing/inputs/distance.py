@@ -52,10 +52,10 @@ class Regions:
         self._pairs = (
             {(pair.source, pair.destination): pair for pair in table.spec.pairs} if table is not None else {}
         )
-        self._worth_ms = table.spec.egress_worth * 1000 if table is not None else 0.0
+        self._ms_per_price_unit = table.spec.egress_worth * 1000 if table is not None else 0.0
 
     def round_trip_ms(self, source: Locality, place: Locality) -> float | None:
-        for pair in self._about(source, place):
+        for pair in self._matching_pairs(source, place):
             if pair.round_trip is not None:
                 return pair.round_trip * 1000
         return None
@@ -66,27 +66,36 @@ class Regions:
 
     def egress_price(self, source: Locality, place: Locality) -> float | None:
         """Return the price per gigabyte, or None if it is unknown."""
-        for pair in self._about(source, place):
+        for pair in self._matching_pairs(source, place):
             if pair.egress_price is not None:
                 return pair.egress_price
         return None
 
     def egress_ms(self, source: Locality, place: Locality) -> int:
         """Return the egress price converted to milliseconds, or 0 if it is unknown."""
-        return min(EGRESS_AT_MOST, round((self.egress_price(source, place) or 0.0) * self._worth_ms))
+        return min(EGRESS_AT_MOST, round((self.egress_price(source, place) or 0.0) * self._ms_per_price_unit))
 
-    def _about(self, source: Locality, place: Locality) -> list[RegionPairPart]:
+    def _matching_pairs(self, source: Locality, destination: Locality) -> list[RegionPairPart]:
         """Return matching pairs, most specific first. On a tie, the forward direction comes first."""
-        if not self._pairs or not source.region or not place.region:
+        if not self._pairs or not source.region or not destination.region:
             return []
-        here, there = _names(source), _names(place)
-        if source.region == place.region:
-            here, there = here[:-1], there[:-1]  # `*` means another region
+        source_names, destination_names = _table_names(source), _table_names(destination)
+        if source.region == destination.region:
+            source_names, destination_names = (
+                source_names[:-1],
+                destination_names[:-1],
+            )  # `*` means another region
         ranked = sorted(
-            (rank + other, rank, a, b) for rank, a in enumerate(here) for other, b in enumerate(there)
+            (rank + destination_rank, rank, source_name, destination_name)
+            for rank, source_name in enumerate(source_names)
+            for destination_rank, destination_name in enumerate(destination_names)
         )
-        found = [self._pairs.get(way) for _, _, a, b in ranked for way in ((a, b), (b, a))]
-        return [pair for pair in found if pair is not None]
+        pairs = [
+            self._pairs.get(direction)
+            for _, _, source_name, destination_name in ranked
+            for direction in ((source_name, destination_name), (destination_name, source_name))
+        ]
+        return [pair for pair in pairs if pair is not None]
 
 
 NO_REGIONS = Regions(None)
@@ -94,29 +103,33 @@ NO_REGIONS = Regions(None)
 
 def traffic_sources(world: World, fleet: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
     """Return all sources, sorted: every client locality (or `default`) and every active agent."""
-    found = [_cluster_origin(world, view) for view in fleet.values() if view.active and not view.is_agentless]
+    sources = [
+        _cluster_origin(world, view) for view in fleet.values() if view.active and not view.is_agentless
+    ]
     client_map = world.client_map()
     if client_map is None:
-        found.append(TrafficSource(source=Source(SourceKind.CLIENTS, DEFAULT_CLIENTS)))
+        sources.append(TrafficSource(source=Source(SourceKind.CLIENTS, DEFAULT_CLIENTS)))
     else:
-        for part in client_map.spec.localities:
-            place, spot = part.locality, part.coordinates
-            found.append(
+        for client_locality in client_map.spec.localities:
+            locality, coordinates = client_locality.locality, client_locality.coordinates
+            sources.append(
                 TrafficSource(
-                    source=Source(SourceKind.CLIENTS, part.name),
-                    locality=Locality(place.region, place.zone, place.sub_zone),
-                    coordinates=Coordinates(spot.latitude, spot.longitude) if spot else None,
+                    source=Source(SourceKind.CLIENTS, client_locality.name),
+                    locality=Locality(locality.region, locality.zone, locality.sub_zone),
+                    coordinates=Coordinates(coordinates.latitude, coordinates.longitude)
+                    if coordinates
+                    else None,
                 )
             )
-    return tuple(sorted(found, key=lambda origin: origin.source))
+    return tuple(sorted(sources, key=lambda origin: origin.source))
 
 
 def nearest_first(
     origin: TrafficSource, fleet: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
 ) -> tuple[str, ...]:
     """Sort clusters: itself, same zone, same region, then by ring and egress price, distance and name."""
-    found = {name: (*price_ms(origin, view, regions), name) for name, view in fleet.items()}
-    return tuple(sorted(found, key=lambda name: found[name]))
+    sort_keys = {name: (*price_ms(origin, view, regions), name) for name, view in fleet.items()}
+    return tuple(sorted(sort_keys, key=lambda name: sort_keys[name]))
 
 
 def price_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> tuple[int, float]:
@@ -126,13 +139,13 @@ def price_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REG
     """
     if origin.cluster == view.name:
         return SELF, 0.0
-    away_km = _distance_km(origin, view)
-    near = min(1.0, away_km / HALF_ROUND_KM)
+    distance_km = _distance_km(origin, view)
+    tie_breaker = min(1.0, distance_km / HALF_ROUND_KM)
     egress = regions.egress_ms(origin.locality, view.locality)
     if origin.locality.region and origin.locality.region == view.locality.region:
         same_zone = origin.locality.zone and origin.locality.zone == view.locality.zone
-        return (SAME_ZONE if same_zone else SAME_REGION) + egress, near
-    return latency_ring_cost(_round_trip_ms(origin, view, regions, away_km)) + egress, near
+        return (SAME_ZONE if same_zone else SAME_REGION) + egress, tie_breaker
+    return latency_ring_cost(_round_trip_ms(origin, view, regions, distance_km)) + egress, tie_breaker
 
 
 def round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> float:
@@ -140,18 +153,18 @@ def round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions = N
     return _round_trip_ms(origin, view, regions, _distance_km(origin, view))
 
 
-def _round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions, away_km: float) -> float:
-    light = away_km / KM_PER_MS
+def _round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions, distance_km: float) -> float:
+    light_ms = distance_km / KM_PER_MS
     measured = origin.round_trip_ms.get(view.name, math.nan)
     if 0 <= measured <= LONGEST_MS:
-        return max(measured, light) if light < math.inf else measured
+        return max(measured, light_ms) if light_ms < math.inf else measured
     configured = regions.round_trip_ms(origin.locality, view.locality)
-    return configured if configured is not None else light
+    return configured if configured is not None else light_ms
 
 
 def latency_ring_cost(round_trip: float) -> int:
     """Return the cost of a round-trip time in milliseconds. An invalid value costs FAR."""
-    return next((price for below, price in RINGS_MS if 0 <= round_trip < below), FAR)
+    return next((price for upper_bound_ms, price in RINGS_MS if 0 <= round_trip < upper_bound_ms), FAR)
 
 
 def locality_tier(origin: TrafficSource, view: ClusterView) -> int:
@@ -163,9 +176,13 @@ def locality_tier(origin: TrafficSource, view: ClusterView) -> int:
     return 1 if origin.locality.zone and origin.locality.zone == view.locality.zone else 2
 
 
-def _names(place: Locality) -> list[str]:
+def _table_names(locality: Locality) -> list[str]:
     """Return the names that match a locality in the region table, most specific first."""
-    return [f"{place.region}/{place.zone}", place.region, "*"] if place.zone else [place.region, "*"]
+    return (
+        [f"{locality.region}/{locality.zone}", locality.region, "*"]
+        if locality.zone
+        else [locality.region, "*"]
+    )
 
 
 def _distance_km(origin: TrafficSource, view: ClusterView) -> float:
@@ -181,7 +198,11 @@ def _distance_km(origin: TrafficSource, view: ClusterView) -> float:
 def _cluster_origin(world: World, view: ClusterView) -> TrafficSource:
     vantages = world.vantages.get(view.name)
     measured = (
-        {name: seen.round_trip_ms for name, seen in vantages.items() if seen.round_trip_ms is not None}
+        {
+            name: vantage.round_trip_ms
+            for name, vantage in vantages.items()
+            if vantage.round_trip_ms is not None
+        }
         if vantages is not None
         else {}
     )

@@ -22,7 +22,7 @@ from gtm.routing.inputs.service import Overrides, ServiceInputs, overrides_by_cl
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FleetInputs:
-    """The shared inputs of one plan. `cut` holds the clusters that each source cannot reach."""
+    """The shared inputs of one plan. `failed_links` holds the clusters that each source cannot reach."""
 
     world: World
     services: Mapping[ServiceKey, GlobalService]
@@ -42,24 +42,26 @@ class FleetInputs:
 def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetInputs:
     """Build the shared inputs. Parts that are equal to those in `previous` are the same objects."""
     same_documents = previous is not None and world.documents is previous.world.documents
-    fleet = _fleet(world, previous)
-    sources = _origins(world, fleet, previous)
+    cluster_views = _cluster_views(world, previous)
+    sources = _traffic_origins(world, cluster_views, previous)
     demand = demand_of(world, previous.demand if previous is not None else None)
     return FleetInputs(
         world=world,
         services=previous.services if previous is not None and same_documents else world.global_services(),
-        fleet=fleet,
+        fleet=cluster_views,
         origins=sources,
-        prices=_prices(world, fleet, sources, previous),
+        prices=_cost_matrix(world, cluster_views, sources, previous),
         overrides=previous.overrides
         if previous is not None and world.overrides is previous.world.overrides
         else overrides_by_cluster(world),
-        cut=previous.cut if previous is not None and fleet is previous.fleet else _failed_links(fleet),
+        cut=previous.cut
+        if previous is not None and cluster_views is previous.fleet
+        else _failed_links(cluster_views),
         voters=target_voters(world),
         demand=demand,
         ceilings=previous.ceilings
-        if previous is not None and same_documents and fleet is previous.fleet
-        else ceilings_of(world, fleet),
+        if previous is not None and same_documents and cluster_views is previous.fleet
+        else ceilings_of(world, cluster_views),
     )
 
 
@@ -76,23 +78,25 @@ def changed_overrides(before: FleetInputs, after: FleetInputs) -> tuple[Override
     old, new = before.world.overrides, after.world.overrides
     if old is new:
         return ()
-    moved = [key for key in {*old, *new} if old.get(key) != new.get(key)]
-    found = [records[key] for key in moved for records in (old, new) if key in records]
-    return tuple(found)
+    changed_ids = [key for key in {*old, *new} if old.get(key) != new.get(key)]
+    overrides = [records[key] for key in changed_ids for records in (old, new) if key in records]
+    return tuple(overrides)
 
 
-def _fleet(world: World, previous: FleetInputs | None) -> Mapping[str, ClusterView]:
+def _cluster_views(world: World, previous: FleetInputs | None) -> Mapping[str, ClusterView]:
     if previous is None:
         return view_fleet(world)
     if _cluster_inputs_unchanged(world, previous):
         return previous.fleet
     views = view_fleet(world)
-    kept = {
+    merged = {
         name: old if (old := previous.fleet.get(name)) is not None and old == view else view
         for name, view in views.items()
     }
-    same = len(kept) == len(previous.fleet) and all(kept[n] is previous.fleet.get(n) for n in kept)
-    return previous.fleet if same else kept
+    is_unchanged = len(merged) == len(previous.fleet) and all(
+        merged[name] is previous.fleet.get(name) for name in merged
+    )
+    return previous.fleet if is_unchanged else merged
 
 
 def _cluster_inputs_unchanged(world: World, previous: FleetInputs) -> bool:
@@ -110,24 +114,26 @@ def _cluster_inputs_unchanged(world: World, previous: FleetInputs) -> bool:
     )
 
 
-def _origins(
+def _traffic_origins(
     world: World, fleet: Mapping[str, ClusterView], previous: FleetInputs | None
 ) -> tuple[TrafficSource, ...]:
     if previous is None:
         return traffic_sources(world, fleet)
     old = previous.world
-    same_places = fleet is previous.fleet or _places(fleet) == _places(previous.fleet)
-    if same_places and world.vantages is old.vantages and world.documents is old.documents:
+    same_locations = fleet is previous.fleet or _locations(fleet) == _locations(previous.fleet)
+    if same_locations and world.vantages is old.vantages and world.documents is old.documents:
         return previous.origins
-    known = {origin.source: origin for origin in previous.origins}
-    found = tuple(
-        was if (was := known.get(origin.source)) is not None and was == origin else origin
+    old_origins = {origin.source: origin for origin in previous.origins}
+    origins = tuple(
+        old_origin
+        if (old_origin := old_origins.get(origin.source)) is not None and old_origin == origin
+        else origin
         for origin in traffic_sources(world, fleet)
     )
-    return previous.origins if found == previous.origins else found
+    return previous.origins if origins == previous.origins else origins
 
 
-def _places(fleet: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
+def _locations(fleet: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
     """Return the cluster fields that costs and sources depend on."""
     return {
         (view.name, (view.active, view.is_agentless, view.locality, view.coordinates))
@@ -135,7 +141,7 @@ def _places(fleet: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
     }
 
 
-def _prices(
+def _cost_matrix(
     world: World,
     fleet: Mapping[str, ClusterView],
     sources: tuple[TrafficSource, ...],
@@ -146,7 +152,7 @@ def _prices(
         return build_cost_matrix(sources, fleet, Regions(table))
     if world.documents is not previous.world.documents and table != previous.world.region_table():
         return build_cost_matrix(sources, fleet, Regions(table))
-    changed = set() if fleet is previous.fleet else _places(fleet) ^ _places(previous.fleet)
+    changed = set() if fleet is previous.fleet else _locations(fleet) ^ _locations(previous.fleet)
     if sources is previous.origins and not changed:
         return previous.prices
     moved = {name for name, _ in changed}
@@ -154,8 +160,8 @@ def _prices(
 
 
 def _failed_links(fleet: Mapping[str, ClusterView]) -> dict[str, tuple[str, ...]]:
-    cut: dict[str, tuple[str, ...]] = {}
+    failed_links: dict[str, tuple[str, ...]] = {}
     for view in fleet.values():
         for source in view.ledger.links:
-            cut[source] = (*cut.get(source, ()), view.name)
-    return cut
+            failed_links[source] = (*failed_links.get(source, ()), view.name)
+    return failed_links

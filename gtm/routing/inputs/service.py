@@ -50,13 +50,7 @@ Overrides = Mapping[str, Sequence[tuple[str, Override]]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceInputs:
-    """One service's inputs. `names` holds the known clusters that export it or that it names, sorted.
-
-    `overrides` holds the overrides of those clusters and their targets by id, including expired ones.
-    `is_eventful` means that the ledger records an absence, a return, a paused ramp, a drain or a shift.
-    `destinations` holds the clusters that have targets, or external gateways to which the service's health
-    check applies.
-    """
+    """One service's inputs."""
 
     key: ServiceKey
     spec: GlobalServiceSpec
@@ -64,18 +58,23 @@ class ServiceInputs:
     ledger: ServiceLedger
     fleet: Mapping[str, ClusterView]
     names: tuple[str, ...]
+    """The known clusters that export the service or that it names, sorted."""
     reports: Mapping[str, ServiceReport]
     counts: Mapping[str, EndpointCounts]
     intents: Mapping[str, ActiveOverrides]
+    """The overrides that are in force, by cluster."""
     overrides: Mapping[str, Override]
+    """The overrides of those clusters and their targets by id, including expired ones."""
     is_eventful: bool
+    """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
     destinations: Mapping[str, ClusterDestinations] = field(default_factory=dict)
+    """The clusters that have targets, or external gateways to which the service's health check applies."""
     rollout: RolloutRecord | None = None
 
     def targets_of(self, name: str, access: Access = Access.PUBLIC) -> ClusterDestinations | None:
         """Return a cluster's targets, if it has any. Only DNS clients use them."""
-        found = self.destinations.get(name) if access is Access.PUBLIC else None
-        return found if found is not None and found.are_targets else None
+        destinations = self.destinations.get(name) if access is Access.PUBLIC else None
+        return destinations if destinations is not None and destinations.are_targets else None
 
     def view(self, name: str, access: Access) -> ClusterView:
         """Return the cluster on one access path. Its agent has no bearing on its targets."""
@@ -97,10 +96,10 @@ class ServiceInputs:
 
 def overrides_by_cluster(world: World) -> dict[str, list[tuple[str, Override]]]:
     """Return all overrides by cluster, sorted by id."""
-    found: dict[str, list[tuple[str, Override]]] = {}
+    overrides: dict[str, list[tuple[str, Override]]] = {}
     for override_id, override in sorted(world.overrides.items()):
-        found.setdefault(override.cluster, []).append((override_id, override))
-    return found
+        overrides.setdefault(override.cluster, []).append((override_id, override))
+    return overrides
 
 
 def all_service_inputs(
@@ -109,8 +108,8 @@ def all_service_inputs(
     """Return the inputs of each GlobalService that is not in `without`, sorted by service."""
     overrides, voters = overrides_by_cluster(world), target_voters(world)
     return tuple(
-        service_inputs_of(world, fleet, overrides, key, document, voters)
-        for key, document in world.global_services().items()
+        service_inputs_of(world, fleet, overrides, key, resource, voters)
+        for key, resource in world.global_services().items()
         if str(key) not in without
     )
 
@@ -123,7 +122,12 @@ def ledger_key(cluster: str, access: Access) -> str:
 def involved_clusters(world: World, key: ServiceKey, document: GlobalService) -> set[str]:
     """Return the clusters that export a service or that it names, even if undeclared."""
     routing, targets = document.spec.routing, document.spec.targets or ()
-    return {*world.services.get(key, ()), *routing.weights, *routing.order, *(t.cluster for t in targets)}
+    return {
+        *world.services.get(key, ()),
+        *routing.weights,
+        *routing.order,
+        *(target.cluster for target in targets),
+    }
 
 
 def service_inputs_of(
@@ -136,21 +140,25 @@ def service_inputs_of(
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
-    names = tuple(sorted(name for name in involved_clusters(world, key, document) if name in fleet))
-    text = str(key)
+    cluster_names = tuple(sorted(name for name in involved_clusters(world, key, document) if name in fleet))
+    service_name = str(key)
     ledger = world.service_ledgers.get(key, ServiceLedger())
-    reports = {name: _drop_invalid_counts(reported[name]) for name in names if name in reported}
+    reports = {name: _drop_invalid_counts(reported[name]) for name in cluster_names if name in reported}
     spec, destinations = document.spec, {}
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
-    counts = {name: _counts(reports.get(name), factor) for name in names}
-    subjects = list(names) if overrides else []
+    counts = {name: _counts(reports.get(name), factor) for name in cluster_names}
+    subjects = list(cluster_names) if overrides else []
     if spec.targets or spec.health_check is not None:
         votes, failed = world.target_votes.get(key, Map()), frozenset(ledger.failed or ())
-        drains = address_drains((each for own in overrides.values() for _, each in own), text, world.clock)
-        tally = ServiceVotes(spec, voters or target_voters(world), votes, failed, drains)
-        destinations = _external_gateways(tally, fleet, reports) | tally.of_targets()
+        drains = address_drains(
+            (override for entries in overrides.values() for _, override in entries), service_name, world.clock
+        )
+        service_votes = ServiceVotes(spec, voters or target_voters(world), votes, failed, drains)
+        destinations = _external_gateways(service_votes, fleet, reports) | service_votes.of_targets()
         counts |= {
-            name: _target_counts(spec, own) for name, own in destinations.items() if name not in reports
+            name: _target_counts(spec, cluster_destinations)
+            for name, cluster_destinations in destinations.items()
+            if name not in reports
         }
         if addresses := list(filter(names_address, overrides)):
             subjects += sorted(drainable_addresses(destinations).intersection(addresses))
@@ -160,23 +168,25 @@ def service_inputs_of(
         now=world.clock,
         ledger=ledger,
         fleet=fleet,
-        names=names,
+        names=cluster_names,
         reports=reports,
         counts=counts,
         destinations=destinations,
         rollout=world.rollouts.get(key),
         intents={
-            name: resolve_overrides(overrides[name], text, world.clock) if name in overrides else NO_OVERRIDES
-            for name in names
+            name: resolve_overrides(overrides[name], service_name, world.clock)
+            if name in overrides
+            else NO_OVERRIDES
+            for name in cluster_names
         },
         overrides={
             override_id: override
             for name in subjects
             for override_id, override in overrides.get(name, ())
-            if override.service in ("", text)
+            if override.service in ("", service_name)
         },
         is_eventful=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
-        or any(each.percent < 100 for each in (ledger.impaired or {}).values()),
+        or any(impairment.percent < 100 for impairment in (ledger.impaired or {}).values()),
     )
 
 
@@ -202,15 +212,17 @@ def overprovisioning_factor(spec: GlobalServiceSpec, default: int) -> int:
 
 
 def _external_gateways(
-    tally: ServiceVotes, fleet: Mapping[str, ClusterView], reports: Mapping[str, ServiceReport]
+    service_votes: ServiceVotes, fleet: Mapping[str, ClusterView], reports: Mapping[str, ServiceReport]
 ) -> dict[str, ClusterDestinations]:
-    found = {}
+    destinations = {}
     for name, report in reports.items():
         usable = usable_gateways(fleet[name], report, Side.PUBLIC)
-        own = tally.of_gateways(each for each in fleet[name].verdict.gateways if each.name in usable)
-        if any(each.checked for each in own.all):
-            found[name] = own
-    return found
+        cluster_destinations = service_votes.of_gateways(
+            gateway for gateway in fleet[name].verdict.gateways if gateway.name in usable
+        )
+        if any(address.checked for address in cluster_destinations.all):
+            destinations[name] = cluster_destinations
+    return destinations
 
 
 def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> EndpointCounts:
@@ -221,19 +233,25 @@ def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> End
 def _counts(report: ServiceReport | None, factor: int) -> EndpointCounts:
     if report is None:
         return NOT_EXPORTED
-    parts = report.whole
-    if len(parts) == 1:
-        return EndpointCounts(True, parts[0].total, parts[0].healthy, parts[0].degraded, factor)
+    localities = report.whole
+    if len(localities) == 1:
+        return EndpointCounts(
+            True, localities[0].total, localities[0].healthy, localities[0].degraded, factor
+        )
     return EndpointCounts(True, report.total, report.healthy, report.degraded, factor)
 
 
 def _drop_invalid_counts(report: ServiceReport) -> ServiceReport:
     """Drop localities with impossible counts, so that a faulty agent cannot break the plan."""
-    if all(map(_is_sane, report.localities)):
+    if all(map(_has_valid_counts, report.localities)):
         return report
-    return replace(report, localities=tuple(part for part in report.localities if _is_sane(part)))
+    return replace(
+        report, localities=tuple(locality for locality in report.localities if _has_valid_counts(locality))
+    )
 
 
-def _is_sane(part: LocalityHealth) -> bool:
-    healthy, degraded, draining = part.healthy, part.degraded, part.draining
-    return healthy >= 0 and degraded >= 0 and draining >= 0 and healthy + degraded + draining <= part.total
+def _has_valid_counts(locality: LocalityHealth) -> bool:
+    healthy, degraded, draining = locality.healthy, locality.degraded, locality.draining
+    return (
+        healthy >= 0 and degraded >= 0 and draining >= 0 and healthy + degraded + draining <= locality.total
+    )

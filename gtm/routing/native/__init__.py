@@ -19,9 +19,12 @@ class _Instance(ctypes.Structure):
     _fields_ = (
         *(
             (name, ctypes.c_int64)
-            for name in ("sources", "clusters", "steps", "unserved", "beyond", "sticks")
+            for name in ("sources", "clusters", "steps", "unserved_cost", "over_cap_cost", "settled_discount")
         ),
-        *((name, ctypes.c_void_p) for name in ("supply", "cost", "widths", "units", "easy", "kept")),
+        *(
+            (name, ctypes.c_void_p)
+            for name in ("supply", "cost", "step_widths", "step_costs", "soft_caps", "settled_flows")
+        ),
     )
 
 
@@ -30,18 +33,18 @@ def library() -> ctypes.CDLL | None:
     """Return the native library, or None if it cannot be loaded."""
     path = FLOW.path()
     try:
-        found = ctypes.CDLL(str(path)) if path.exists() else None
+        loaded = ctypes.CDLL(str(path)) if path.exists() else None
     except OSError:
         return None
-    return found if found is not None and found.gtm_flow_abi() == _ABI else None
+    return loaded if loaded is not None and loaded.gtm_flow_abi() == _ABI else None
 
 
 def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
-    """Return the same flows as `gtm.routing.spill.spill`."""
+    """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
     sources, clusters = instance.cost.shape
     matrices = [
-        None if each is None else np.ascontiguousarray(each, dtype=np.int64)
-        for each in (
+        None if matrix is None else np.ascontiguousarray(matrix, dtype=np.int64)
+        for matrix in (
             instance.supply,
             instance.cost,
             instance.widths,
@@ -51,15 +54,15 @@ def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
         )
     ]
     flows = np.empty((sources, clusters), dtype=np.int64)
-    given = _Instance(
+    native_instance = _Instance(
         sources,
         clusters,
         len(instance.units),
         instance.unserved,
         instance.beyond,
         instance.sticks,
-        *[None if each is None else each.ctypes.data for each in matrices],
+        *[None if matrix is None else matrix.ctypes.data for matrix in matrices],
     )
-    if library.gtm_flow(ctypes.byref(given), ctypes.c_void_p(flows.ctypes.data)):
-        raise MemoryError(f"no memory for a flow of {sources} sources and {clusters} clusters")
+    if library.gtm_flow(ctypes.byref(native_instance), ctypes.c_void_p(flows.ctypes.data)):
+        raise MemoryError(f"out of memory for a flow problem of {sources} sources and {clusters} clusters")
     return flows

@@ -1,185 +1,197 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* gtm/routing/optimizer/min_cost_flow.py, step by step, in C: the same flows from the same instance. What is meant stands there;
- * here is only how. No globals, no input or output. */
+/* The min-cost flow solver in C. It takes the same steps as gtm/routing/optimizer/min_cost_flow.py, which explains the
+ * algorithm, and returns the same flows. It has no global state and does no IO. */
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
 #define GTM_ABI 1
-#define BARRED ((int64_t)1 << 60)
+#define INFINITE ((int64_t)1 << 60)
 
-struct instance { /* as gtm.routing.flow_instance.Instance; matrices row by row */
-    int64_t sources, clusters, steps, unserved, beyond, sticks;
-    const int64_t *supply, *cost, *widths, *units;
-    const int64_t *easy, *kept; /* or NULL */
+struct instance { /* gtm.routing.flow_instance.FlowInstance, with matrices in row-major order */
+    int64_t sources, clusters, steps, unserved_cost, over_cap_cost, settled_discount;
+    const int64_t *supply, *cost, *step_widths, *step_costs;
+    const int64_t *soft_caps, *settled_flows; /* or NULL */
 };
 
-struct spill {
+struct solver {
     const struct instance *in;
-    int64_t count;                       /* clusters, and one for what goes unserved */
-    int64_t *flow, *more, *less;         /* by source, then by cluster */
-    int64_t *detour, *by;                /* by cluster, then by cluster */
+    int64_t count; /* the clusters, plus one column for unserved load */
+    int64_t *flow, *next_unit_cost, *last_unit_cost; /* by source, then by cluster */
+    int64_t *detour, *detour_source; /* by cluster, then by cluster */
     int64_t *excess, *room, *price, *step;
-    int64_t *costs, *next, *before, *moved; /* of paths */
+    int64_t *costs, *next, *predecessor, *improved; /* working state of shortest_paths */
 };
 
-struct way { int64_t flow, kept, easy; };
+struct arc { int64_t flow, settled, soft_cap; };
 
-static struct way way_of(const struct spill *s, int64_t i, int64_t j) {
+static struct arc arc_of(const struct solver *s, int64_t i, int64_t j) {
     const struct instance *in = s->in;
-    struct way way = {s->flow[i * s->count + j], 0, BARRED};
+    struct arc arc = {s->flow[i * s->count + j], 0, INFINITE};
     if (j < in->clusters) {
-        if (in->easy) way.easy = in->easy[i * in->clusters + j];
-        if (in->kept) way.kept = in->kept[i * in->clusters + j];
-        if (way.kept > way.easy) way.kept = way.easy;
+        if (in->soft_caps) arc.soft_cap = in->soft_caps[i * in->clusters + j];
+        if (in->settled_flows) arc.settled = in->settled_flows[i * in->clusters + j];
+        if (arc.settled > arc.soft_cap) arc.settled = arc.soft_cap;
     }
-    return way;
+    return arc;
 }
 
-static int64_t room_of(struct way way) {
-    return way.flow < way.kept ? way.kept - way.flow : way.flow < way.easy ? way.easy - way.flow : BARRED;
+/* Returns how many units an arc can gain before its unit cost rises. */
+static int64_t room_of(struct arc arc) {
+    if (arc.flow < arc.settled) return arc.settled - arc.flow;
+    return arc.flow < arc.soft_cap ? arc.soft_cap - arc.flow : INFINITE;
 }
 
-static int64_t held_of(struct way way) {
-    return way.flow <= way.kept ? way.flow : way.flow <= way.easy ? way.flow - way.kept : way.flow - way.easy;
+/* Returns how many units an arc can lose before its unit saving falls. */
+static int64_t removable_of(struct arc arc) {
+    if (arc.flow <= arc.settled) return arc.flow;
+    return arc.flow <= arc.soft_cap ? arc.flow - arc.settled : arc.flow - arc.soft_cap;
 }
 
-static void add(struct spill *s, int64_t i, int64_t j, int64_t units) {
+/* Adds flow to the arc from source i to cluster j, and updates its unit costs. */
+static void add(struct solver *s, int64_t i, int64_t j, int64_t units) {
     const struct instance *in = s->in;
-    int64_t at = i * s->count + j, base = in->unserved - in->units[0];
+    int64_t at = i * s->count + j, base = in->unserved_cost - in->step_costs[0];
     s->flow[at] += units;
     if (j < in->clusters) {
         base = in->cost[i * in->clusters + j];
-        if (base < 0) base = BARRED;
+        if (base < 0) base = INFINITE;
     }
-    struct way way = way_of(s, i, j);
-    int64_t cheap = base - in->sticks, dear = base + in->beyond;
-    s->more[at] = way.flow < way.kept ? cheap : way.flow < way.easy ? base : dear;
-    s->less[at] = way.flow <= way.kept ? cheap : way.flow <= way.easy ? base : dear;
+    struct arc arc = arc_of(s, i, j);
+    int64_t discounted = base - in->settled_discount, penalized = base + in->over_cap_cost;
+    s->next_unit_cost[at] = arc.flow < arc.settled ? discounted : arc.flow < arc.soft_cap ? base : penalized;
+    s->last_unit_cost[at] = arc.flow <= arc.settled ? discounted : arc.flow <= arc.soft_cap ? base : penalized;
 }
 
-static void fill(struct spill *s, int64_t i) {
-    const int64_t *more = s->more + i * s->count;
-    for (int64_t left = s->in->supply[i]; left > 0;) {
+/* Puts the supply of source i on its cheapest arcs, ignoring cluster limits. */
+static void fill(struct solver *s, int64_t i) {
+    const int64_t *next_unit_cost = s->next_unit_cost + i * s->count;
+    for (int64_t remaining = s->in->supply[i]; remaining > 0;) {
         int64_t nearest = 0;
         for (int64_t j = 1; j < s->count; j++)
-            if (more[j] < more[nearest]) nearest = j;
-        int64_t units = room_of(way_of(s, i, nearest));
-        if (units > left) units = left;
+            if (next_unit_cost[j] < next_unit_cost[nearest]) nearest = j;
+        int64_t units = room_of(arc_of(s, i, nearest));
+        if (units > remaining) units = remaining;
         add(s, i, nearest, units);
         s->excess[nearest] += units;
-        left -= units;
+        remaining -= units;
     }
 }
 
-static void place(struct spill *s, int64_t a, int64_t b, int64_t units) {
+/* Assigns excess units of cluster a to the current step of cluster b, which advances when full. */
+static void place(struct solver *s, int64_t a, int64_t b, int64_t units) {
     const struct instance *in = s->in;
     s->excess[a] -= units;
     s->room[b] -= units;
     while (!s->room[b]) {
         if (++s->step[b] >= in->steps) {
-            s->price[b] = s->room[b] = BARRED;
+            s->price[b] = s->room[b] = INFINITE;
         } else {
-            s->price[b] = in->units[s->step[b]] - in->units[0];
-            s->room[b] = b < in->clusters ? in->widths[b * in->steps + s->step[b]] : 0;
+            s->price[b] = in->step_costs[s->step[b]] - in->step_costs[0];
+            s->room[b] = b < in->clusters ? in->step_widths[b * in->steps + s->step[b]] : 0;
         }
     }
 }
 
-static void look(struct spill *s, int64_t a) {
-    int64_t *detour = s->detour + a * s->count, *by = s->by + a * s->count;
+/* Recomputes the cheapest moves from cluster a, over all sources with flow there. */
+static void refresh(struct solver *s, int64_t a) {
+    int64_t *detour = s->detour + a * s->count, *detour_source = s->detour_source + a * s->count;
     for (int64_t b = 0; b < s->count; b++) detour[b] = INT64_MAX;
-    int found = 0;
+    int has_flow = 0;
     for (int64_t i = 0; i < s->in->sources; i++) {
         if (!s->flow[i * s->count + a]) continue;
-        const int64_t *more = s->more + i * s->count, less = s->less[i * s->count + a];
+        const int64_t *next_unit_cost = s->next_unit_cost + i * s->count;
+        const int64_t last_unit_cost = s->last_unit_cost[i * s->count + a];
         for (int64_t b = 0; b < s->count; b++) {
-            int64_t cost = more[b] - less;
+            int64_t cost = next_unit_cost[b] - last_unit_cost;
             if (cost < detour[b]) {
                 detour[b] = cost;
-                by[b] = i;
+                detour_source[b] = i;
             }
         }
-        found = 1;
+        has_flow = 1;
     }
-    for (int64_t b = 0; !found && b < s->count; b++) detour[b] = BARRED;
+    for (int64_t b = 0; !has_flow && b < s->count; b++) detour[b] = INFINITE;
 }
 
-static void paths(struct spill *s, int64_t a) {
-    int64_t count = s->count, size = count * (int64_t)sizeof(int64_t), moved = 1;
+/* Finds the cheapest path from cluster a to each cluster (Bellman-Ford). */
+static void shortest_paths(struct solver *s, int64_t a) {
+    int64_t count = s->count, size = count * (int64_t)sizeof(int64_t), improved = 1;
     for (int64_t b = 0; b < count; b++) {
-        s->costs[b] = BARRED;
-        s->before[b] = a;
+        s->costs[b] = INFINITE;
+        s->predecessor[b] = a;
     }
     s->costs[a] = 0;
-    s->moved[0] = a;
-    while (moved) {
+    s->improved[0] = a;
+    while (improved) {
         memcpy(s->next, s->costs, size);
-        for (int64_t at = 0; at < moved; at++) {
-            int64_t from = s->moved[at], cost = s->costs[from];
+        for (int64_t at = 0; at < improved; at++) {
+            int64_t from = s->improved[at], cost = s->costs[from];
             const int64_t *detour = s->detour + from * count;
             for (int64_t b = 0; b < count; b++)
                 if (cost + detour[b] < s->next[b]) {
                     s->next[b] = cost + detour[b];
-                    s->before[b] = from;
+                    s->predecessor[b] = from;
                 }
         }
-        moved = 0;
+        improved = 0;
         for (int64_t b = 0; b < count; b++)
-            if (s->next[b] < s->costs[b]) s->moved[moved++] = b;
+            if (s->next[b] < s->costs[b]) s->improved[improved++] = b;
         memcpy(s->costs, s->next, size);
     }
 }
 
-static void relieve(struct spill *s, int64_t a) {
-    paths(s, a);
+/* Moves as much excess of cluster a as one shortest path can carry to a step with room. */
+static void augment(struct solver *s, int64_t a) {
+    shortest_paths(s, a);
     int64_t last = 0;
     for (int64_t b = 1; b < s->count; b++)
         if (s->costs[b] + s->price[b] < s->costs[last] + s->price[last]) last = b;
     int64_t units = s->excess[a] < s->room[last] ? s->excess[a] : s->room[last];
-    for (int64_t b = last; b != a; b = s->before[b]) {
-        int64_t from = s->before[b], i = s->by[from * s->count + b];
-        int64_t held = held_of(way_of(s, i, from)), room = room_of(way_of(s, i, b));
-        if (held < units) units = held;
+    for (int64_t b = last; b != a; b = s->predecessor[b]) {
+        int64_t from = s->predecessor[b], i = s->detour_source[from * s->count + b];
+        int64_t removable = removable_of(arc_of(s, i, from)), room = room_of(arc_of(s, i, b));
+        if (removable < units) units = removable;
         if (room < units) units = room;
     }
-    int64_t *touched = s->moved;
+    int64_t *touched = s->improved;
     memset(touched, 0, s->count * sizeof(int64_t));
-    for (int64_t b = last; b != a; b = s->before[b]) {
-        int64_t from = s->before[b], i = s->by[from * s->count + b];
+    for (int64_t b = last; b != a; b = s->predecessor[b]) {
+        int64_t from = s->predecessor[b], i = s->detour_source[from * s->count + b];
         add(s, i, from, -units);
         add(s, i, b, units);
         touched[from] = 1;
         for (int64_t j = 0; j < s->count; j++) touched[j] |= s->flow[i * s->count + j] > 0;
     }
     for (int64_t b = 0; b < s->count; b++)
-        if (touched[b]) look(s, b);
+        if (touched[b]) refresh(s, b);
     place(s, a, last, units);
 }
 
 __attribute__((visibility("default"))) int gtm_flow_abi(void) { return GTM_ABI; }
 
-/* Writes the flows, by source, then by cluster; 0, or -1 where there is no memory. */
+/* Writes the flows, with one row per source. Returns 0, or -1 if it runs out of memory. */
 __attribute__((visibility("default"))) int gtm_flow(const struct instance *in, int64_t *flows) {
-    int64_t count = in->clusters + 1, ways = in->sources * count;
-    int64_t *memory = calloc(3 * ways + 2 * count * count + 8 * count, sizeof(int64_t));
+    int64_t count = in->clusters + 1, arcs = in->sources * count;
+    int64_t *memory = calloc(3 * arcs + 2 * count * count + 8 * count, sizeof(int64_t));
     if (!memory) return -1;
-    struct spill s = {.in = in, .count = count, .flow = memory, .more = memory + ways, .less = memory + 2 * ways};
-    int64_t *rest = memory + 3 * ways;
-    s.detour = rest, s.by = rest + count * count, rest += 2 * count * count;
-    int64_t **each[] = {&s.excess, &s.room, &s.price, &s.step, &s.costs, &s.next, &s.before, &s.moved};
-    for (int n = 0; n < 8; n++) *each[n] = rest + n * count;
+    struct solver s = {
+        .in = in, .count = count, .flow = memory, .next_unit_cost = memory + arcs, .last_unit_cost = memory + 2 * arcs};
+    int64_t *rest = memory + 3 * arcs;
+    s.detour = rest, s.detour_source = rest + count * count, rest += 2 * count * count;
+    int64_t **vectors[] = {&s.excess, &s.room, &s.price, &s.step, &s.costs, &s.next, &s.predecessor, &s.improved};
+    for (int n = 0; n < 8; n++) *vectors[n] = rest + n * count;
     for (int64_t i = 0; i < in->sources; i++) {
         for (int64_t j = 0; j < count; j++) add(&s, i, j, 0);
         fill(&s, i);
     }
-    for (int64_t a = 0; a < count; a++) s.room[a] = a < in->clusters ? in->widths[a * in->steps] : BARRED;
+    for (int64_t a = 0; a < count; a++) s.room[a] = a < in->clusters ? in->step_widths[a * in->steps] : INFINITE;
     for (int64_t a = 0; a < count; a++) {
         place(&s, a, a, s.excess[a] < s.room[a] ? s.excess[a] : s.room[a]);
-        look(&s, a);
+        refresh(&s, a);
     }
     for (int64_t a = 0; a < count; a++)
-        while (s.excess[a]) relieve(&s, a);
+        while (s.excess[a]) augment(&s, a);
     for (int64_t i = 0; i < in->sources; i++)
         memcpy(flows + i * in->clusters, s.flow + i * count, in->clusters * sizeof(int64_t));
     free(memory);

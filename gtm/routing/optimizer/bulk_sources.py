@@ -28,71 +28,80 @@ from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UniformSources:
-    """The sources in `rows`, each with its `demand` in requests/s, which may be 0.
-
-    `clusters` are in rotation, sorted. `order` has a row per source with indexes into `clusters`, nearest
-    first. The first `counts` entries of a row can serve that source. The others serve only their own callers,
-    and `told` holds their reasons, if any. `chains[k, j]` is cluster j as fallback k + 1. `gone` holds the
-    excluded members by access path.
-    """
+    """Sources that all see the same clusters."""
 
     rows: tuple[int, ...]
+    """Each source's row in the cost matrix."""
     demand: tuple[float, ...]
+    """Each source's demand in requests/s, which may be 0."""
     origins: Sequence[TrafficSource]
     clusters: tuple[str, ...]
+    """The clusters in rotation, sorted."""
     costs: Matrix
     order: Matrix
+    """One row per source with indexes into `clusters`, nearest first."""
     counts: Sequence[int]
+    """How many entries of its `cost_order` row can serve a source. The rest serve only their own callers."""
     chains: Objects
+    """Entry `[k, j]` is cluster j as fallback k + 1."""
     gone: Mapping[Access, Mapping[str, CandidateCluster]]
+    """The excluded members, by access path and cluster."""
     told: Mapping[str, Because]
+    """The reasons, if any, of the clusters that serve only their own callers."""
 
     def routes(self, flows: Matrix, binding: Mapping[str, Because]) -> dict[int, Route]:
         """Return routes by row, omitting sources that no cluster may serve."""
         binding = {**binding, **self.told}
-        bound = {name: (_target(name, TOTAL, because),) for name, because in binding.items()}
+        limited_targets = {name: (_target(name, TOTAL, because),) for name, because in binding.items()}
         chosen = flows.argmax(axis=1)
-        uses, columns = (flows > 0).sum(axis=1).tolist(), chosen.tolist()
-        behind, firsts = self._behind(chosen), self.order[:, 0].tolist()
-        found = {}
+        target_counts, columns = (flows > 0).sum(axis=1).tolist(), chosen.tolist()
+        fallbacks_by_source, nearest_columns = (
+            self._single_target_fallbacks(chosen),
+            self.order[:, 0].tolist(),
+        )
+        routes = {}
         for index, origin in enumerate(self.origins):
-            name, fallbacks = self.clusters[columns[index]], behind[index]
-            if uses[index] == 1:
-                targets = bound.get(name) or single_target(
-                    name, _reason(name, self.clusters[firsts[index]], origin)
+            name, fallbacks = self.clusters[columns[index]], fallbacks_by_source[index]
+            if target_counts[index] == 1:
+                targets = limited_targets.get(name) or single_target(
+                    name, _reason(name, self.clusters[nearest_columns[index]], origin)
                 )
-            elif uses[index]:
-                targets, fallbacks = self._spread(index, flows[index], binding)
+            elif target_counts[index]:
+                targets, fallbacks = self._split_route(index, flows[index], binding)
             else:
                 continue
             excluded = self._excluded(origin) if self.gone[Access.INGRESS] else ()
-            found[self.rows[index]] = Route(
+            routes[self.rows[index]] = Route(
                 source=origin.source, targets=targets, fallbacks=fallbacks, excluded=excluded
             )
-        return found
+        return routes
 
-    def _behind(self, chosen: Matrix) -> list[tuple[Fallback, ...]]:
+    def _single_target_fallbacks(self, chosen: Matrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
         count = len(self.clusters) - 1
         others = self.order[self.order != chosen[:, None]].reshape(len(chosen), count)
         chains = self.chains.take(others + np.arange(count) * (count + 1)).tolist()
         if min(self.counts) > count:
             return list(map(tuple, chains))
-        return [tuple(chain[: ways - 1]) for chain, ways in zip(chains, self.counts, strict=True)]
+        return [
+            tuple(chain[: usable_count - 1]) for chain, usable_count in zip(chains, self.counts, strict=True)
+        ]
 
-    def _spread(
-        self, index: int, flow: Matrix, binding: Mapping[str, Because]
+    def _split_route(
+        self, index: int, flow: Matrix, binding_limits: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
-        origin, ways = self.origins[index], self.order[index, : self.counts[index]]
-        order = [self.clusters[column] for column in ways.tolist()]
+        origin, usable_columns = self.origins[index], self.order[index, : self.counts[index]]
+        order = [self.clusters[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
             {name: units for name, units in zip(self.clusters, flow.tolist(), strict=True) if units}
         )
         targets = [
             _target(
-                name, share, binding.get(name) or single_target(name, _reason(name, first, origin))[0].because
+                name,
+                share,
+                binding_limits.get(name) or single_target(name, _reason(name, first, origin))[0].because,
             )
             for name, share in shares.items()
         ]
@@ -101,13 +110,13 @@ class UniformSources:
         return tuple(targets), tuple(map(plain_fallback, others, range(1, len(others) + 1)))
 
     def _excluded(self, origin: TrafficSource) -> tuple[Exclusion, ...]:
-        seen = self.gone[Access.PUBLIC if origin.cluster is None else Access.INGRESS]
-        inside = self.gone[Access.LOCAL]
+        remote_excluded = self.gone[Access.PUBLIC if origin.cluster is None else Access.INGRESS]
+        local_excluded = self.gone[Access.LOCAL]
         return tuple(
             [
-                exclusion_of(inside[name] if name == origin.cluster else m)
-                for name, m in seen.items()
-                if name != origin.cluster or name in inside
+                exclusion_of(local_excluded[name] if name == origin.cluster else candidate)
+                for name, candidate in remote_excluded.items()
+                if name != origin.cluster or name in local_excluded
             ]
         )
 
@@ -131,61 +140,66 @@ def group_uniform_sources(
         return None
     if case.ledger.settled is not msgspec.UNSET:
         return None
-    able, private = (
+    in_rotation, local_only = (
         (case.names, dict[str, CandidateCluster]()) if is_calm else _clusters_in_rotation(case, parts)
     )
-    if len(able) == len(private):
+    if len(in_rotation) == len(local_only):
         return None
     rows = tuple(sorted(demand))
     origins = [scene.origins[row] for row in rows]
-    columns = [index for index, name in enumerate(case.names) if is_calm or name in able]
-    own = costs[np.ix_(rows, columns)]
-    barred = np.zeros(own.shape, dtype=bool)
-    for column, name in enumerate(able) if private else ():
-        barred[:, column] = [name in private and origin.cluster != name for origin in origins]
+    columns = [index for index, name in enumerate(case.names) if is_calm or name in in_rotation]
+    group_costs = costs[np.ix_(rows, columns)]
+    forbidden = np.zeros(group_costs.shape, dtype=bool)
+    if local_only:
+        for column, name in enumerate(in_rotation):
+            forbidden[:, column] = [name in local_only and origin.cluster != name for origin in origins]
     return UniformSources(
         rows=rows,
         demand=tuple([demand[row] for row in rows]),
         origins=origins,
-        clusters=tuple(able),
-        costs=np.where(barred, -1, own) if private else own,
-        order=columns_by_cost(np.where(barred, UNLIMITED, own) if private else own),
-        counts=(len(able) - barred.sum(axis=1)).tolist(),
-        chains=fallbacks_of(list(able), scene),
+        clusters=tuple(in_rotation),
+        costs=np.where(forbidden, -1, group_costs) if local_only else group_costs,
+        order=columns_by_cost(np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs),
+        counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
+        chains=fallbacks_of(list(in_rotation), scene),
         gone={
-            side: {
-                name: parts[name, side]
-                for name in (case.names if len(able) - len(private) < len(case.names) else ())
-                if name not in able or (name in private and side is not Access.LOCAL)
+            access: {
+                name: parts[name, access]
+                for name in (case.names if len(in_rotation) - len(local_only) < len(case.names) else ())
+                if name not in in_rotation or (name in local_only and access is not Access.LOCAL)
             }
-            for side in ACCESSES
+            for access in ACCESSES
         },
-        told={name: m.because for name, m in private.items() if m.because is not None},
+        told={
+            name: candidate.because for name, candidate in local_only.items() if candidate.because is not None
+        },
     )
 
 
 def _clusters_in_rotation(
-    case: ServiceInputs, parts: CandidateClusters
+    service: ServiceInputs, candidates: CandidateClusters
 ) -> tuple[Sequence[str], Mapping[str, CandidateCluster]]:
     """Return the clusters in rotation, and the local members of those that serve only their own callers.
 
     Returns no clusters if any is in a more complex state.
     """
-    found, private = [], {}
-    for name in case.names:
-        inside, *outside = [parts[name, side] for side in (Access.LOCAL, Access.INGRESS, Access.PUBLIC)]
-        if all_fully_eligible((inside, *outside)):
-            found.append(name)
+    in_rotation, local_only = [], {}
+    for name in service.names:
+        local, *remote = [
+            candidates[name, access] for access in (Access.LOCAL, Access.INGRESS, Access.PUBLIC)
+        ]
+        if all_fully_eligible((local, *remote)):
+            in_rotation.append(name)
             continue
-        if any(m.rank is not FallbackRank.NONE for m in outside):
+        if any(candidate.rank is not FallbackRank.NONE for candidate in remote):
             return (), {}
-        if inside.rank is FallbackRank.NONE:
+        if local.rank is FallbackRank.NONE:
             continue
-        if inside.percent < 100 or (inside.because is not None and inside.because.reason is not Reason.STALE):
+        if local.percent < 100 or (local.because is not None and local.because.reason is not Reason.STALE):
             return (), {}
-        found.append(name)
-        private[name] = inside
-    return found, private
+        in_rotation.append(name)
+        local_only[name] = local
+    return in_rotation, local_only
 
 
 def _target(cluster: str, weight: int, because: Because) -> Target:

@@ -42,16 +42,16 @@ def load_limits_of(
     case: ServiceInputs, capacity: CapacityPart, rate: float, name: str, percent: int
 ) -> LoadLimits:
     """Return a cluster's limits at this ramp or drain percentage. `rate` is requests/s per endpoint."""
-    counts, each = case.counts[name], rate * capacity.target_utilisation
-    forced = case.intents[name].force_up is not None
+    counts, target_rate = case.counts[name], rate * capacity.target_utilisation
+    is_forced_up = case.intents[name].force_up is not None
     bounds = capacity.limits.get(name)
-    limit = (counts.total if forced else counts.healthy) * each * percent / 100
+    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * percent / 100
     at_most = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     at_least = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, at_most)
     return LoadLimits(
         limit=limit,
-        spare=0.0 if forced else min(counts.degraded * each * percent / 100, at_most - limit),
+        spare=0.0 if is_forced_up else min(counts.degraded * target_rate * percent / 100, at_most - limit),
         at_least=min(at_least * percent / 100, limit),
         at_most=at_most,
     )
@@ -63,20 +63,22 @@ def limit_scale_factor(total: float, sinks: Sequence[LoadLimits], *, evenly: boo
     With `evenly`, limits also shrink, so that all clusters reach the same utilisation. Hard maximums never
     grow.
     """
-    room = sum(sink.limit for sink in sinks)
-    if room <= 0 or (total <= room and not evenly):
+    total_limit = sum(limits.limit for limits in sinks)
+    if total_limit <= 0 or (total <= total_limit and not evenly):
         return 1.0
-    stretch = total / room
+    limit_factor = total / total_limit
     for _ in sinks:
-        capped = [sink for sink in sinks if sink.limit * stretch > sink.at_most]
-        free = sum(sink.limit for sink in sinks if sink.limit * stretch <= sink.at_most)
-        if not capped or free <= 0:
+        capped = [limits for limits in sinks if limits.limit * limit_factor > limits.at_most]
+        uncapped_limit = sum(
+            limits.limit for limits in sinks if limits.limit * limit_factor <= limits.at_most
+        )
+        if not capped or uncapped_limit <= 0:
             break
-        wider = (total - sum(sink.at_most for sink in capped)) / free
-        if wider <= stretch:
+        next_factor = (total - sum(limits.at_most for limits in capped)) / uncapped_limit
+        if next_factor <= limit_factor:
             break
-        stretch = wider
-    return stretch
+        limit_factor = next_factor
+    return limit_factor
 
 
 def cost_steps(
@@ -86,30 +88,30 @@ def cost_steps(
 
     The steps are the minimum (at a negative cost), the limit, degraded endpoints, and increasing overload.
     """
-    at_most = np.array([sink.at_most for sink in sinks])
-    limit = np.minimum([sink.limit * stretch for sink in sinks], at_most)
-    floor = np.minimum([sink.at_least for sink in sinks], limit)
-    spare = np.array([sink.spare for sink in sinks])
-    parts: list[tuple[Matrix, int]] = []
+    at_most = np.array([limits.at_most for limits in sinks])
+    limit = np.minimum([limits.limit * stretch for limits in sinks], at_most)
+    floor = np.minimum([limits.at_least for limits in sinks], limit)
+    spare = np.array([limits.spare for limits in sinks])
+    steps: list[tuple[Matrix, int]] = []
     if floor.any():
-        parts.append((_units(floor * scale), -OVER_CAP_COST // 2))
+        steps.append((_units(floor * scale), -OVER_CAP_COST // 2))
     width = _units((limit - floor) * scale)
     if evenly:
-        parts += [
+        steps += [
             (width * (k + 1) // EVEN_STEPS - width * k // EVEN_STEPS, k * PRIORITY_COST // (2 * EVEN_STEPS))
             for k in range(EVEN_STEPS)
         ]
     else:
-        parts.append((width, 0))
-    parts.append((_units(spare * scale), OVERLOAD_COST // 2))
+        steps.append((width, 0))
+    steps.append((_units(spare * scale), OVERLOAD_COST // 2))
     base = np.maximum(limit + spare, 0.0)
-    left = _units((at_most - base) * scale)
+    remaining = _units((at_most - base) * scale)
     for number, step in enumerate(STEPS, start=1):
-        taken = np.minimum(left, _units(base * step * scale))
-        parts.append((taken, number * OVERLOAD_COST))
-        left = left - taken
-    parts.append((left, (len(STEPS) + 1) * OVERLOAD_COST))
-    return np.stack([width for width, _ in parts], axis=1), tuple(unit for _, unit in parts)
+        taken = np.minimum(remaining, _units(base * step * scale))
+        steps.append((taken, number * OVERLOAD_COST))
+        remaining = remaining - taken
+    steps.append((remaining, (len(STEPS) + 1) * OVERLOAD_COST))
+    return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 
 def _units(amounts: npt.NDArray[np.float64]) -> Matrix:

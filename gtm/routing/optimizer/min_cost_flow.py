@@ -21,10 +21,11 @@ BARRED = 1 << 60
 
 
 class _Arcs:
-    """The arcs from sources to clusters and their flows. The last column stands for unserved load.
+    """The arcs from sources to clusters and their flows. The last column represents unserved load.
 
-    `more` is the cost of an arc's next unit and `less` the saving from removing its last. Both change at
-    `kept` and `easy` units. `is_plain` means that the instance has neither breakpoint.
+    `next_unit_cost` is the cost of an arc's next unit, and `last_unit_cost` is the saving from removing its
+    last. Both change at the arc's settled flow and at its soft cap. `is_linear` means that the instance has
+    neither breakpoint. `i` indexes sources and `j` clusters.
     """
 
     def __init__(self, instance: FlowInstance) -> None:
@@ -33,43 +34,48 @@ class _Arcs:
         self._base = np.full(self.flow.shape, instance.unserved - instance.units[0])
         self._base[:, :-1] = np.where(instance.cost < 0, BARRED, instance.cost)
         self.is_plain = instance.easy is None and instance.kept is None
-        self._easy = np.full(self.flow.shape, BARRED)
-        self._kept = np.zeros_like(self.flow)
+        self._soft_caps = np.full(self.flow.shape, BARRED)
+        self._settled = np.zeros_like(self.flow)
         if instance.easy is not None:
-            self._easy[:, :-1] = instance.easy
+            self._soft_caps[:, :-1] = instance.easy
         if instance.kept is not None:
-            self._kept[:, :-1] = np.minimum(instance.kept, self._easy[:, :-1])
-        self._sticks, self._beyond = instance.sticks, instance.beyond
+            self._settled[:, :-1] = np.minimum(instance.kept, self._soft_caps[:, :-1])
+        self._settled_discount, self._over_cap_cost = instance.sticks, instance.beyond
         self.more, self.less = self._base, self._base
         if not self.is_plain:
             self.more, self.less = self._base.copy(), self._base.copy()
-            self._look(*np.indices(self.flow.shape).reshape(2, -1))
+            self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
     def room(self, i: Matrix, j: Matrix) -> Matrix:
         """Return how many units these arcs can gain before their unit cost rises."""
         if self.is_plain:
             return np.array([BARRED])
-        flow, kept, easy = self.flow[i, j], self._kept[i, j], self._easy[i, j]
-        return np.where(flow < kept, kept - flow, np.where(flow < easy, easy - flow, BARRED))
+        flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
+        return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, BARRED))
 
     def held(self, i: Matrix, j: Matrix) -> Matrix:
         """Return how many units these arcs can lose before their unit saving falls."""
         if self.is_plain:
             return self.flow[i, j]
-        flow, kept, easy = self.flow[i, j], self._kept[i, j], self._easy[i, j]
-        return np.where(flow <= kept, flow, np.where(flow <= easy, flow - kept, flow - easy))
+        flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
+        return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
 
     def add(self, i: Matrix, j: Matrix, units: Matrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
         self.flow[i, j] += units
         if not self.is_plain:
-            self._look(i, j)
+            self._refresh(i, j)
 
-    def _look(self, i: Matrix, j: Matrix) -> None:
-        flow, kept, easy, base = self.flow[i, j], self._kept[i, j], self._easy[i, j], self._base[i, j]
-        cheap, dear = base - self._sticks, base + self._beyond
-        self.more[i, j] = np.where(flow < kept, cheap, np.where(flow < easy, base, dear))
-        self.less[i, j] = np.where(flow <= kept, cheap, np.where(flow <= easy, base, dear))
+    def _refresh(self, i: Matrix, j: Matrix) -> None:
+        flow, settled, soft_cap, base = (
+            self.flow[i, j],
+            self._settled[i, j],
+            self._soft_caps[i, j],
+            self._base[i, j],
+        )
+        discounted, penalized = base - self._settled_discount, base + self._over_cap_cost
+        self.more[i, j] = np.where(flow < settled, discounted, np.where(flow < soft_cap, base, penalized))
+        self.less[i, j] = np.where(flow <= settled, discounted, np.where(flow <= soft_cap, base, penalized))
 
 
 def solve_flow(instance: FlowInstance) -> Matrix:
@@ -83,109 +89,113 @@ def solve_flow(instance: FlowInstance) -> Matrix:
 
 
 def solve_flow_in_python(instance: FlowInstance) -> Matrix:
-    ways = _Arcs(instance)
-    _fill(ways, instance.supply)
-    _ResidualGraph(instance, ways).run()
-    return ways.flow[:, :-1].copy()
+    arcs = _Arcs(instance)
+    _fill(arcs, instance.supply)
+    _ResidualGraph(instance, arcs).run()
+    return arcs.flow[:, :-1].copy()
 
 
-def _fill(ways: _Arcs, supply: Matrix) -> None:
+def _fill(arcs: _Arcs, supply: Matrix) -> None:
     """Put every source's supply on its cheapest arcs, ignoring cluster limits."""
-    left, rows = supply.copy(), np.arange(len(supply))
+    remaining, rows = supply.copy(), np.arange(len(supply))
     while len(rows):
-        nearest = ways.more[rows].argmin(axis=1)
-        units = np.minimum(left[rows], ways.room(rows, nearest))
-        ways.add(rows, nearest, units)
-        left[rows] -= units
-        rows = np.flatnonzero(left)
+        nearest = arcs.more[rows].argmin(axis=1)
+        units = np.minimum(remaining[rows], arcs.room(rows, nearest))
+        arcs.add(rows, nearest, units)
+        remaining[rows] -= units
+        rows = np.flatnonzero(remaining)
 
 
 class _ResidualGraph:
     """The residual graph over clusters.
 
     `excess` is load not yet assigned to a step. `room` and `price` describe each cluster's current step.
-    `detour[a, b]` is the lowest cost of moving a unit from a to b, and `by[a, b]` is the source that moves
-    it.
+    `detour[a, b]` is the lowest cost of moving a unit from cluster a to b, and `detour_source[a, b]` is the
+    source that moves it.
     """
 
-    def __init__(self, instance: FlowInstance, ways: _Arcs) -> None:
-        count = ways.flow.shape[1]
-        self._ways = ways
-        self._units = [unit - instance.units[0] for unit in instance.units]
-        self._widths = [*instance.widths.tolist(), [BARRED] + [0] * (len(self._units) - 1)]
+    def __init__(self, instance: FlowInstance, arcs: _Arcs) -> None:
+        count = arcs.flow.shape[1]
+        self._arcs = arcs
+        self._step_costs = [step_cost - instance.units[0] for step_cost in instance.units]
+        self._widths = [*instance.widths.tolist(), [BARRED] + [0] * (len(self._step_costs) - 1)]
         self._step = [0] * count
         self.room: list[int] = [widths[0] for widths in self._widths]
         self.price = np.zeros(count, dtype=np.int64)
-        self.excess: list[int] = ways.flow.sum(axis=0).tolist()
+        self.excess: list[int] = arcs.flow.sum(axis=0).tolist()
         self.detour = np.full((count, count), BARRED)
         self.by = np.zeros_like(self.detour)
 
     def run(self) -> None:
         """Assign all excess load to steps."""
-        for a in range(len(self.excess)):
-            self._place(a, a, min(self.excess[a], self.room[a]))
-            self._look(a)
-        for a in range(len(self.excess)):
-            while self.excess[a]:
-                self._relieve(a)
+        for origin in range(len(self.excess)):
+            self._place(origin, origin, min(self.excess[origin], self.room[origin]))
+            self._refresh(origin)
+        for origin in range(len(self.excess)):
+            while self.excess[origin]:
+                self._augment(origin)
 
-    def _place(self, a: int, b: int, units: int) -> None:
-        """Assign units of a's excess to b's current step, and advance b if that step is full."""
-        self.excess[a] -= units
-        self.room[b] -= units
-        while not self.room[b]:
-            self._step[b] += 1
-            if self._step[b] == len(self._units):
-                self.price[b], self.room[b] = BARRED, BARRED
+    def _place(self, origin: int, cluster: int, units: int) -> None:
+        """Assign excess units of `origin` to the current step of `cluster`, which advances when full."""
+        self.excess[origin] -= units
+        self.room[cluster] -= units
+        while not self.room[cluster]:
+            self._step[cluster] += 1
+            if self._step[cluster] == len(self._step_costs):
+                self.price[cluster], self.room[cluster] = BARRED, BARRED
             else:
-                self.price[b] = self._units[self._step[b]]
-                self.room[b] = self._widths[b][self._step[b]]
+                self.price[cluster] = self._step_costs[self._step[cluster]]
+                self.room[cluster] = self._widths[cluster][self._step[cluster]]
 
-    def _look(self, a: int) -> None:
-        """Recompute the cheapest moves from a, over all sources with flow there. The first wins a tie."""
-        there = np.flatnonzero(self._ways.flow[:, a])
-        if len(there):
-            costs = self._ways.more[there] - self._ways.less[there, a][:, None]
+    def _refresh(self, origin: int) -> None:
+        """Recompute the cheapest moves from `origin`, over all its sources. The first wins a tie."""
+        sources = np.flatnonzero(self._arcs.flow[:, origin])
+        if len(sources):
+            costs = self._arcs.more[sources] - self._arcs.less[sources, origin][:, None]
             first = costs.argmin(axis=0)
-            self.detour[a], self.by[a] = costs[first, np.arange(len(self.excess))], there[first]
+            self.detour[origin], self.by[origin] = costs[first, np.arange(len(self.excess))], sources[first]
         else:
-            self.detour[a] = BARRED
+            self.detour[origin] = BARRED
 
-    def _relieve(self, a: int) -> None:
-        """Move as much of a's excess as one shortest path can carry to a step with room."""
-        costs, before = self._paths(a)
-        last = b = int((costs + self.price).argmin())
+    def _augment(self, origin: int) -> None:
+        """Move as much excess of `origin` as one shortest path can carry to a step with room."""
+        costs, predecessor = self._shortest_paths(origin)
+        last = cluster = int((costs + self.price).argmin())
         hops = []
-        while b != a:
-            hops.append((int(before[b]), b))
-            b = int(before[b])
-        units = min(self.excess[a], self.room[last])
+        while cluster != origin:
+            hops.append((int(predecessor[cluster]), cluster))
+            cluster = int(predecessor[cluster])
+        units = min(self.excess[origin], self.room[last])
         if hops:
-            left, right = np.array(hops).T
-            i = self.by[left, right]
-            units = min(units, int(self._ways.held(i, left).min()), int(self._ways.room(i, right).min()))
-            self._ways.add(i, left, -units)
-            self._ways.add(i, right, units)
-            touched = {last, *left.tolist()}
-            if not self._ways.is_plain:
-                touched |= set(np.nonzero(self._ways.flow[i])[1].tolist())
-            for b in touched:
-                self._look(b)
-        self._place(a, last, units)
+            from_clusters, to_clusters = np.array(hops).T
+            i = self.by[from_clusters, to_clusters]
+            units = min(
+                units,
+                int(self._arcs.held(i, from_clusters).min()),
+                int(self._arcs.room(i, to_clusters).min()),
+            )
+            self._arcs.add(i, from_clusters, -units)
+            self._arcs.add(i, to_clusters, units)
+            touched = {last, *from_clusters.tolist()}
+            if not self._arcs.is_plain:
+                touched |= set(np.nonzero(self._arcs.flow[i])[1].tolist())
+            for cluster in touched:
+                self._refresh(cluster)
+        self._place(origin, last, units)
 
-    def _paths(self, a: int) -> tuple[Matrix, Matrix]:
-        """Return the cost and predecessor of the cheapest path from a to each cluster. Fewer hops win a tie.
+    def _shortest_paths(self, origin: int) -> tuple[Matrix, Matrix]:
+        """Return the cost and predecessor of the cheapest path to each cluster. Fewer hops win a tie.
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
-        costs, before = np.full(len(self.excess), BARRED), np.full(len(self.excess), a)
-        costs[a] = 0
-        moved = np.array([a])
-        while len(moved):
-            found = self.detour[moved] + costs[moved][:, None]
-            first = found.argmin(axis=0)
-            least = found[first, np.arange(len(costs))]
-            better = np.flatnonzero(least < costs)
-            costs[better], before[better] = least[better], moved[first[better]]
-            moved = better
-        return costs, before
+        costs, predecessor = np.full(len(self.excess), BARRED), np.full(len(self.excess), origin)
+        costs[origin] = 0
+        improved = np.array([origin])
+        while len(improved):
+            path_costs = self.detour[improved] + costs[improved][:, None]
+            first = path_costs.argmin(axis=0)
+            best_costs = path_costs[first, np.arange(len(costs))]
+            better = np.flatnonzero(best_costs < costs)
+            costs[better], predecessor[better] = best_costs[better], improved[first[better]]
+            improved = better
+        return costs, predecessor

@@ -46,25 +46,32 @@ Mask = npt.NDArray[np.bool_]
 
 
 class SourceDemand(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One source's route request, its row in the cost matrix and its demand in requests/s, which may be 0."""
+    """One source's input to the optimizer."""
 
     question: RouteRequest
+    """The request for this source's route."""
     row: int
+    """The source's row in the cost matrix."""
     able: tuple[CandidateCluster, ...]
+    """The members that may take its traffic, first choice first."""
     demand: float
+    """Requests per second, which may be 0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowProblem:
-    """One service's flow problem. `own[i, j]` means source i is cluster j. Flows are requests/s x `scale`."""
+    """One service's flow problem."""
 
     capacity: CapacityPart
     asked: Sequence[SourceDemand] | UniformSources
     clusters: tuple[str, ...]
     sinks: Mapping[str, LoadLimits]
     scale: float
+    """Solver units for one request per second."""
     stretch: float
+    """The factor by which all limits are scaled to fit the demand."""
     own: Mask
+    """Entry `[i, j]` is true if source i is cluster j."""
     instance: FlowInstance
 
 
@@ -88,24 +95,24 @@ def build_flow_problem(
     `rates` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a column per
     cluster of the service.
     """
-    sinks = _sinks(case, capacity, rates, asks)
-    total = sum([ask.demand for ask in asks])
-    if total <= 0 or not sinks:
+    cluster_limits = _limits_by_cluster(case, capacity, rates, asks)
+    total = sum([source.demand for source in asks])
+    if total <= 0 or not cluster_limits:
         return None
-    scale = UNITS / total
+    units_per_request = UNITS / total
     evenly = STRATEGIES[case.spec.routing.strategy].fill is Fill.EVEN
-    stretch = limit_scale_factor(total, list(sinks.values()), evenly=evenly)
-    columns = [index for index, name in enumerate(case.names) if name in sinks]
-    part = costs[np.ix_([ask.row for ask in asks], columns)]
+    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=evenly)
+    columns = [index for index, name in enumerate(case.names) if name in cluster_limits]
+    service_costs = costs[np.ix_([source.row for source in asks], columns)]
     return FlowProblem(
         capacity=capacity,
         asked=asks,
-        clusters=tuple(sinks),
-        sinks=sinks,
-        scale=scale,
-        stretch=stretch,
-        own=_local_mask([ask.question.caller for ask in asks], tuple(sinks)),
-        instance=_instance(case, asks, part, sinks, scale, stretch),
+        clusters=tuple(cluster_limits),
+        sinks=cluster_limits,
+        scale=units_per_request,
+        stretch=limit_factor,
+        own=_local_mask([source.question.caller for source in asks], tuple(cluster_limits)),
+        instance=_instance(case, asks, service_costs, cluster_limits, units_per_request, limit_factor),
     )
 
 
@@ -116,20 +123,20 @@ def build_uniform_flow_problem(
     total = sum(crowd.demand)
     if total <= 0:
         return None
-    sinks = {name: load_limits_of(case, capacity, rates[name], name, 100) for name in crowd.clusters}
-    scale = UNITS / total
-    stretch = limit_scale_factor(total, list(sinks.values()), evenly=False)
-    widths, units = cost_steps(list(sinks.values()), scale, stretch, evenly=False)
+    cluster_limits = {name: load_limits_of(case, capacity, rates[name], name, 100) for name in crowd.clusters}
+    units_per_request = UNITS / total
+    limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=False)
+    widths, units = cost_steps(list(cluster_limits.values()), units_per_request, limit_factor, evenly=False)
     return FlowProblem(
         capacity=capacity,
         asked=crowd,
         clusters=crowd.clusters,
-        sinks=sinks,
-        scale=scale,
-        stretch=stretch,
+        sinks=cluster_limits,
+        scale=units_per_request,
+        stretch=limit_factor,
         own=_local_mask([origin.cluster for origin in crowd.origins], crowd.clusters),
         instance=FlowInstance(
-            supply=np.maximum(1, np.rint(np.array(crowd.demand) * scale).astype(np.int64)),
+            supply=np.maximum(1, np.rint(np.array(crowd.demand) * units_per_request).astype(np.int64)),
             cost=crowd.costs,
             widths=widths,
             units=units,
@@ -141,30 +148,30 @@ def build_uniform_flow_problem(
 
 
 def _local_mask(callers: Sequence[str | None], clusters: tuple[str, ...]) -> Mask:
-    place = {name: index for index, name in enumerate(clusters)}
-    own = np.zeros((len(callers), len(clusters)), dtype=bool)
-    pairs = [(index, place[caller]) for index, caller in enumerate(callers) if caller in place]
+    column_of = {name: index for index, name in enumerate(clusters)}
+    is_local = np.zeros((len(callers), len(clusters)), dtype=bool)
+    pairs = [(index, column_of[caller]) for index, caller in enumerate(callers) if caller in column_of]
     if pairs:
-        own[tuple(np.array(pairs).T)] = True
-    return own
+        is_local[tuple(np.array(pairs).T)] = True
+    return is_local
 
 
 def optimize_routes(problem: FlowProblem, pressed: ConstrainedFlows | None = None) -> dict[int, Route]:
     """Return routes by row, omitting sources that no cluster may serve. `pressed` holds solved flows."""
     flows = pressed.flows if pressed is not None else solve_flow(problem.instance)
-    binding = _bindings(problem, flows, pressed.ceilings if pressed is not None else {})
+    binding_limits = _find_binding_limits(problem, flows, pressed.ceilings if pressed is not None else {})
     if isinstance(problem.asked, UniformSources):
-        return problem.asked.routes(flows, binding)
+        return problem.asked.routes(flows, binding_limits)
     flows = _pool_equal_sources(problem.asked, problem.instance.cost, flows)
     amounts: list[dict[str, int]] = [{} for _ in problem.asked]
-    rows, found_columns = np.nonzero(flows)
-    units = flows[rows, found_columns].tolist()
-    for row, column, unit in zip(rows.tolist(), found_columns.tolist(), units, strict=True):
+    rows, columns = np.nonzero(flows)
+    units = flows[rows, columns].tolist()
+    for row, column, unit in zip(rows.tolist(), columns.tolist(), units, strict=True):
         amounts[row][problem.clusters[column]] = unit
     return {
-        ask.row: _route(ask, found, binding)
-        for ask, found in zip(problem.asked, amounts, strict=True)
-        if found
+        source.row: _route(source, source_amounts, binding_limits)
+        for source, source_amounts in zip(problem.asked, amounts, strict=True)
+        if source_amounts
     }
 
 
@@ -186,40 +193,42 @@ def _pool_equal_sources(sources: Sequence[SourceDemand], costs: Matrix, flows: M
     return pooled
 
 
-def _bindings(problem: FlowProblem, flows: Matrix, ceilings: Mapping[str, str]) -> dict[str, Because]:
+def _find_binding_limits(
+    problem: FlowProblem, flows: Matrix, ceilings: Mapping[str, str]
+) -> dict[str, Because]:
     """Return the binding limit of each cluster that has one."""
-    found: dict[str, Because] = {}
+    binding_limits: dict[str, Because] = {}
     for name, load in zip(problem.clusters, (flows.sum(axis=0) / problem.scale).tolist(), strict=True):
-        sink = problem.sinks[name]
-        is_over = load > sink.limit * 1.001
-        if is_over or load * (1 + 1e-4) >= sink.limit * max(1.0, problem.stretch):
-            found[name] = _binding(sink, name, load, is_over)
+        limits = problem.sinks[name]
+        is_over = load > limits.limit * 1.001
+        if is_over or load * (1 + 1e-4) >= limits.limit * max(1.0, problem.stretch):
+            binding_limits[name] = _limit_reason(limits, name, load, is_over)
         elif name in ceilings:
-            found[name] = Because(Reason.AT_CEILING, {"cluster": name, "limit": ceilings[name]})
-    return found
+            binding_limits[name] = Because(Reason.AT_CEILING, {"cluster": name, "limit": ceilings[name]})
+    return binding_limits
 
 
 def _route(ask: SourceDemand, amounts: Mapping[str, int], binding: Mapping[str, Because]) -> Route:
-    question = ask.question
-    routing, chain = question.routing, question.chain
+    request = ask.question
+    routing, chain = request.routing, request.chain
     if chain is not None and len(amounts) == 1 and allows_fast_path(routing):
-        first = question.members[0].cluster
+        first = request.members[0].cluster
         if first in amounts and first not in binding:
-            plain = nearest_route(question.source, question.caller, question.members, chain, is_calm=True)
-            if plain is not None:
-                return plain
+            route = nearest_route(request.source, request.caller, request.members, chain, is_calm=True)
+            if route is not None:
+                return route
         if first in amounts and first in binding:
-            only = Target(cluster=first, weight=TOTAL, because=binding[first])
-            return Route(source=question.source, targets=(only,), fallbacks=chain)
-    told = _ShareExplainer(ask=ask, binding=binding)
-    return route_of(question, by_order(question), shares_of(amounts), told.because)
+            target = Target(cluster=first, weight=TOTAL, because=binding[first])
+            return Route(source=request.source, targets=(target,), fallbacks=chain)
+    explainer = _ShareExplainer(ask=ask, binding=binding)
+    return route_of(request, by_order(request), shares_of(amounts), explainer.because)
 
 
-def _binding(sink: LoadLimits, name: str, load: float, is_over: bool) -> Because:
+def _limit_reason(limits: LoadLimits, name: str, load: float, is_over: bool) -> Because:
     if is_over:
-        percent = 10 * round(load / max(sink.limit, 1e-9) * 10)
+        percent = 10 * round(load / max(limits.limit, 1e-9) * 10)
         return Because(Reason.OVERLOADED, {"cluster": name, "percent": str(min(percent, 10**6))})
-    return Because(Reason.AT_LIMIT, {"cluster": name, "limit": f"{sink.limit:.0f}"})
+    return Because(Reason.AT_LIMIT, {"cluster": name, "limit": f"{limits.limit:.0f}"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -239,70 +248,78 @@ def source_demand_of(question: RouteRequest, row: int, demand: float) -> SourceD
     """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
     if question.panics:
         return None
-    able: Sequence[CandidateCluster] = question.members
+    usable: Sequence[CandidateCluster] = question.members
     rules = STRATEGIES[question.routing.strategy]
     if not question.is_calm or rules.uses_order or rules.uses_weights:
         if rules.uses_order:
-            able = by_order(question)
-        able = [m for m in able if m.rank is FallbackRank.ABLE]
+            usable = by_order(question)
+        usable = [candidate for candidate in usable if candidate.rank is FallbackRank.ABLE]
         if rules.uses_weights:
-            able = [m for m in able if m.weight > 0] or able
+            usable = [candidate for candidate in usable if candidate.weight > 0] or usable
         elif question.overridden:
-            able = [m for m in able if m.weight > 0 or m.cluster not in question.overridden] or able
-    return SourceDemand(question=question, row=row, able=tuple(able), demand=demand) if able else None
+            usable = [
+                candidate
+                for candidate in usable
+                if candidate.weight > 0 or candidate.cluster not in question.overridden
+            ] or usable
+    return SourceDemand(question=question, row=row, able=tuple(usable), demand=demand) if usable else None
 
 
-def _sinks(
-    case: ServiceInputs, capacity: CapacityPart, rates: Mapping[str, float], asks: Sequence[SourceDemand]
+def _limits_by_cluster(
+    service: ServiceInputs,
+    capacity: CapacityPart,
+    rates_per_endpoint: Mapping[str, float],
+    sources: Sequence[SourceDemand],
 ) -> dict[str, LoadLimits]:
     percents: dict[str, int] = {}
-    seen: set[SourceKind] = set()
-    for ask in asks:
-        if ask.question.is_calm:  # these are identical for all sources of one kind
-            if ask.question.source.kind in seen:
+    seen_kinds: set[SourceKind] = set()
+    for source in sources:
+        if source.question.is_calm:  # these are identical for all sources of one kind
+            if source.question.source.kind in seen_kinds:
                 continue
-            seen.add(ask.question.source.kind)
-        for m in ask.able:
-            if m.percent > percents.get(m.cluster, 0):
-                percents[m.cluster] = m.percent
+            seen_kinds.add(source.question.source.kind)
+        for candidate in source.able:
+            if candidate.percent > percents.get(candidate.cluster, 0):
+                percents[candidate.cluster] = candidate.percent
     return {
-        name: load_limits_of(case, capacity, rates[name], name, percents[name]) for name in sorted(percents)
+        name: load_limits_of(service, capacity, rates_per_endpoint[name], name, percents[name])
+        for name in sorted(percents)
     }
 
 
 def _instance(
-    case: ServiceInputs,
-    asks: Sequence[SourceDemand],
+    service: ServiceInputs,
+    sources: Sequence[SourceDemand],
     cost: Matrix,
     sinks: Mapping[str, LoadLimits],
     scale: float,
     stretch: float,
 ) -> FlowInstance:
-    column = {name: index for index, name in enumerate(sinks)}
-    supply = np.array([_supply(ask, scale) for ask in asks], dtype=np.int64)
-    easy: Matrix | None = None
-    for index, ask in enumerate(asks):
-        if len(ask.able) < len(column):
-            barred = np.ones(len(column), dtype=bool)
-            barred[[column[m.cluster] for m in ask.able]] = False
-            cost[index, barred] = -1
-        if _is_distance_only(ask):
+    column_of = {name: index for index, name in enumerate(sinks)}
+    supply = np.array([_supply(source, scale) for source in sources], dtype=np.int64)
+    soft_caps: Matrix | None = None
+    for index, source in enumerate(sources):
+        if len(source.able) < len(column_of):
+            forbidden = np.ones(len(column_of), dtype=bool)
+            forbidden[[column_of[candidate.cluster] for candidate in source.able]] = False
+            cost[index, forbidden] = -1
+        if _is_distance_only(source):
             continue
-        easy = easy if easy is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
-        _apply_preferences(ask, int(supply[index]), column, cost[index], easy[index])
-    if easy is not None and (easy >= supply[:, None]).all():
-        easy = None
-    kept = (
+        soft_caps = soft_caps if soft_caps is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
+        _apply_preferences(source, int(supply[index]), column_of, cost[index], soft_caps[index])
+    if soft_caps is not None and (soft_caps >= supply[:, None]).all():
+        soft_caps = None
+    settled_flows = (
         np.array(
             [
-                [_settled(case, ask, name) * int(units) // FULL_SHARE for name in sinks]
-                for ask, units in zip(asks, supply, strict=True)
+                [_settled_share(service, source, name) * int(units) // FULL_SHARE for name in sinks]
+                for source, units in zip(sources, supply, strict=True)
             ]
         )
-        if case.ledger.settled is not msgspec.UNSET
+        if service.ledger.settled is not msgspec.UNSET
         else None
     )
-    evenly = STRATEGIES[case.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
+    evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
     widths, units = cost_steps(list(sinks.values()), scale, stretch, evenly=evenly)
     return FlowInstance(
         supply=supply,
@@ -310,9 +327,9 @@ def _instance(
         widths=widths,
         units=units,
         unserved=UNSERVED,
-        easy=easy,
+        easy=soft_caps,
         beyond=OVER_CAP_COST,
-        kept=kept,
+        kept=settled_flows,
         sticks=SETTLED_DISCOUNT,
     )
 
@@ -327,33 +344,33 @@ def _supply(ask: SourceDemand, scale: float) -> int:
     return max(TOTAL if is_partial else 1, round(ask.demand * scale))
 
 
-def _settled(case: ServiceInputs, ask: SourceDemand, name: str) -> int:
-    return max(0, min(FULL_SHARE, settled_shares(case, str(ask.question.source)).get(name, 0)))
+def _settled_share(service: ServiceInputs, ask: SourceDemand, name: str) -> int:
+    return max(0, min(FULL_SHARE, settled_shares(service, str(ask.question.source)).get(name, 0)))
 
 
 def _is_distance_only(ask: SourceDemand) -> bool:
     """Return whether distance costs alone describe this source's preferences."""
-    question = ask.question
-    if not STRATEGIES[question.routing.strategy].fast_path or question.overridden:
+    request = ask.question
+    if not STRATEGIES[request.routing.strategy].fast_path or request.overridden:
         return False
-    return question.is_calm or all(m.percent >= 100 for m in ask.able)
+    return request.is_calm or all(candidate.percent >= 100 for candidate in ask.able)
 
 
 def _apply_preferences(
-    ask: SourceDemand, supply: int, column: Mapping[str, int], cost: Matrix, easy: Matrix
+    ask: SourceDemand, supply: int, column_of: Mapping[str, int], cost: Matrix, easy: Matrix
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
-    question = ask.question
-    rules = STRATEGIES[question.routing.strategy]
-    if rules.uses_weights and any(m.weight > 0 for m in ask.able):
+    request = ask.question
+    rules = STRATEGIES[request.routing.strategy]
+    if rules.uses_weights and any(candidate.weight > 0 for candidate in ask.able):
         for name, share in by_weight(ask.able).items():
-            easy[column[name]] = -(-supply * share // 100)
+            easy[column_of[name]] = -(-supply * share // 100)
         return
-    for place, m in enumerate(ask.able):
-        index = column[m.cluster]
+    for position, candidate in enumerate(ask.able):
+        index = column_of[candidate.cluster]
         if rules.priority is not None:
-            cost[index] = rules.priority(question, m, place) * PRIORITY_COST
-        if (percent := _cap_percent(ask, m)) < 100:
+            cost[index] = rules.priority(request, candidate, position) * PRIORITY_COST
+        if (percent := _cap_percent(ask, candidate)) < 100:
             easy[index] = supply * percent // 100
 
 

@@ -54,16 +54,16 @@ class _ServiceFlows:
 
     def _rows(self, ceiling: Ceiling) -> Mask:
         """Return the sources that count towards a ceiling. Gateway ceilings exclude local callers."""
-        own = self.problem.own[:, self._column(ceiling)]
-        return ~own if ceiling[1] is not Meter.SERVED else np.ones(len(own), dtype=bool)
+        is_local = self.problem.own[:, self._column(ceiling)]
+        return ~is_local if ceiling[1] is not Meter.SERVED else np.ones(len(is_local), dtype=bool)
 
     def solve(self) -> None:
-        found = self.problem.instance
-        cost = np.where(found.cost >= 0, found.cost + self.prices, found.cost)
-        easy = self.easy if found.easy is None else np.minimum(found.easy, self.easy)
-        is_cut = bool((easy < found.supply[:, None]).any())
+        instance = self.problem.instance
+        cost = np.where(instance.cost >= 0, instance.cost + self.prices, instance.cost)
+        soft_caps = self.easy if instance.easy is None else np.minimum(instance.easy, self.easy)
+        is_cut = bool((soft_caps < instance.supply[:, None]).any())
         self.flows = solve_flow(
-            replace(found, cost=cost, easy=easy if is_cut else None, beyond=OVER_CAP_COST)
+            replace(instance, cost=cost, easy=soft_caps if is_cut else None, beyond=OVER_CAP_COST)
         )
 
 
@@ -89,37 +89,37 @@ def _price_and_cut(
         ]
         for ceiling in sorted(ceilings)
     }
-    marks = {ceiling: _PriceSearch() for ceiling in users}
+    searches = {ceiling: _PriceSearch() for ceiling in users}
     for _ in range(PRICED_ROUNDS):
         loads = _loads(users)
-        if not any(mark.update(loads[each], ceilings[each]) for each, mark in marks.items()):
+        if not any(search.update(loads[ceiling], ceilings[ceiling]) for ceiling, search in searches.items()):
             break
-        _apply_prices(users, marks)
-    for mark in marks.values():
-        mark.wanted = mark.low
-    _apply_prices(users, marks)
+        _apply_prices(users, searches)
+    for search in searches.values():
+        search.wanted = search.low
+    _apply_prices(users, searches)
     for _ in range(CUT_ROUNDS):
         loads = _loads(users)
-        over = [each for each in users if loads[each] > ceilings[each] * (1 + 1e-6)]
-        for ceiling in over:
-            marks[ceiling].binds = True
+        exceeded = [ceiling for ceiling in users if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)]
+        for ceiling in exceeded:
+            searches[ceiling].binds = True
             for state in users[ceiling]:
                 state.cut(ceiling, ceilings[ceiling] / loads[ceiling])
-        _solve([state for ceiling in over for state in users[ceiling]])
-        if not over:
+        _solve([state for ceiling in exceeded for state in users[ceiling]])
+        if not exceeded:
             break
-    told: dict[str, str] = {}
-    for (name, meter), mark in marks.items():
-        if mark.binds:
-            told.setdefault(name, render_limit(meter, ceilings[name, meter]))
-    return {key: ConstrainedFlows(flows=state.flows, ceilings=told) for key, state in states.items()}
+    descriptions: dict[str, str] = {}
+    for (name, meter), search in searches.items():
+        if search.binds:
+            descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
+    return {key: ConstrainedFlows(flows=state.flows, ceilings=descriptions) for key, state in states.items()}
 
 
 @dataclass(slots=True)
 class _PriceSearch:
-    """The bisection of one ceiling's price: current `now`, next `wanted`, too low `low`, enough `high`.
+    """The bisection of one ceiling's price.
 
-    The final price is `low`. The ceiling is still exceeded there, so the cuts fill it exactly.
+    The final price is `too_low_price`. The ceiling is still exceeded there, so the cuts fill it exactly.
     """
 
     now: int = 0
@@ -145,21 +145,23 @@ Users = Mapping[Ceiling, list[_ServiceFlows]]
 
 
 def _loads(users: Users) -> dict[Ceiling, float]:
-    return {ceiling: sum(state.load(ceiling) for state in found) for ceiling, found in users.items()}
+    return {ceiling: sum(state.load(ceiling) for state in states) for ceiling, states in users.items()}
 
 
-def _apply_prices(users: Users, marks: Mapping[Ceiling, _PriceSearch]) -> None:
+def _apply_prices(users: Users, searches: Mapping[Ceiling, _PriceSearch]) -> None:
     """Apply the new prices and solve the affected services again."""
     touched: list[_ServiceFlows] = []
-    for ceiling, mark in marks.items():
-        change = mark.wanted - mark.now
+    for ceiling, search in searches.items():
+        change = search.wanted - search.now
         if change:
             touched += [state for state in users[ceiling] if change < 0 or state.load(ceiling) > 0]
             heaviest = max([state.weight(ceiling) for state in users[ceiling]], default=1.0)
             for state in users[ceiling]:
-                part = state.weight(ceiling) / heaviest  # larger requests pay more
-                state.price(ceiling, round(mark.wanted * part) - round(mark.now * part))
-        mark.now = mark.wanted
+                relative_weight = state.weight(ceiling) / heaviest  # larger requests pay more
+                state.price(
+                    ceiling, round(search.wanted * relative_weight) - round(search.now * relative_weight)
+                )
+        search.now = search.wanted
     _solve(touched)
 
 

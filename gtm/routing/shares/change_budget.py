@@ -41,7 +41,7 @@ BUDGET_EXEMPT_REASONS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetedRoutes:
-    """Routes within the budget. `settled` is the fact to record, if any. `due` is the next step's time."""
+    """Routes within the budget. `settled` holds the shares to record, if any."""
 
     routes: tuple[Route, ...]
     settled: BudgetedShares | msgspec.UnsetType | None = None
@@ -64,28 +64,39 @@ def within_budget(
     budget, settled = case.spec.routing.change_budget, case.ledger.settled
     if budget is None:
         return BudgetedRoutes(routes=routes, settled=None if settled is msgspec.UNSET else msgspec.UNSET)
-    goal = {str(route.source): _wanted(route) for route in routes if _has_healthy_target(route)}
+    desired_shares = {
+        str(route.source): _desired_shares(route) for route in routes if _has_healthy_target(route)
+    }
     if isinstance(settled, msgspec.UnsetType):
         return BudgetedRoutes(
-            routes=routes, settled=BudgetedShares(at=case.now, shares=goal) if goal else None
+            routes=routes,
+            settled=BudgetedShares(at=case.now, shares=desired_shares) if desired_shares else None,
         )
-    kept = {str(r.source): settled.shares[str(r.source)] for r in routes if str(r.source) in settled.shares}
-    rows = [_row(case, route, kept.get(str(route.source))) for route in routes]
-    part, most = _moved_fraction(rows, demand), budget.most
-    fraction = 1.0 if part <= most else most / part
-    after = {
-        str(route.source): _towards(row, fraction)
+    settled_by_source = {
+        str(route.source): settled.shares[str(route.source)]
+        for route in routes
+        if str(route.source) in settled.shares
+    }
+    rows = [_row(case, route, settled_by_source.get(str(route.source))) for route in routes]
+    moved_fraction, max_fraction = _moved_fraction(rows, demand), budget.most
+    fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
+    next_shares = {
+        str(route.source): _step_towards(row, fraction)
         for route, row in zip(routes, rows, strict=True)
         if row is not None
     }
-    due = settled.at + budget.every
-    waits = settled.at <= case.now < due
-    shown = routes if fraction >= 1 and not waits else tuple(map(_route_at_current_shares, routes, rows))
-    if kept | after == settled.shares:
-        return BudgetedRoutes(routes=shown)
-    if waits or not math.isfinite(case.now):
-        return BudgetedRoutes(routes=shown, due=due)
-    return BudgetedRoutes(routes=shown, settled=BudgetedShares(at=case.now, shares=kept | after))
+    due_at = settled.at + budget.every
+    must_wait = settled.at <= case.now < due_at
+    published = (
+        routes if fraction >= 1 and not must_wait else tuple(map(_route_at_current_shares, routes, rows))
+    )
+    if settled_by_source | next_shares == settled.shares:
+        return BudgetedRoutes(routes=published)
+    if must_wait or not math.isfinite(case.now):
+        return BudgetedRoutes(routes=published, due=due_at)
+    return BudgetedRoutes(
+        routes=published, settled=BudgetedShares(at=case.now, shares=settled_by_source | next_shares)
+    )
 
 
 def settled_shares(case: ServiceInputs, source: str) -> Mapping[str, int]:
@@ -98,60 +109,69 @@ def _has_healthy_target(route: Route) -> bool:
     return bool(route.targets) and route.outcome is None
 
 
-def _wanted(route: Route) -> Shares:
+def _desired_shares(route: Route) -> Shares:
     return {target.cluster: target.weight * (FULL_SHARE // 100) for target in route.targets}
 
 
-def _row(case: ServiceInputs, route: Route, settled: Mapping[str, int] | None) -> _Row | None:
+def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None) -> _Row | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
         return None
-    wanted = _wanted(route)
+    desired = _desired_shares(route)
     # A gray failure shift, its return and its undoing have their own pace.
-    impaired = case.ledger.impaired or {}
-    if settled is None or any(each.penalty and name in wanted for name, each in impaired.items()):
-        return _Row(stands=wanted, wanted=wanted, moves=0)
-    at_once = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
-    able = wanted.keys() | {f.cluster for f in route.fallbacks if f.because.reason is Reason.FALLBACK}
-    stands: Shares = {}
-    for name in sorted(able & (settled.keys() | at_once)):
-        share, goal = max(0, min(FULL_SHARE, settled.get(name, 0))), wanted.get(name, 0)
-        counts = case.counts.get(name)
-        is_sick = counts is not None and counts.healthy < counts.total
-        stands[name] = goal if name in at_once else min(share, goal) if is_sick else share
-    stands = _normalize_shares({name: share for name, share in stands.items() if share > 0}, wanted)
-    moves = sum(max(0, share - stands.get(name, 0)) for name, share in wanted.items())
-    return _Row(stands=stands, wanted=wanted, moves=moves)
+    impaired = service.ledger.impaired or {}
+    if settled is None or any(
+        impairment.penalty and name in desired for name, impairment in impaired.items()
+    ):
+        return _Row(stands=desired, wanted=desired, moves=0)
+    exempt = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
+    usable = desired.keys() | {
+        fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
+    }
+    current: Shares = {}
+    for name in sorted(usable & (settled.keys() | exempt)):
+        share, goal = max(0, min(FULL_SHARE, settled.get(name, 0))), desired.get(name, 0)
+        counts = service.counts.get(name)
+        has_unhealthy = counts is not None and counts.healthy < counts.total
+        if name in exempt:
+            current[name] = goal
+        elif has_unhealthy:
+            current[name] = min(share, goal)
+        else:
+            current[name] = share
+    current = _normalize_shares({name: share for name, share in current.items() if share > 0}, desired)
+    amount_to_move = sum(max(0, share - current.get(name, 0)) for name, share in desired.items())
+    return _Row(stands=current, wanted=desired, moves=amount_to_move)
 
 
 def _normalize_shares(stands: Shares, wanted: Shares) -> Shares:
-    """Make shares sum to WHOLE: give a shortfall to clusters that want more, or scale all shares down."""
-    free = FULL_SHARE - sum(stands.values())
-    if free > 0:
-        lacks = {name: max(0, share - stands.get(name, 0)) for name, share in wanted.items()}
-        gains = _divide_by_remainder(lacks if any(lacks.values()) else wanted, free)
+    """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, or scale all down."""
+    shortfall = FULL_SHARE - sum(stands.values())
+    if shortfall > 0:
+        deficits = {name: max(0, share - stands.get(name, 0)) for name, share in wanted.items()}
+        gains = _divide_by_remainder(deficits if any(deficits.values()) else wanted, shortfall)
         return {name: stands.get(name, 0) + gains.get(name, 0) for name in stands.keys() | gains.keys()}
-    return _divide_by_remainder(stands, FULL_SHARE) if free < 0 else stands
+    return _divide_by_remainder(stands, FULL_SHARE) if shortfall < 0 else stands
 
 
-def _towards(row: _Row, fraction: float) -> Shares:
+def _step_towards(row: _Row, fraction: float) -> Shares:
     """Return the shares after this fraction of the change."""
     if fraction >= 1:
         return row.wanted
-    after = dict(row.stands)
+    next_shares = dict(row.stands)
     moved = 0
     for name, share in sorted(row.stands.items()):
-        leaves = math.ceil(max(0, share - row.wanted.get(name, 0)) * fraction)
-        after[name] = share - leaves
-        moved += leaves
-    lacks = {name: max(0, share - row.stands.get(name, 0)) for name, share in row.wanted.items()}
-    for name, gain in _divide_by_remainder(lacks, moved).items():
-        after[name] = after.get(name, 0) + gain
-    return {name: share for name, share in sorted(after.items()) if share > 0}
+        released = math.ceil(max(0, share - row.wanted.get(name, 0)) * fraction)
+        next_shares[name] = share - released
+        moved += released
+    deficits = {name: max(0, share - row.stands.get(name, 0)) for name, share in row.wanted.items()}
+    for name, gain in _divide_by_remainder(deficits, moved).items():
+        next_shares[name] = next_shares.get(name, 0) + gain
+    return {name: share for name, share in sorted(next_shares.items()) if share > 0}
 
 
-def _divide_by_remainder(amounts: Mapping[str, int], whole: int) -> Shares:
-    return {name: share for name, share in largest_remainder(amounts, whole).items() if share > 0}
+def _divide_by_remainder(amounts: Mapping[str, int], total: int) -> Shares:
+    return {name: share for name, share in largest_remainder(amounts, total).items() if share > 0}
 
 
 def _moved_fraction(rows: Sequence[_Row | None], demand: Mapping[int, float]) -> float:
@@ -159,8 +179,10 @@ def _moved_fraction(rows: Sequence[_Row | None], demand: Mapping[int, float]) ->
     weights = [demand.get(index, 0.0) if demand else 1.0 for index in range(len(rows))]
     if not any(weights):
         weights = [1.0] * len(rows)
-    moves = sum(w * row.moves for w, row in zip(weights, rows, strict=True) if row is not None)
-    return moves / FULL_SHARE / sum(weights)
+    total_moved = sum(
+        weight * row.moves for weight, row in zip(weights, rows, strict=True) if row is not None
+    )
+    return total_moved / FULL_SHARE / sum(weights)
 
 
 def _route_at_current_shares(route: Route, row: _Row | None) -> Route:
@@ -173,16 +195,16 @@ def _route_at_current_shares(route: Route, row: _Row | None) -> Route:
     targets = []
     for name, weight in sorted(shares.items(), key=lambda item: (-item[1], item[0])):
         values = {"cluster": name, "now": str(weight), "goal": str(goals.get(name, 0))}
-        moves = weight != goals.get(name, 0)
-        because = Because(Reason.STEPPED, values) if moves else reasons[name]
+        is_moving = weight != goals.get(name, 0)
+        because = Because(Reason.STEPPED, values) if is_moving else reasons[name]
         targets.append(Target(cluster=name, weight=weight, because=because))
     waiting = [target.cluster for target in route.targets if target.cluster not in shares]
-    others = [plain_fallback(name, place) for place, name in enumerate(waiting, start=1)]
-    for each in route.fallbacks:
-        if each.cluster not in shares:
-            place = len(others) + 1
-            is_plain = each.because.reason is Reason.FALLBACK
-            others.append(plain_fallback(each.cluster, place) if is_plain else each)
+    others = [plain_fallback(name, position) for position, name in enumerate(waiting, start=1)]
+    for fallback in route.fallbacks:
+        if fallback.cluster not in shares:
+            position = len(others) + 1
+            is_plain = fallback.because.reason is Reason.FALLBACK
+            others.append(plain_fallback(fallback.cluster, position) if is_plain else fallback)
     return Route(
         source=route.source, targets=tuple(targets), fallbacks=tuple(others), excluded=route.excluded
     )

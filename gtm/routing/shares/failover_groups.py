@@ -37,12 +37,12 @@ def with_group_members(
     after: Mapping[ServiceKey, GlobalService],
 ) -> list[ServiceKey]:
     """Return these services and all others in their current or previous groups, in order."""
-    wanted = set(dirty)
-    moved = wanted if before is after else wanted | (before.keys() - after.keys())
-    groups = {group_of(key, documents.get(key)) for key in moved for documents in (before, after)} - {None}
+    selected = set(dirty)
+    affected = selected if before is after else selected | (before.keys() - after.keys())
+    groups = {group_of(key, resources.get(key)) for key in affected for resources in (before, after)} - {None}
     if not groups:
-        return sorted(wanted & after.keys())
-    return [key for key, document in after.items() if key in wanted or group_of(key, document) in groups]
+        return sorted(selected & after.keys())
+    return [key for key, resource in after.items() if key in selected or group_of(key, resource) in groups]
 
 
 def apply_failover_groups(
@@ -53,107 +53,124 @@ def apply_failover_groups(
     `needed` returns how many endpoints a service's demand needs, or None if unknown.
     """
     groups: dict[Group, list[int]] = {}
-    for index, (case, _) in enumerate(found):
-        if case.spec.group is not None:
-            groups.setdefault((case.key.namespace, case.spec.group), []).append(index)
+    for index, (service, _) in enumerate(found):
+        if service.spec.group is not None:
+            groups.setdefault((service.key.namespace, service.spec.group), []).append(index)
     result = list(found)
     for indices in groups.values():
         if len(indices) > 1:
-            for index, parts in zip(indices, _apply_group([found[i] for i in indices], needed), strict=True):
-                result[index] = (found[index][0], parts)
+            for index, candidates in zip(
+                indices, _apply_group([found[i] for i in indices], needed), strict=True
+            ):
+                result[index] = (found[index][0], candidates)
     return result
 
 
 def _apply_group(
-    group: Sequence[tuple[ServiceInputs, CandidateClusters]], needed: Callable[[ServiceInputs], float | None]
+    group: Sequence[tuple[ServiceInputs, CandidateClusters]],
+    endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
-    missing: dict[Place, dict[ServiceKey, CandidateCluster]] = {}
-    pace: dict[Place, CandidateCluster] = {}
-    for case, parts in group:
-        anywhere = {access for (_, access), part in parts.items() if part.rank is FallbackRank.ABLE}
-        doubted = _places_in_panic(case, parts, needed)
-        for place, part in parts.items():
-            if place in doubted:
+    absent: dict[Place, dict[ServiceKey, CandidateCluster]] = {}
+    slowest: dict[Place, CandidateCluster] = {}
+    for service, candidates in group:
+        served_accesses = {
+            access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
+        }
+        in_panic = _places_in_panic(service, candidates, endpoints_needed)
+        for place, candidate in candidates.items():
+            if place in in_panic:
                 continue
-            if place[1] in _sides(anywhere) and _is_own(case, part):
-                missing.setdefault(place, {})[case.key] = part
-            elif part.phase is RotationPhase.IN and part.percent < pace.get(place, part).percent:
-                pace[place] = part
-            elif part.phase is RotationPhase.IN:
-                pace.setdefault(place, part)
-    return [_exclude_unless_last(case, parts, missing, pace) for case, parts in group]
+            if place[1] in _usable_accesses(served_accesses) and _is_out_for_own_reason(service, candidate):
+                absent.setdefault(place, {})[service.key] = candidate
+            elif (
+                candidate.phase is RotationPhase.IN
+                and candidate.percent < slowest.get(place, candidate).percent
+            ):
+                slowest[place] = candidate
+            elif candidate.phase is RotationPhase.IN:
+                slowest.setdefault(place, candidate)
+    return [_exclude_unless_last(service, candidates, absent, slowest) for service, candidates in group]
 
 
 def _places_in_panic(
-    case: ServiceInputs, parts: CandidateClusters, needed: Callable[[ServiceInputs], float | None]
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> set[Place]:
     """Return the places that a service uses in panic, now or once its failures are recorded.
 
     This is evaluated for callers with no failed links.
     """
-    fallen = {
-        name: case.now for name in case.names if is_below_half_healthy(case.counts[name])
-    } | case.ledger.declined
-    if len(fallen) < 2 or case.spec.routing.all_down == "noData":
+    below_half_since = {
+        name: service.now for name in service.names if is_below_half_healthy(service.counts[name])
+    } | service.ledger.declined
+    if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
         return set()
-    found: set[Place] = set()
-    for side in (Access.PUBLIC, Access.INGRESS):
-        members = [part for (_, access), part in parts.items() if access is side]
-        if is_in_panic(members, fallen, needed(case)):
-            accesses = (side, Access.LOCAL) if side is Access.INGRESS else (side,)
-            found |= {(m.cluster, access) for m in panic_candidates(members) for access in accesses}
-    return found
+    places: set[Place] = set()
+    for remote_access in (Access.PUBLIC, Access.INGRESS):
+        members = [candidate for (_, access), candidate in candidates.items() if access is remote_access]
+        if is_in_panic(members, below_half_since, endpoints_needed(service)):
+            accesses = (remote_access, Access.LOCAL) if remote_access is Access.INGRESS else (remote_access,)
+            places |= {
+                (candidate.cluster, access) for candidate in panic_candidates(members) for access in accesses
+            }
+    return places
 
 
 def _exclude_unless_last(
-    case: ServiceInputs,
-    parts: CandidateClusters,
-    missing: Mapping[Place, Mapping[ServiceKey, CandidateCluster]],
-    pace: Mapping[Place, CandidateCluster],
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    absent: Mapping[Place, Mapping[ServiceKey, CandidateCluster]],
+    slowest: Mapping[Place, CandidateCluster],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
-    pulled = {
-        place: _follow_group(case, part, missing.get(place, {}), pace.get(place))
-        for place, part in parts.items()
+    adjusted = {
+        place: _follow_group(service, candidate, absent.get(place, {}), slowest.get(place))
+        for place, candidate in candidates.items()
     }
-    left = _sides({access for (_, access), part in pulled.items() if part.rank is FallbackRank.ABLE})
-    return {place: part if place[1] in left else parts[place] for place, part in pulled.items()}
+    served_accesses = _usable_accesses(
+        {access for (_, access), candidate in adjusted.items() if candidate.rank is FallbackRank.ABLE}
+    )
+    return {
+        place: candidate if place[1] in served_accesses else candidates[place]
+        for place, candidate in adjusted.items()
+    }
 
 
-def _sides(anywhere: set[Access]) -> set[Access]:
+def _usable_accesses(served_accesses: set[Access]) -> set[Access]:
     """Return the access paths that have a cluster in rotation. Local callers can also use other clusters."""
-    return anywhere | {Access.LOCAL} if Access.INGRESS in anywhere else anywhere
+    return served_accesses | {Access.LOCAL} if Access.INGRESS in served_accesses else served_accesses
 
 
-def _is_own(case: ServiceInputs, part: CandidateCluster) -> bool:
+def _is_out_for_own_reason(service: ServiceInputs, candidate: CandidateCluster) -> bool:
     """Return whether a service is out of a cluster that exports it, for a reason other than its group."""
-    if not case.counts[part.cluster].exported or part.because is None:
+    if not service.counts[candidate.cluster].exported or candidate.because is None:
         return False
-    if part.phase is RotationPhase.HELD:
-        absence = case.ledger.out.get(part.key)
+    if candidate.phase is RotationPhase.HELD:
+        absence = service.ledger.out.get(candidate.key)
         return absence is not None and absence.reason != Reason.GROUPED.value
-    return part.phase is RotationPhase.DRAINED or (
-        part.phase is RotationPhase.OUT and part.because.reason in OWN_REASONS
+    return candidate.phase is RotationPhase.DRAINED or (
+        candidate.phase is RotationPhase.OUT and candidate.because.reason in OWN_REASONS
     )
 
 
 def _follow_group(
-    case: ServiceInputs,
-    part: CandidateCluster,
-    missing: Mapping[ServiceKey, CandidateCluster],
-    pace: CandidateCluster | None,
+    service: ServiceInputs,
+    candidate: CandidateCluster,
+    absent: Mapping[ServiceKey, CandidateCluster],
+    slowest: CandidateCluster | None,
 ) -> CandidateCluster:
-    others = [key for key in missing if key != case.key]
-    if part.phase is not RotationPhase.IN and part.phase is not RotationPhase.HELD:
-        return part
-    if others and case.key not in missing:
+    others = [key for key in absent if key != service.key]
+    if candidate.phase is not RotationPhase.IN and candidate.phase is not RotationPhase.HELD:
+        return candidate
+    if others and service.key not in absent:
         first = min(others)
-        because = Because(Reason.GROUPED, {"cluster": part.cluster, "service": str(first)})
-        if missing[first].phase is RotationPhase.DRAINED:
+        because = Because(Reason.GROUPED, {"cluster": candidate.cluster, "service": str(first)})
+        if absent[first].phase is RotationPhase.DRAINED:
             return replace(
-                part, phase=RotationPhase.DRAINED, percent=0, because=because, rank=FallbackRank.DRAINED
+                candidate, phase=RotationPhase.DRAINED, percent=0, because=because, rank=FallbackRank.DRAINED
             )
-        return replace(part, phase=RotationPhase.OUT, percent=0, because=because, rank=FallbackRank.NONE)
-    if part.phase is RotationPhase.IN and pace is not None and pace.percent < part.percent:
-        return replace(part, percent=pace.percent, because=part.because or pace.because)
-    return part
+        return replace(candidate, phase=RotationPhase.OUT, percent=0, because=because, rank=FallbackRank.NONE)
+    if candidate.phase is RotationPhase.IN and slowest is not None and slowest.percent < candidate.percent:
+        return replace(candidate, percent=slowest.percent, because=candidate.because or slowest.because)
+    return candidate

@@ -33,55 +33,72 @@ def remove_failed_clusters(
 
     `answer` builds the waterfall routes for the given rows.
     """
-    if case.ledger.declined or [route.source for route in routes] != [each.source for each in origins]:
+    if case.ledger.declined or [route.source for route in routes] != [origin.source for origin in origins]:
         return None
-    gone = {
-        side: {name: m for name in case.names if (m := parts[name, side]).rank is not FallbackRank.ABLE}
-        for side in Access
+    out_by_access = {
+        access: {
+            name: candidate
+            for name in case.names
+            if (candidate := parts[name, access]).rank is not FallbackRank.ABLE
+        }
+        for access in Access
     }
-    found: list[Route] = []
-    alone: list[int] = []
+    new_routes: list[Route] = []
+    rows_without_targets: list[int] = []
     for row, (origin, route) in enumerate(zip(origins, routes, strict=True)):
         caller = origin.cluster
-        left: Gone = gone[Access.PUBLIC if caller is None else Access.INGRESS]
-        if caller is not None and (caller in left or caller in gone[Access.LOCAL]):
-            left = {name: m for name, m in left.items() if name != caller}
-            if caller in gone[Access.LOCAL]:
-                left = {**left, caller: gone[Access.LOCAL][caller]}
+        removed: Gone = out_by_access[Access.PUBLIC if caller is None else Access.INGRESS]
+        if caller is not None and (caller in removed or caller in out_by_access[Access.LOCAL]):
+            removed = {name: candidate for name, candidate in removed.items() if name != caller}
+            if caller in out_by_access[Access.LOCAL]:
+                removed = {**removed, caller: out_by_access[Access.LOCAL][caller]}
         for name in cut.get(caller or "", ()):
             if (name, Access.INGRESS) in parts:
-                left = {**left, name: build_candidate(case, name, Access.INGRESS, caller)}
-        if not left:
-            found.append(route)
+                removed = {**removed, name: build_candidate(case, name, Access.INGRESS, caller)}
+        if not removed:
+            new_routes.append(route)
             continue
-        kept = [target for target in route.targets if target.cluster not in left]
-        found.append(_without(route, left, kept) if kept else route)
-        if not kept:
-            alone.append(row)
-    for row, route in answer(alone).items() if alone else ():
-        found[row] = route
-    return tuple(found)
+        remaining_targets = [target for target in route.targets if target.cluster not in removed]
+        new_routes.append(
+            _without_clusters(route, removed, remaining_targets) if remaining_targets else route
+        )
+        if not remaining_targets:
+            rows_without_targets.append(row)
+    if rows_without_targets:
+        for row, route in answer(rows_without_targets).items():
+            new_routes[row] = route
+    return tuple(new_routes)
 
 
-def _without(route: Route, left: Gone, kept: Sequence[Target]) -> Route:
+def _without_clusters(route: Route, removed: Gone, remaining_targets: Sequence[Target]) -> Route:
     """Remove clusters from a route. Those that are drained or awaiting failback become its last fallbacks."""
     targets = route.targets
-    if len(kept) < len(targets):
-        shares = apportion({target.cluster: target.weight for target in kept})
+    if len(remaining_targets) < len(targets):
+        shares = apportion({target.cluster: target.weight for target in remaining_targets})
         targets = tuple(
-            [Target(cluster=t.cluster, weight=shares[t.cluster], because=t.because) for t in kept]
+            [
+                Target(cluster=target.cluster, weight=shares[target.cluster], because=target.because)
+                for target in remaining_targets
+            ]
         )
-    fallbacks = _remaining_fallbacks(route.fallbacks, left)
+    fallbacks = _remaining_fallbacks(route.fallbacks, removed)
     if targets is route.targets and fallbacks is route.fallbacks:
         return route
-    listed = {each.cluster for each in route.excluded} if route.excluded else ()
-    leaves = [m for m in left.values() if m.cluster not in listed]
-    out = [exclusion_of(m) for m in leaves if m.rank is FallbackRank.NONE]
-    waits = [m for m in leaves if m.rank is not FallbackRank.NONE]
-    if waits:
-        waits.sort(key=lambda m: (m.rank, m.cluster))
-        fallbacks += tuple([Fallback(cluster=m.cluster, because=_why(m)) for m in waits])
-    excluded = (*route.excluded, *out)
+    already_excluded = {exclusion.cluster for exclusion in route.excluded} if route.excluded else ()
+    newly_removed = [candidate for candidate in removed.values() if candidate.cluster not in already_excluded]
+    exclusions = [
+        exclusion_of(candidate) for candidate in newly_removed if candidate.rank is FallbackRank.NONE
+    ]
+    standby = [candidate for candidate in newly_removed if candidate.rank is not FallbackRank.NONE]
+    if standby:
+        standby.sort(key=lambda candidate: (candidate.rank, candidate.cluster))
+        fallbacks += tuple(
+            [
+                Fallback(cluster=candidate.cluster, because=_fallback_reason(candidate))
+                for candidate in standby
+            ]
+        )
+    excluded = (*route.excluded, *exclusions)
     return Route(
         source=route.source,
         targets=targets,
@@ -94,11 +111,11 @@ def _without(route: Route, left: Gone, kept: Sequence[Target]) -> Route:
 _by_name = attrgetter("cluster")
 
 
-def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], left: Gone) -> tuple[Fallback, ...]:
+def _remaining_fallbacks(fallbacks: tuple[Fallback, ...], removed: Gone) -> tuple[Fallback, ...]:
     """Remove clusters from the fallbacks. The others keep their rank numbers until the full plan."""
-    stays = [each for each in fallbacks if each.cluster not in left]
-    return tuple(stays) if len(stays) < len(fallbacks) else fallbacks
+    remaining = [fallback for fallback in fallbacks if fallback.cluster not in removed]
+    return tuple(remaining) if len(remaining) < len(fallbacks) else fallbacks
 
 
-def _why(m: CandidateCluster) -> Because:
-    return m.because or Because(Reason.FALLBACK, {"cluster": m.cluster, "rank": "0"})
+def _fallback_reason(candidate: CandidateCluster) -> Because:
+    return candidate.because or Because(Reason.FALLBACK, {"cluster": candidate.cluster, "rank": "0"})

@@ -73,16 +73,16 @@ def istio_priorities(
     """
     by_label = bool(routing.failover_priority)
     failover_to = routing.locality_failover.get(source.locality.region)
-    raw = {}
-    for name, place in places.items():
+    levels = {}
+    for name, destination in places.items():
         level = 0
         if by_label and source.labels:
-            level = label_level(routing.failover_priority, source.labels, place.labels)
+            level = label_level(routing.failover_priority, source.labels, destination.labels)
         if not by_label or routing.locality_failover:
-            level = level * STEPS + locality_level(source.locality, place.locality, failover_to)
-        raw[name] = level
-    dense = {level: index for index, level in enumerate(sorted(set(raw.values())))}
-    return {name: dense[level] for name, level in raw.items()}
+            level = level * STEPS + locality_level(source.locality, destination.locality, failover_to)
+        levels[name] = level
+    priority_by_level = {level: index for index, level in enumerate(sorted(set(levels.values())))}
+    return {name: priority_by_level[level] for name, level in levels.items()}
 
 
 def matches_locality(locality: Locality, pattern: str) -> bool:
@@ -108,14 +108,16 @@ def distribute_weights(
     if rule is None:
         return None
     weights: dict[str, int] = {}
-    left = dict(places)
+    unmatched = dict(places)
     for pattern, percent in sorted(rule.to.items(), key=_closest_first):
-        fitting = {
-            name: max(1, count) for name, (place, count) in left.items() if matches_locality(place, pattern)
+        matching = {
+            name: max(1, count)
+            for name, (locality, count) in unmatched.items()
+            if matches_locality(locality, pattern)
         }
-        total = sum(fitting.values())
-        weights |= {name: ceil(count * percent / total) for name, count in fitting.items()}
-        left = {name: place for name, place in left.items() if name not in fitting}
+        total = sum(matching.values())
+        weights |= {name: ceil(count * percent / total) for name, count in matching.items()}
+        unmatched = {name: destination for name, destination in unmatched.items() if name not in matching}
     return weights
 
 
@@ -135,25 +137,31 @@ def apply_istio_locality(
     fleet: Mapping[str, ClusterView],
     overridden: Iterable[str],
 ) -> TieredMembers:
-    own = fleet[origin.cluster].labels if origin.cluster is not None else {}
-    source = place_of(origin.cluster, origin.locality, own)
-    views = {m.cluster: fleet[m.cluster] for m in members}
+    labels = fleet[origin.cluster].labels if origin.cluster is not None else {}
+    source = place_of(origin.cluster, origin.locality, labels)
+    views = {candidate.cluster: fleet[candidate.cluster] for candidate in members}
     places = {name: place_of(view.name, view.locality, view.labels) for name, view in views.items()}
     tiers = istio_priorities(routing, source, places)
-    ordered = tuple(sorted(members, key=lambda m: tiers[m.cluster]))
-    found = {m.cluster: (places[m.cluster].locality, m.nominal) for m in members}
-    weights = distribute_weights(routing.distribute, origin.locality, found)
+    ordered = tuple(sorted(members, key=lambda candidate: tiers[candidate.cluster]))
+    endpoints = {
+        candidate.cluster: (places[candidate.cluster].locality, candidate.nominal) for candidate in members
+    }
+    weights = distribute_weights(routing.distribute, origin.locality, endpoints)
     if weights is None:
         return TieredMembers(routing, ordered, tiers)
-    kept = set(overridden)
+    overridden_clusters = set(overridden)
     weighted = tuple(
-        m if m.cluster in kept else replace(m, weight=weights.get(m.cluster, 0)) for m in ordered
+        candidate
+        if candidate.cluster in overridden_clusters
+        else replace(candidate, weight=weights.get(candidate.cluster, 0))
+        for candidate in ordered
     )
     if not (routing.locality_failover or routing.failover_priority):
         weighted = tuple(
-            m if m.weight > 0 else exclude_by_policy(m, "distribute names others") for m in weighted
+            candidate if candidate.weight > 0 else exclude_by_policy(candidate, "distribute names others")
+            for candidate in weighted
         )
-    if any(m.rank is FallbackRank.ABLE and m.weight > 0 for m in weighted):
+    if any(candidate.rank is FallbackRank.ABLE and candidate.weight > 0 for candidate in weighted):
         routing = routing.model_copy(update={"strategy": Strategy.WEIGHTED})
     return TieredMembers(routing, weighted, tiers)
 
@@ -161,4 +169,4 @@ def apply_istio_locality(
 def _closest_first(entry: tuple[str, int]) -> tuple[int, int, str]:
     """Sort the most specific pattern first, and `*` after names."""
     pattern = entry[0]
-    return -len([part for part in pattern.split("/") if part != "*"]), -pattern.count("/"), pattern
+    return -len([segment for segment in pattern.split("/") if segment != "*"]), -pattern.count("/"), pattern

@@ -27,13 +27,25 @@ def is_in_panic(
     if len(declined) < 2:
         return False
     candidates = panic_candidates(members)
-    fell = [m for m in candidates if m.cluster in declined and (2 * m.fit < m.nominal or is_damped(m))]
-    times = sorted(declined[m.cluster] for m in fell)
+    declining = [
+        candidate
+        for candidate in candidates
+        if candidate.cluster in declined and (2 * candidate.fit < candidate.nominal or is_damped(candidate))
+    ]
+    times = sorted(declined[candidate.cluster] for candidate in declining)
     if not any(later - earlier <= WITHIN_S for earlier, later in pairwise(times)):
         return False
-    names = {m.cluster for m in fell}
-    rest = sum(m.fit for m in candidates if m.cluster not in names and not is_damped(m))
-    return rest < needed if needed is not None else 2 * rest < sum(m.nominal for m in candidates)
+    names = {candidate.cluster for candidate in declining}
+    healthy_elsewhere = sum(
+        candidate.fit
+        for candidate in candidates
+        if candidate.cluster not in names and not is_damped(candidate)
+    )
+    return (
+        healthy_elsewhere < needed
+        if needed is not None
+        else 2 * healthy_elsewhere < sum(candidate.nominal for candidate in candidates)
+    )
 
 
 def is_damped(m: CandidateCluster) -> bool:

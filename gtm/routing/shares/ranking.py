@@ -37,13 +37,12 @@ MAX_SHARED_TABLE = 500
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RankedCandidates:
-    """`seen` holds each source's members, nearest first, by row.
-
-    `chains` holds each source's fallbacks for when the nearest takes all traffic and all are in rotation.
-    """
+    """A service's candidate clusters as each source sees them."""
 
     seen: Mapping[int, tuple[CandidateCluster, ...]]
+    """Each source's members, nearest first, by row."""
     chains: Mapping[int, tuple[Fallback, ...]]
+    """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
 
 def costs_of(case: ServiceInputs, scene: FleetInputs) -> Matrix:
@@ -66,64 +65,66 @@ def rank_candidates(
     policy = case.spec.routing.policy
     order = columns_by_cost(costs if len(which) == len(costs) else costs[which])
     origins = [scene.origins[row] for row in which]
-    near = [_objects([parts[name, side] for name in case.names]) for side in (Access.INGRESS, Access.PUBLIC)]
-    rows: list[list[CandidateCluster]] = near[0][order].tolist()
+    remote_members = [
+        _objects([parts[name, access] for name in case.names]) for access in (Access.INGRESS, Access.PUBLIC)
+    ]
+    rows: list[list[CandidateCluster]] = remote_members[0][order].tolist()
     for index, origin in enumerate(origins):
         caller = origin.cluster
         if caller is None:
-            rows[index] = near[1][order[index]].tolist()
+            rows[index] = remote_members[1][order[index]].tolist()
         elif caller in scene.cut:
-            rows[index] = [_seen_by(case, parts, caller, m) for m in rows[index]]
+            rows[index] = [_as_seen_by(case, parts, caller, candidate) for candidate in rows[index]]
         elif (caller, Access.LOCAL) in parts:
             rows[index][0] = parts[caller, Access.LOCAL]  # a cluster is always nearest to itself
     if policy is not None and policy.residency:
         rows = [
             _apply_residency(case, policy, origin, row) for origin, row in zip(origins, rows, strict=True)
         ]
-    places = np.arange(max(0, len(case.names) - 1))
-    chains = fallbacks_of(case.names, scene)[places, order[:, 1:]]
+    positions = np.arange(max(0, len(case.names) - 1))
+    fallback_chains = fallbacks_of(case.names, scene)[positions, order[:, 1:]]
     return RankedCandidates(
         seen=dict(zip(which, map(tuple, rows), strict=True)),
-        chains=dict(zip(which, map(tuple, chains.tolist()), strict=True)),
+        chains=dict(zip(which, map(tuple, fallback_chains.tolist()), strict=True)),
     )
 
 
-def _seen_by(
-    case: ServiceInputs, parts: CandidateClusters, caller: str, part: CandidateCluster
+def _as_seen_by(
+    service: ServiceInputs, candidates: CandidateClusters, caller: str, candidate: CandidateCluster
 ) -> CandidateCluster:
     """Return a member as a calling cluster sees it: locally, or over the link between the two."""
-    if caller == part.cluster:
-        return parts[part.cluster, Access.LOCAL]
-    if caller in case.fleet[part.cluster].ledger.links:
-        return build_candidate(case, part.cluster, Access.INGRESS, caller)
-    return part
+    if caller == candidate.cluster:
+        return candidates[candidate.cluster, Access.LOCAL]
+    if caller in service.fleet[candidate.cluster].ledger.links:
+        return build_candidate(service, candidate.cluster, Access.INGRESS, caller)
+    return candidate
 
 
 def _apply_residency(
-    case: ServiceInputs, policy: PolicyPart, origin: TrafficSource, row: Sequence[CandidateCluster]
+    service: ServiceInputs, policy: PolicyPart, origin: TrafficSource, row: Sequence[CandidateCluster]
 ) -> list[CandidateCluster]:
     """Exclude the members that the residency policy forbids for the source's region."""
-    home = origin.locality.region
+    source_region = origin.locality.region
     return [
-        m
-        if policy.residency_allows(home, case.fleet[m.cluster].region)
-        else exclude_by_policy(m, f"residency of {home}")
-        for m in row
+        candidate
+        if policy.residency_allows(source_region, service.fleet[candidate.cluster].region)
+        else exclude_by_policy(candidate, f"residency of {source_region}")
+        for candidate in row
     ]
 
 
 def exclude_by_policy(m: CandidateCluster, policy: str) -> CandidateCluster:
     because = Because(Reason.FORBIDDEN, {"cluster": m.cluster, "policy": policy})
-    standing = RotationStatus(is_in=False, addressable=False, because=because)
+    status = RotationStatus(is_in=False, addressable=False, because=because)
     return replace(
-        m, phase=RotationPhase.OUT, rank=FallbackRank.NONE, percent=0, standing=standing, because=because
+        m, phase=RotationPhase.OUT, rank=FallbackRank.NONE, percent=0, standing=status, because=because
     )
 
 
 def _objects(values: Sequence[object]) -> Objects:
-    found = np.empty(len(values), dtype=object)
-    found[:] = values
-    return found
+    array = np.empty(len(values), dtype=object)
+    array[:] = values
+    return array
 
 
 def fallbacks_of(names: Sequence[str], scene: FleetInputs) -> Objects:
@@ -139,15 +140,15 @@ def fallbacks_of(names: Sequence[str], scene: FleetInputs) -> Objects:
 def fallback_table(names: tuple[str, ...], places: int | None = None) -> Objects:
     """Return a table of fallbacks with a column per cluster and a row per position, up to `places`."""
     places = len(names) if places is None else places
-    found = np.empty((places, len(names)), dtype=object)
-    for place in range(places):
-        found[place] = [plain_fallback(name, place + 1) for name in names]
-    return found
+    table = np.empty((places, len(names)), dtype=object)
+    for position in range(places):
+        table[position] = [plain_fallback(name, position + 1) for name in names]
+    return table
 
 
 def demand_rows(scene: FleetInputs, rates: Mapping[str, float], *, clients: bool) -> dict[int, float]:
     """Return the known demand in requests/s by row. `clients` says that client demand is known."""
     rows = scene.prices.rows
-    found = dict.fromkeys(scene.prices.client_rows, 0.0) if clients else {}
-    found.update({rows[source]: rate for source, rate in rates.items() if source in rows})
-    return found
+    demand = dict.fromkeys(scene.prices.client_rows, 0.0) if clients else {}
+    demand.update({rows[source]: rate for source, rate in rates.items() if source in rows})
+    return demand

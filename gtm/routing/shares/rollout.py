@@ -20,7 +20,7 @@ from gtm.routing.shares.strategies import STRATEGIES, route_source
 from gtm.routing.shares.waterfall import RouteRequest, plain_fallback
 
 _PRECISION = 1000
-_CAPS = frozenset(
+_CAP_REASONS = frozenset(
     {Reason.DRAINING, Reason.RAMPING, Reason.IMPAIRED, Reason.COMPARING, Reason.WEIGHT_OVERRIDE}
 )
 """Reasons that limit a cluster's share before the rollout does, and so stay in the route."""
@@ -44,20 +44,20 @@ def _clusters_with(subset: str, reports: Mapping[str, ServiceReport]) -> set[str
     return {
         name
         for name, report in reports.items()
-        if any(part.subset == subset and part.healthy for part in report.localities)
+        if any(locality.subset == subset and locality.healthy for locality in report.localities)
     }
 
 
-def _possible_weight(record: RolloutRecord, route: Route, old: set[str], new: set[str]) -> int | None:
+def _possible_weight(rollout: RolloutRecord, route: Route, old: set[str], new: set[str]) -> int | None:
     """Return one caller's weight, or None if it can reach neither subset."""
-    wanted = record.weight_in(route.source.name)
+    weight = rollout.weight_in(route.source.name)
     targets = {target.cluster for target in route.targets}
-    if record.active and not new & targets:
-        wanted = 0  # a canary does not pull traffic into another cluster
+    if rollout.active and not new & targets:
+        weight = 0  # a canary does not pull traffic into another cluster
     for reachable in (route.in_rotation, targets | {fallback.cluster for fallback in route.fallbacks}):
         has_old, has_new = bool(old & reachable), bool(new & reachable)
         if has_old and has_new:
-            return wanted
+            return weight
         if has_old or has_new:
             return 100 if has_new else 0
     return None
@@ -76,32 +76,34 @@ def move_between_clusters(
     empty if unknown. The move stops short where it would take a cluster over its limit.
     """
     before = [{target.cluster: float(target.weight) for target in route.targets} for route in routes]
-    wanted = [
-        _wanted_shares(record, request, shares) if route.outcome is None else shares
+    desired = [
+        _desired_shares(record, request, shares) if route.outcome is None else shares
         for route, request, shares in zip(routes, requests, before, strict=True)
     ]
-    part = _part_within_limits(_loads(before, demand), _loads(wanted, demand), limits)
+    fraction = _fraction_within_limits(_loads(before, demand), _loads(desired, demand), limits)
     return tuple(
-        _with_shares(record, route, _interpolate(old, new, part)) if route.outcome is None else route
-        for route, old, new in zip(routes, before, wanted, strict=True)
+        _with_shares(record, route, _interpolate(old, new, fraction)) if route.outcome is None else route
+        for route, old, new in zip(routes, before, desired, strict=True)
     )
 
 
-def _wanted_shares(
-    record: RolloutRecord, request: RouteRequest, shares: Mapping[str, float]
+def _desired_shares(
+    rollout: RolloutRecord, request: RouteRequest, shares: Mapping[str, float]
 ) -> Mapping[str, float]:
     """Return one route's shares, in percent, without regard to capacity."""
-    involved = {*record.old_clusters, *record.new_clusters}
+    involved = {*rollout.old_clusters, *rollout.new_clusters}
     pool = sum(share for name, share in shares.items() if name in involved)
-    old, new = (_able_members(request, names) for names in (record.old_clusters, record.new_clusters))
+    old, new = (
+        _members_in_rotation(request, names) for names in (rollout.old_clusters, rollout.new_clusters)
+    )
     old_health, new_health = _availability(request, old), _availability(request, new)
-    weight = record.weight / 100
-    if record.keeps_shares:
-        kept = sum(shares.get(name, 0.0) for name in record.new_clusters)
-        if not weight or kept == pool:
+    weight = rollout.weight / 100
+    if rollout.keeps_shares:
+        new_clusters_share = sum(shares.get(name, 0.0) for name in rollout.new_clusters)
+        if not weight or new_clusters_share == pool:
             return shares
-        weight += (1 - weight) * kept / pool
-    # Each side takes its share as far as it is available, and then the share that the other side left.
+        weight += (1 - weight) * new_clusters_share / pool
+    # Each version takes its share as far as it is available, and then the share that the other one left.
     to_old = old_health * (1 - weight + weight * (1 - new_health))
     to_new = new_health * (weight + (1 - weight) * (1 - old_health))
     if not pool or not to_old + to_new:
@@ -110,27 +112,35 @@ def _wanted_shares(
     for members, amount in ((old, to_old), (new, to_new)):
         if not amount:
             continue
-        within = {m.cluster: shares[m.cluster] for m in members if m.cluster in shares}
-        if sum(within.values()) < pool:
-            alone = route_source(replace(request, members=members, is_calm=False, chain=None))
-            within = {target.cluster: float(target.weight) for target in alone.targets}
-        scale = pool * amount / (to_old + to_new) / sum(within.values())
-        result |= {name: share * scale for name, share in within.items()}
+        member_shares = {
+            candidate.cluster: shares[candidate.cluster]
+            for candidate in members
+            if candidate.cluster in shares
+        }
+        if sum(member_shares.values()) < pool:
+            own_route = route_source(replace(request, members=members, is_calm=False, chain=None))
+            member_shares = {target.cluster: float(target.weight) for target in own_route.targets}
+        scale = pool * amount / (to_old + to_new) / sum(member_shares.values())
+        result |= {name: share * scale for name, share in member_shares.items()}
     return result
 
 
-def _able_members(request: RouteRequest, names: Collection[str]) -> tuple[CandidateCluster, ...]:
-    return tuple(m for m in request.members if m.cluster in names and m.rank is FallbackRank.ABLE)
+def _members_in_rotation(request: RouteRequest, names: Collection[str]) -> tuple[CandidateCluster, ...]:
+    return tuple(
+        candidate
+        for candidate in request.members
+        if candidate.cluster in names and candidate.rank is FallbackRank.ABLE
+    )
 
 
 def _availability(request: RouteRequest, members: Iterable[CandidateCluster]) -> float:
     """Return the fraction of a share that these clusters can take, given health, ramps and overrides."""
     total = 0.0
-    for m in members:
-        bound = min(100, m.weight) if m.cluster in request.overridden else 100
-        if bound and STRATEGIES[request.routing.strategy].uses_weights:
-            bound = 100
-        total += min(100, m.healthy + m.degraded) * m.percent * bound / 100**3
+    for candidate in members:
+        cap_percent = min(100, candidate.weight) if candidate.cluster in request.overridden else 100
+        if cap_percent and STRATEGIES[request.routing.strategy].uses_weights:
+            cap_percent = 100
+        total += min(100, candidate.healthy + candidate.degraded) * candidate.percent * cap_percent / 100**3
     return min(1.0, total)
 
 
@@ -142,47 +152,49 @@ def _loads(shares: Sequence[Mapping[str, float]], demand: Mapping[int, float]) -
     return loads
 
 
-def _part_within_limits(
+def _fraction_within_limits(
     before: Mapping[str, float], after: Mapping[str, float], limits: Mapping[str, float]
 ) -> float:
     """Return the largest fraction of the move that takes no cluster over its limit."""
-    part = 1.0
+    fraction = 1.0
     for name, load in after.items():
         start = before.get(name, 0.0)
         if load > max(start, limits.get(name, load)) + 1e-6:
-            part = min(part, max(0.0, limits[name] - start) / (load - start))
-    return part
+            fraction = min(fraction, max(0.0, limits[name] - start) / (load - start))
+    return fraction
 
 
-def _interpolate(old: Mapping[str, float], new: Mapping[str, float], part: float) -> dict[str, int]:
+def _interpolate(old: Mapping[str, float], new: Mapping[str, float], fraction: float) -> dict[str, int]:
     amounts = Counter[str]()
-    for shares, factor in ((old, 1 - part), (new, part)):
+    for shares, factor in ((old, 1 - fraction), (new, fraction)):
         amounts.update({name: round(share * factor * _PRECISION) for name, share in shares.items()})
     return apportion(amounts)
 
 
-def _with_shares(record: RolloutRecord, route: Route, shares: Mapping[str, int]) -> Route:
+def _with_shares(rollout: RolloutRecord, route: Route, shares: Mapping[str, int]) -> Route:
     """Return the route with these shares. The version that should be idle is the last resort."""
     reasons = {target.cluster: target.because for target in route.targets}
-    values = {"rollout": record.name, "percent": str(record.weight), "to": record.new_version}
+    values = {"rollout": rollout.name, "percent": str(rollout.weight), "to": rollout.new_version}
 
     def because(name: str) -> Because:
-        is_capped = name in reasons and reasons[name].reason in _CAPS
-        if not is_capped and (name in record.old_clusters or name in record.new_clusters):
+        is_capped = name in reasons and reasons[name].reason in _CAP_REASONS
+        if not is_capped and (name in rollout.old_clusters or name in rollout.new_clusters):
             return Because(Reason.ROLLOUT, {"cluster": name, **values})
         return reasons[name]
 
-    idle = record.old_clusters if record.weight == 100 else record.new_clusters
-    others = [each for each in route.fallbacks if each.cluster not in shares]
-    able = [name for name in reasons if name not in shares]
-    able += [each.cluster for each in others if each.because.reason is Reason.FALLBACK]
-    able.sort(key=lambda name: name in idle)
-    fallbacks: list[Fallback] = [plain_fallback(name, place) for place, name in enumerate(able, start=1)]
-    fallbacks += [each for each in others if each.because.reason is not Reason.FALLBACK]
+    idle = rollout.old_clusters if rollout.weight == 100 else rollout.new_clusters
+    others = [fallback for fallback in route.fallbacks if fallback.cluster not in shares]
+    usable = [name for name in reasons if name not in shares]
+    usable += [fallback.cluster for fallback in others if fallback.because.reason is Reason.FALLBACK]
+    usable.sort(key=lambda name: name in idle)
+    fallbacks: list[Fallback] = [
+        plain_fallback(name, position) for position, name in enumerate(usable, start=1)
+    ]
+    fallbacks += [fallback for fallback in others if fallback.because.reason is not Reason.FALLBACK]
     ordered = sorted(shares, key=lambda name: (-shares[name], name))
     return Route(
         source=route.source,
         targets=tuple(Target(cluster=name, weight=shares[name], because=because(name)) for name in ordered),
         fallbacks=tuple(fallbacks),
-        excluded=tuple(each for each in route.excluded if each.cluster not in shares),
+        excluded=tuple(exclusion for exclusion in route.excluded if exclusion.cluster not in shares),
     )

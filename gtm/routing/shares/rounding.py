@@ -22,13 +22,15 @@ def apportion(amounts: Mapping[str, int]) -> dict[str, int]:
     Every positive amount gets at least 1, or only the 100 largest if there are more. Ties are broken by name,
     so input order does not matter. Raising an amount never lowers its weight.
     """
-    ranked = sorted((name for name, amount in amounts.items() if amount > 0), key=lambda n: (-amounts[n], n))
+    ranked = sorted(
+        (name for name, amount in amounts.items() if amount > 0), key=lambda name: (-amounts[name], name)
+    )
     rest = ranked[:TOTAL]
-    least: list[str] = []
-    while rest and amounts[rest[-1]] * (TOTAL - len(least)) < sum(amounts[name] for name in rest):
-        least.append(rest.pop())
-    weights = dict.fromkeys(least, 1)
-    weights.update(largest_remainder({name: amounts[name] for name in rest}, TOTAL - len(least)))
+    rounded_up: list[str] = []
+    while rest and amounts[rest[-1]] * (TOTAL - len(rounded_up)) < sum(amounts[name] for name in rest):
+        rounded_up.append(rest.pop())
+    weights = dict.fromkeys(rounded_up, 1)
+    weights.update(largest_remainder({name: amounts[name] for name in rest}, TOTAL - len(rounded_up)))
     return dict(sorted(weights.items()))
 
 

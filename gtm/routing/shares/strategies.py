@@ -107,25 +107,35 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
 def route_source(question: RouteRequest) -> Route:
     """Return one source's route. Its weights sum to 100, or it has no targets and `outcome` says why."""
     ordered = by_order(question)
-    able = [m for m in ordered if m.rank is FallbackRank.ABLE]
+    in_rotation = [candidate for candidate in ordered if candidate.rank is FallbackRank.ABLE]
     rules = STRATEGIES[question.routing.strategy]
-    keeps_split = not able and (rules.uses_order or rules.uses_weights or question.has_targets)
+    keeps_split = not in_rotation and (rules.uses_order or rules.uses_weights or question.has_targets)
     if question.panics:
         chosen = panic_candidates(question.members)
         if keeps_split:
-            shares = _shares_if_healthy(question, [m for m in chosen if m.served_last] or chosen)
+            shares = _shares_if_healthy(
+                question, [candidate for candidate in chosen if candidate.served_last] or chosen
+            )
         else:
-            shares = apportion({m.cluster: m.nominal for m in chosen})
-        return route_of(question, ordered, shares, lambda m: Because(Reason.PANIC), Because(Reason.PANIC))
-    if able:
-        return rules.split(question, ordered, able)
-    drained = [m for m in ordered if m.phase is RotationPhase.DRAINED and m.healthy + m.degraded > 0]
+            shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
+        return route_of(
+            question, ordered, shares, lambda candidate: Because(Reason.PANIC), Because(Reason.PANIC)
+        )
+    if in_rotation:
+        return rules.split(question, ordered, in_rotation)
+    drained = [
+        candidate
+        for candidate in ordered
+        if candidate.phase is RotationPhase.DRAINED and candidate.healthy + candidate.degraded > 0
+    ]
     if drained:
-        return route_of(question, ordered, waterfall(drained), lambda m: reason_for(Reason.LAST_RESORT, m))
+        return route_of(
+            question, ordered, waterfall(drained), lambda candidate: reason_for(Reason.LAST_RESORT, candidate)
+        )
     return route_all_down(question, ordered, partial(_shares_if_healthy, question) if keeps_split else None)
 
 
-def _shares_if_healthy(question: RouteRequest, members: Sequence[CandidateCluster]) -> dict[str, int]:
+def _shares_if_healthy(request: RouteRequest, members: Sequence[CandidateCluster]) -> dict[str, int]:
     """Return the strategy's shares if these members, in cost order, were healthy and had no others."""
     healthy = tuple(
         replace(
@@ -138,15 +148,15 @@ def _shares_if_healthy(question: RouteRequest, members: Sequence[CandidateCluste
         )
         for member in members
     )
-    request = replace(question, members=healthy)
-    ordered = by_order(request)
-    return STRATEGIES[question.routing.strategy].split(request, ordered, ordered).weights
+    healthy_request = replace(request, members=healthy)
+    ordered = by_order(healthy_request)
+    return STRATEGIES[request.routing.strategy].split(healthy_request, ordered, ordered).weights
 
 
 def share_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
     """Return the reason for a cluster's share when no limit binds. `first` is the first-choice cluster."""
-    known = m.because or question.overridden.get(m.cluster)
-    return known or STRATEGIES[question.routing.strategy].reason(question, m, first)
+    because = m.because or question.overridden.get(m.cluster)
+    return because or STRATEGIES[question.routing.strategy].reason(question, m, first)
 
 
 def allows_fast_path(routing: Routing) -> bool:
@@ -160,99 +170,122 @@ def can_use_nearest_route(routing: Routing, members: Iterable[CandidateCluster])
 
 
 def _split_by_cost(
-    question: RouteRequest, ordered: Sequence[CandidateCluster], able: Sequence[CandidateCluster]
+    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
 ) -> Route:
-    if question.routing.order:
-        able = [m for m in question.members if m.rank is FallbackRank.ABLE]
-    return _split_in_order(question, ordered, able)
+    if request.routing.order:
+        in_rotation = [candidate for candidate in request.members if candidate.rank is FallbackRank.ABLE]
+    return _split_in_order(request, ordered, in_rotation)
 
 
 def _split_in_order(
-    question: RouteRequest, ordered: Sequence[CandidateCluster], able: Sequence[CandidateCluster]
+    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
 ) -> Route:
-    shares, first = waterfall(apply_weight_overrides(question, able)), able[0].cluster
-    return route_of(question, ordered, shares, lambda m: share_reason(question, m, first))
+    shares, first_choice = waterfall(apply_weight_overrides(request, in_rotation)), in_rotation[0].cluster
+    return route_of(
+        request, ordered, shares, lambda candidate: share_reason(request, candidate, first_choice)
+    )
 
 
 def _split_by_weight(
-    question: RouteRequest, ordered: Sequence[CandidateCluster], able: Sequence[CandidateCluster]
+    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
 ) -> Route:
-    weighted = [m for m in able if m.weight > 0]
+    weighted = [candidate for candidate in in_rotation if candidate.weight > 0]
     if weighted:
         return route_of(
-            question, ordered, by_weight(weighted), lambda m: share_reason(question, m, m.cluster)
+            request,
+            ordered,
+            by_weight(weighted),
+            lambda candidate: share_reason(request, candidate, candidate.cluster),
         )
     return route_of(
-        question, ordered, waterfall(able), lambda m: m.because or reason_for(Reason.ZERO_WEIGHT, m)
+        request,
+        ordered,
+        waterfall(in_rotation),
+        lambda candidate: candidate.because or reason_for(Reason.ZERO_WEIGHT, candidate),
     )
 
 
 def _split_by_tier(
-    question: RouteRequest,
+    request: RouteRequest,
     ordered: Sequence[CandidateCluster],
-    able: Sequence[CandidateCluster],
+    in_rotation: Sequence[CandidateCluster],
     counted: Sequence[CandidateCluster] = (),
 ) -> Route:
-    shares = by_tier(question, able, counted)
-    first = min([m.cluster for m in able], key=question.tiers.__getitem__) if question.tiers else ""
-    return route_of(question, ordered, shares, lambda m: share_reason(question, m, first))
+    shares = by_tier(request, in_rotation, counted)
+    first_choice = (
+        min([candidate.cluster for candidate in in_rotation], key=request.tiers.__getitem__)
+        if request.tiers
+        else ""
+    )
+    return route_of(
+        request, ordered, shares, lambda candidate: share_reason(request, candidate, first_choice)
+    )
 
 
 def _split_like_istio(
-    question: RouteRequest, ordered: Sequence[CandidateCluster], able: Sequence[CandidateCluster]
+    request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
 ) -> Route:
     """Split by tier. As in Istio, clusters without healthy endpoints also count towards a tier's size."""
-    return _split_by_tier(question, ordered, able, [m for m in question.members if m.standing.addressable])
+    return _split_by_tier(
+        request,
+        ordered,
+        in_rotation,
+        [candidate for candidate in request.members if candidate.standing.addressable],
+    )
 
 
-def _position(question: RouteRequest, m: CandidateCluster, position: int) -> int:
+def _position(request: RouteRequest, candidate: CandidateCluster, position: int) -> int:
     return position
 
 
-def _tier(question: RouteRequest, m: CandidateCluster, position: int) -> int:
-    return question.tiers.get(m.cluster, 0)
+def _tier(request: RouteRequest, candidate: CandidateCluster, position: int) -> int:
+    return request.tiers.get(candidate.cluster, 0)
 
 
-def _nearest_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
-    if m.cluster != first:
-        return reason_for(Reason.SPILL, m)
-    return reason_for(Reason.LOCAL if m.cluster == question.caller else Reason.NEAREST, m)
+def _nearest_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+    if candidate.cluster != first_choice:
+        return reason_for(Reason.SPILL, candidate)
+    return reason_for(Reason.LOCAL if candidate.cluster == request.caller else Reason.NEAREST, candidate)
 
 
-def _order_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
-    return reason_for(Reason.ORDERED if m.cluster == first else Reason.SPILL, m)
+def _order_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+    return reason_for(Reason.ORDERED if candidate.cluster == first_choice else Reason.SPILL, candidate)
 
 
-def _weight_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
-    if m.weight > 0:
-        return reason_for(Reason.WEIGHTED, m, weight=str(m.weight))
-    return _nearest_reason(question, m, first)
+def _weight_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+    if candidate.weight > 0:
+        return reason_for(Reason.WEIGHTED, candidate, weight=str(candidate.weight))
+    return _nearest_reason(request, candidate, first_choice)
 
 
-def _tier_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
-    tiers = question.tiers
-    in_first_tier = not tiers or tiers.get(m.cluster, 0) == tiers.get(first, 0)
-    return reason_for(Reason.SPRAYED if in_first_tier else Reason.SPILL, m)
+def _tier_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+    tiers = request.tiers
+    in_first_tier = not tiers or tiers.get(candidate.cluster, 0) == tiers.get(first_choice, 0)
+    return reason_for(Reason.SPRAYED if in_first_tier else Reason.SPILL, candidate)
 
 
 def _zone_tiers(
     routing: Routing,
     origin: TrafficSource,
     members: tuple[CandidateCluster, ...],
-    fleet: Mapping[str, ClusterView],
-    overridden: Iterable[str],
+    cluster_views: Mapping[str, ClusterView],
+    weight_overrides: Iterable[str],
 ) -> TieredMembers:
-    return TieredMembers(routing, members, {m.cluster: _zone_tier(origin, fleet[m.cluster]) for m in members})
+    return TieredMembers(
+        routing,
+        members,
+        {candidate.cluster: _zone_tier(origin, cluster_views[candidate.cluster]) for candidate in members},
+    )
 
 
 def _zone_tier(origin: TrafficSource, view: ClusterView) -> int:
     """Put the source's zone, itself included, in tier 1. A region's clusters without a zone share one."""
-    found = locality_tier(origin, view)
-    return 1 if found < 2 or (found == 2 and origin.locality.zone == view.locality.zone) else found
+    tier = locality_tier(origin, view)
+    return 1 if tier < 2 or (tier == 2 and origin.locality.zone == view.locality.zone) else tier
 
 
-STRATEGIES: Mapping[Strategy, StrategyRules] = {each: _rules_for(each) for each in Strategy}
-TIERED = frozenset(each for each, rules in STRATEGIES.items() if rules.priority is _tier)
+STRATEGIES: Mapping[Strategy, StrategyRules] = {strategy: _rules_for(strategy) for strategy in Strategy}
+TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority is _tier)
 """Strategies that treat all clusters in a locality tier equally."""
-STEPWISE = frozenset(each for each, rules in STRATEGIES.items() if rules.tiers is not None)
+STEPWISE = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.tiers is not None)
 """Strategies whose tiers depend on the source, so two sources cannot share a route."""

@@ -25,23 +25,26 @@ _NONE = FallbackRank.NONE
 
 
 class RouteRequest(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The input for one source's route: its members in cost order, the routing settings and its panic state.
-
-    `tiers` holds each cluster's locality tier, for strategies that use tiers. `is_calm` means that
-    `all_fully_eligible` holds for the members. `chain` holds the precomputed fallbacks, if any, for the case
-    where the nearest member takes all traffic. `has_targets` means that the service has targets.
-    """
+    """The input for one source's route."""
 
     source: Source
     caller: str | None
+    """The calling cluster, or None for clients."""
     members: tuple[CandidateCluster, ...]
+    """The candidate clusters in cost order."""
     routing: Routing
     panics: bool
+    """Whether the source is in panic mode."""
     overridden: Mapping[str, Because]
+    """The reason for each weight override, by cluster."""
     tiers: Mapping[str, int] = {}
+    """Each cluster's locality tier, for strategies that use tiers."""
     is_calm: bool = False
+    """Whether `all_fully_eligible` holds for the members."""
     chain: tuple[Fallback, ...] | None = None
+    """The precomputed fallbacks, if any, for when the nearest member takes all traffic."""
     has_targets: bool = False
+    """Whether the service has targets."""
 
 
 def is_fully_in_or_out(m: CandidateCluster) -> bool:
@@ -53,7 +56,11 @@ def is_fully_in_or_out(m: CandidateCluster) -> bool:
 
 def all_fully_eligible(members: Iterable[CandidateCluster]) -> bool:
     """Return whether all members are in rotation, with no ramp, drain or special reason."""
-    return not [m for m in members if m.because is not None or m.percent < 100 or m.rank is not _ABLE]
+    return not [
+        candidate
+        for candidate in members
+        if candidate.because is not None or candidate.percent < 100 or candidate.rank is not _ABLE
+    ]
 
 
 def nearest_route(
@@ -64,7 +71,7 @@ def nearest_route(
     *,
     is_calm: bool,
 ) -> Route | None:
-    """Return the same route as `solve`, much faster, when `can_use_nearest_route` holds.
+    """Return the same route as `route_source`, much faster, when `can_use_nearest_route` holds.
 
     Returns None if no member is in rotation. `chain` holds the fallbacks to use when `is_calm` is true.
     """
@@ -72,33 +79,35 @@ def nearest_route(
         first = seen[0].cluster
         reason = Reason.LOCAL if first == caller else Reason.NEAREST
         return Route(source=source, targets=single_target(first, reason), fallbacks=chain)
-    names = [m.cluster for m in seen if m.rank is _ABLE]
+    names = [candidate.cluster for candidate in seen if candidate.rank is _ABLE]
     if not names:
         return None
     first = names[0]
-    gone = [m for m in seen if m.rank is _NONE] if len(names) < len(seen) else []
-    if len(gone) > 1:
-        gone.sort(key=_by_name)
+    excluded = [candidate for candidate in seen if candidate.rank is _NONE] if len(names) < len(seen) else []
+    if len(excluded) > 1:
+        excluded.sort(key=_by_name)
     return Route(
         source=source,
         targets=single_target(first, Reason.LOCAL if first == caller else Reason.NEAREST),
         fallbacks=tuple(map(plain_fallback, names[1:], range(1, len(names)))),
-        excluded=tuple([exclusion_of(m) for m in gone]),
+        excluded=tuple([exclusion_of(candidate) for candidate in excluded]),
     )
 
 
 @lru_cache(maxsize=1 << 12)
 def single_target(cluster: str, reason: Reason) -> tuple[Target, ...]:
     """Return the targets that send all traffic to one cluster. Routes share the cached tuple."""
-    return (Target(cluster=cluster, weight=100, because=_plain(reason, cluster)),)
+    return (Target(cluster=cluster, weight=100, because=_cached_reason(reason, cluster)),)
 
 
 def panic_candidates(members: Sequence[CandidateCluster]) -> list[CandidateCluster]:
     """Return the undrained clusters that would be in rotation if endpoint health were ignored."""
     return [
-        m
-        for m in members
-        if m.standing.addressable and m.phase is not RotationPhase.DRAINED and m.nominal > 0
+        candidate
+        for candidate in members
+        if candidate.standing.addressable
+        and candidate.phase is not RotationPhase.DRAINED
+        and candidate.nominal > 0
     ]
 
 
@@ -106,11 +115,13 @@ def waterfall(sequence: Sequence[CandidateCluster]) -> dict[str, int]:
     """Fill each cluster in order and spill the rest to the next. The shares are positive and sum to 100."""
     if _scale_by_ramp(sequence[0].healthy, sequence[0].percent) >= 100:
         return {sequence[0].cluster: 100}
-    healthy = [_scale_by_ramp(m.healthy, m.percent) for m in sequence]
-    degraded = [_scale_by_ramp(m.degraded, m.percent) for m in sequence]
+    healthy = [_scale_by_ramp(candidate.healthy, candidate.percent) for candidate in sequence]
+    degraded = [_scale_by_ramp(candidate.degraded, candidate.percent) for candidate in sequence]
     loads = distribute_load(healthy, degraded)
     return {
-        m.cluster: loads[0][i] + loads[1][i] for i, m in enumerate(sequence) if loads[0][i] + loads[1][i] > 0
+        candidate.cluster: loads[0][index] + loads[1][index]
+        for index, candidate in enumerate(sequence)
+        if loads[0][index] + loads[1][index] > 0
     }
 
 
@@ -125,16 +136,19 @@ def by_weight(weighted: Sequence[CandidateCluster]) -> dict[str, int]:
     A ramping or draining cluster gets exactly its percentage of its share, and the others divide the rest.
     Even the heaviest cluster therefore ramps gradually.
     """
-    amounts = {m.cluster: m.weight * min(100, m.healthy + m.degraded) for m in weighted}
-    percents = {m.cluster: m.percent for m in weighted}
+    amounts = {
+        candidate.cluster: candidate.weight * min(100, candidate.healthy + candidate.degraded)
+        for candidate in weighted
+    }
+    percents = {candidate.cluster: candidate.percent for candidate in weighted}
     total = sum(amounts.values())
     full = sum(amount for name, amount in amounts.items() if percents[name] >= 100)
     partial = {name: amount * percents[name] for name, amount in amounts.items() if percents[name] < 100}
     if not full:
         return apportion(partial)
-    left = total * 100 - sum(partial.values())
+    remaining = total * 100 - sum(partial.values())
     exact = {name: amount * full for name, amount in partial.items()}
-    exact.update({name: amounts[name] * left for name in amounts if percents[name] >= 100})
+    exact.update({name: amounts[name] * remaining for name in amounts if percents[name] >= 100})
     return apportion(exact)
 
 
@@ -150,41 +164,58 @@ def by_tier(
 
     A tier's health is measured against the endpoints of its members in `counted`, or in `able` if empty.
     """
-    bounds = _bounds(question, able)
+    caps = _override_caps(question, able)
     tiers: dict[int, list[CandidateCluster]] = {}
-    for m in apply_weight_overrides(question, able):
-        tiers.setdefault(tier_of(question, m), []).append(m)
-    steps = [tiers[tier] for tier in sorted(tiers)]
-    sized = [[m for m in counted if tier_of(question, m) == tier] or tiers[tier] for tier in sorted(tiers)]
-    listed = [sum([m.nominal for m in step]) for step in sized]
-    healthy = [_healthy(step, count, bounds) for step, count in zip(steps, listed, strict=True)]
-    loads = distribute_load(healthy, tuple(map(_degraded, steps, listed)))
+    for candidate in apply_weight_overrides(question, able):
+        tiers.setdefault(tier_of(question, candidate), []).append(candidate)
+    tier_members = [tiers[tier] for tier in sorted(tiers)]
+    counted_members = [
+        [candidate for candidate in counted if tier_of(question, candidate) == tier] or tiers[tier]
+        for tier in sorted(tiers)
+    ]
+    endpoint_counts = [sum([candidate.nominal for candidate in members]) for members in counted_members]
+    healthy = [
+        _tier_healthy_percent(members, count, caps)
+        for members, count in zip(tier_members, endpoint_counts, strict=True)
+    ]
+    loads = distribute_load(healthy, tuple(map(_tier_degraded_percent, tier_members, endpoint_counts)))
     exact = {}
-    for step, well, poorly in zip(steps, *loads, strict=True):
-        for name, share in by_weight([replace(m, weight=m.nominal) for m in step]).items():
-            exact[name] = share * (well + poorly)
+    for members, healthy_load, degraded_load in zip(tier_members, *loads, strict=True):
+        for name, share in by_weight(
+            [replace(candidate, weight=candidate.nominal) for candidate in members]
+        ).items():
+            exact[name] = share * (healthy_load + degraded_load)
     return apportion(exact)
 
 
-def _healthy(step: Sequence[CandidateCluster], listed: int, bounds: Mapping[str, int]) -> int:
+def _tier_healthy_percent(
+    members: Sequence[CandidateCluster], endpoint_count: int, caps: Mapping[str, int]
+) -> int:
     """Return the percentage of the load that a tier's healthy endpoints can carry.
 
-    The result is capped at the highest of its clusters' `bounds`, which are percentages and default to 100.
+    The result is capped at the highest of its clusters' `caps`, which are percentages and default to 100.
     """
-    most = max(bounds.get(m.cluster, 100) for m in step)
-    fit = sum(_overprovisioned(m) * m.percent * bounds.get(m.cluster, 100) for m in step)
-    return max(1, min(most, availability(fit, 100 * 100 * listed, 1))) if fit > 0 else 0
+    highest_cap = max(caps.get(candidate.cluster, 100) for candidate in members)
+    capacity = sum(
+        _overprovisioned(candidate) * candidate.percent * caps.get(candidate.cluster, 100)
+        for candidate in members
+    )
+    return (
+        max(1, min(highest_cap, availability(capacity, 100 * 100 * endpoint_count, 1))) if capacity > 0 else 0
+    )
 
 
-def _overprovisioned(m: CandidateCluster) -> int:
+def _overprovisioned(candidate: CandidateCluster) -> int:
     """Return the healthy endpoints times their factor. A low threshold adds no room for other clusters."""
-    fit = m.fit or (m.nominal if m.healthy else 0)
-    return min(fit * m.factor, m.nominal * DEFAULT_FACTOR)
+    healthy_endpoints = candidate.fit or (candidate.nominal if candidate.healthy else 0)
+    return min(healthy_endpoints * candidate.factor, candidate.nominal * DEFAULT_FACTOR)
 
 
-def _degraded(step: Sequence[CandidateCluster], listed: int) -> int:
-    exact = sum(m.nominal * _scale_by_ramp(m.degraded, m.percent) for m in step)
-    return max(1, exact // listed) if exact > 0 else 0
+def _tier_degraded_percent(members: Sequence[CandidateCluster], endpoint_count: int) -> int:
+    exact = sum(
+        candidate.nominal * _scale_by_ramp(candidate.degraded, candidate.percent) for candidate in members
+    )
+    return max(1, exact // endpoint_count) if exact > 0 else 0
 
 
 def route_all_down(
@@ -198,23 +229,33 @@ def route_all_down(
         return route_of(question, ordered, {}, _because_none, Because(Reason.ALL_DOWN_NO_DATA))
     if policy != "failOpen":
         return route_of(question, ordered, {}, _because_none, Because(Reason.ALL_DOWN_FALLBACK))
-    offered = [m for m in question.members if m.standing.addressable and m.nominal > 0]
-    undrained = [m for m in offered if m.phase is not RotationPhase.DRAINED]
-    healthy = [m for m in undrained if m.phase is RotationPhase.HELD]
+    offered = [
+        candidate
+        for candidate in question.members
+        if candidate.standing.addressable and candidate.nominal > 0
+    ]
+    undrained = [candidate for candidate in offered if candidate.phase is not RotationPhase.DRAINED]
+    healthy = [candidate for candidate in undrained if candidate.phase is RotationPhase.HELD]
     chosen = healthy or undrained or offered or _unreachable(question.members)
     shares: Mapping[str, int]
     if split is not None and chosen:
-        shares = split([m for m in chosen if m.served_last] or chosen)
+        shares = split([candidate for candidate in chosen if candidate.served_last] or chosen)
     else:
-        shares = apportion({m.cluster: m.nominal for m in chosen})
+        shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
     outcome = Because(Reason.FAIL_OPEN if shares else Reason.ALL_DOWN_NO_DATA, {"cluster": ", ".join(shares)})
-    return route_of(question, ordered, shares, lambda m: reason_for(Reason.FAIL_OPEN, m), outcome)
+    return route_of(
+        question, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
+    )
 
 
 def _unreachable(members: Sequence[CandidateCluster]) -> list[CandidateCluster]:
     """Return the last resort of DNS. The checks may be wrong, and an empty answer fails every client."""
-    unreachable = [m for m in members if m.standing.only_unreachable and m.drain_percent > 0]
-    return [m for m in unreachable if m.served_last] or unreachable
+    unreachable = [
+        candidate
+        for candidate in members
+        if candidate.standing.only_unreachable and candidate.drain_percent > 0
+    ]
+    return [candidate for candidate in unreachable if candidate.served_last] or unreachable
 
 
 def route_of(
@@ -227,42 +268,53 @@ def route_of(
     """Build a route. Fallbacks are clusters in rotation, then those awaiting failback, then drained ones."""
     if question.is_calm and len(shares) == 1 and outcome is None:
         (name,) = shares
-        return _plain_route(question, ordered, next(m for m in ordered if m.cluster == name), because)
-    targets = [m for m in ordered if m.cluster in shares]
+        return _plain_route(
+            question, ordered, next(candidate for candidate in ordered if candidate.cluster == name), because
+        )
+    targets = [candidate for candidate in ordered if candidate.cluster in shares]
     if len(targets) > 1:
-        targets.sort(key=lambda m: (-shares[m.cluster], m.cluster))
-    others = sorted([m for m in ordered if m.cluster not in shares], key=_by_rank)
-    able = len(others) if shares else 0
-    while able and others[able - 1].rank is FallbackRank.NONE:
-        able -= 1
+        targets.sort(key=lambda candidate: (-shares[candidate.cluster], candidate.cluster))
+    others = sorted([candidate for candidate in ordered if candidate.cluster not in shares], key=_by_rank)
+    fallback_count = len(others) if shares else 0
+    while fallback_count and others[fallback_count - 1].rank is FallbackRank.NONE:
+        fallback_count -= 1
     return Route(
         source=question.source,
         targets=tuple(
-            [Target(cluster=m.cluster, weight=shares[m.cluster], because=because(m)) for m in targets]
+            [
+                Target(
+                    cluster=candidate.cluster, weight=shares[candidate.cluster], because=because(candidate)
+                )
+                for candidate in targets
+            ]
         ),
         fallbacks=tuple(
             [
-                plain_fallback(m.cluster, place) if m.because is None else _fallback(m, place)
-                for place, m in enumerate(others[:able], start=1)
+                plain_fallback(candidate.cluster, position)
+                if candidate.because is None
+                else _fallback(candidate, position)
+                for position, candidate in enumerate(others[:fallback_count], start=1)
             ]
         ),
-        excluded=tuple([exclusion_of(m) for m in sorted(others[able:], key=_by_name)]),
+        excluded=tuple(
+            [exclusion_of(candidate) for candidate in sorted(others[fallback_count:], key=_by_name)]
+        ),
         outcome=outcome,
     )
 
 
 def _plain_route(
-    question: RouteRequest,
+    request: RouteRequest,
     ordered: Sequence[CandidateCluster],
-    only: CandidateCluster,
+    target: CandidateCluster,
     because: Callable[[CandidateCluster], Because],
 ) -> Route:
-    if only is ordered[0] and question.chain is not None and not question.routing.order:
-        fallbacks = question.chain
+    if target is ordered[0] and request.chain is not None and not request.routing.order:
+        fallbacks = request.chain
     else:
-        others = [m.cluster for m in ordered if m is not only]
+        others = [candidate.cluster for candidate in ordered if candidate is not target]
         fallbacks = tuple(map(plain_fallback, others, range(1, len(others) + 1)))
-    return Route(source=question.source, targets=_sole_target(because(only)), fallbacks=fallbacks)
+    return Route(source=request.source, targets=_sole_target(because(target)), fallbacks=fallbacks)
 
 
 def _sole_target(because: Because) -> tuple[Target, ...]:
@@ -274,9 +326,9 @@ def _sole_target(because: Because) -> tuple[Target, ...]:
 _by_name = attrgetter("cluster")
 
 
-def _by_rank(m: CandidateCluster) -> tuple[FallbackRank, bool]:
+def _by_rank(candidate: CandidateCluster) -> tuple[FallbackRank, bool]:
     """Order fallbacks. Retries follow this order, so an impaired cluster comes after the healthy ones."""
-    return m.rank, m.because is not None and m.because.reason is Reason.IMPAIRED
+    return candidate.rank, candidate.because is not None and candidate.because.reason is Reason.IMPAIRED
 
 
 def exclusion_of(m: CandidateCluster) -> Exclusion:
@@ -284,10 +336,14 @@ def exclusion_of(m: CandidateCluster) -> Exclusion:
     return Exclusion(cluster=m.cluster, because=m.because or reason_for(Reason.FALLBACK, m, rank="0"))
 
 
-def _fallback(m: CandidateCluster, place: int) -> Fallback:
-    if m.because is not None and m.because.reason not in (Reason.RAMPING, Reason.DRAINING, Reason.STALE):
-        return Fallback(cluster=m.cluster, because=m.because)
-    return plain_fallback(m.cluster, place)
+def _fallback(candidate: CandidateCluster, position: int) -> Fallback:
+    if candidate.because is not None and candidate.because.reason not in (
+        Reason.RAMPING,
+        Reason.DRAINING,
+        Reason.STALE,
+    ):
+        return Fallback(cluster=candidate.cluster, because=candidate.because)
+    return plain_fallback(candidate.cluster, position)
 
 
 @lru_cache(maxsize=1 << 16)
@@ -302,46 +358,57 @@ def by_order(question: RouteRequest) -> list[CandidateCluster]:
     """Return the members in failover and fallback order: the configured order first, then by cost."""
     if not question.routing.order:
         return list(question.members)
-    place = {name: index for index, name in enumerate(question.routing.order)}
-    return sorted(question.members, key=lambda m: place.get(m.cluster, len(place)))
+    position_of = {name: index for index, name in enumerate(question.routing.order)}
+    return sorted(
+        question.members, key=lambda candidate: position_of.get(candidate.cluster, len(position_of))
+    )
 
 
-def _bounds(question: RouteRequest, sequence: Sequence[CandidateCluster]) -> dict[str, int]:
+def _override_caps(request: RouteRequest, candidates: Sequence[CandidateCluster]) -> dict[str, int]:
     """Interpret weight overrides as percentage caps, for strategies that have no weights.
 
     Returns no caps if they would leave every cluster without traffic.
     """
-    if not question.overridden:
+    if not request.overridden:
         return {}
-    found = {m.cluster: min(100, m.weight) for m in sequence if m.cluster in question.overridden}
-    carries = any(
-        (m.healthy * bound // 100 + m.degraded * bound // 100)
-        for m in sequence
-        for bound in (found.get(m.cluster, 100),)
+    caps = {
+        candidate.cluster: min(100, candidate.weight)
+        for candidate in candidates
+        if candidate.cluster in request.overridden
+    }
+    has_traffic = any(
+        (candidate.healthy * cap // 100 + candidate.degraded * cap // 100)
+        for candidate in candidates
+        for cap in (caps.get(candidate.cluster, 100),)
     )
-    return found if carries else {}
+    return caps if has_traffic else {}
 
 
 def apply_weight_overrides(
     question: RouteRequest, sequence: Sequence[CandidateCluster]
 ) -> list[CandidateCluster]:
     """Return the members with their availability capped by weight overrides."""
-    bounds = _bounds(question, sequence)
-    return [_bounded(m, bounds[m.cluster]) if m.cluster in bounds else m for m in sequence]
+    caps = _override_caps(question, sequence)
+    return [
+        _capped(candidate, caps[candidate.cluster]) if candidate.cluster in caps else candidate
+        for candidate in sequence
+    ]
 
 
-def _bounded(m: CandidateCluster, percent: int) -> CandidateCluster:
-    return replace(m, healthy=m.healthy * percent // 100, degraded=m.degraded * percent // 100)
+def _capped(candidate: CandidateCluster, percent: int) -> CandidateCluster:
+    return replace(
+        candidate, healthy=candidate.healthy * percent // 100, degraded=candidate.degraded * percent // 100
+    )
 
 
 def reason_for(reason: Reason, m: CandidateCluster, **values: str) -> Because:
-    return Because(reason, {"cluster": m.cluster, **values}) if values else _plain(reason, m.cluster)
+    return Because(reason, {"cluster": m.cluster, **values}) if values else _cached_reason(reason, m.cluster)
 
 
 @lru_cache(maxsize=1 << 14)
-def _plain(reason: Reason, cluster: str) -> Because:
+def _cached_reason(reason: Reason, cluster: str) -> Because:
     return Because(reason, {"cluster": cluster})
 
 
-def _because_none(m: CandidateCluster) -> Because:
-    return reason_for(Reason.ALL_DOWN_NO_DATA, m)
+def _because_none(candidate: CandidateCluster) -> Because:
+    return reason_for(Reason.ALL_DOWN_NO_DATA, candidate)

@@ -12,7 +12,7 @@ MAX_RAMP_STEPS = 10**6
 
 @dataclass(frozen=True, slots=True)
 class StepRamp:
-    """A ramp that starts at the fraction `step` at plan time `since` and adds `step` every `every_s`."""
+    """A ramp that starts at `step_fraction` at plan time `started_at`, and adds as much every `every_s`."""
 
     since: float
     step: float
@@ -22,7 +22,7 @@ class StepRamp:
         """Return the level at `now`, from 1 to 100. The first step applies immediately."""
         if not 0 < self.step < 1:
             return 100
-        return max(1, min(100, int(round(self._stairs(now) * self.step * 100, 6))))
+        return max(1, min(100, int(round(self._steps_taken(now) * self.step * 100, 6))))
 
     @property
     def end(self) -> float:
@@ -32,26 +32,26 @@ class StepRamp:
 
     def next_step(self, now: float) -> float | None:
         """Return the time of the next step, or None if the ramp is complete."""
-        if self.percent(now) >= 100 or not self._is_sane(now):
+        if self.percent(now) >= 100 or not self._is_valid(now):
             return None
-        return self.since + self._stairs(now) * self.every_s
+        return self.since + self._steps_taken(now) * self.every_s
 
-    def _stairs(self, now: float) -> int:
-        if not self._is_sane(now):
+    def _steps_taken(self, now: float) -> int:
+        if not self._is_valid(now):
             return MAX_RAMP_STEPS
-        stairs = int(min(MAX_RAMP_STEPS, max(0.0, now - self.since) // self.every_s))
+        steps = int(min(MAX_RAMP_STEPS, max(0.0, now - self.since) // self.every_s))
         # Use the same products as `next_step`, so that rounding never skips or repeats a step.
-        if self.since + stairs * self.every_s > now and stairs > 0:
-            stairs -= 1
-        elif self.since + (stairs + 1) * self.every_s <= now:
-            stairs += 1
-        return 1 + stairs
+        if self.since + steps * self.every_s > now and steps > 0:
+            steps -= 1
+        elif self.since + (steps + 1) * self.every_s <= now:
+            steps += 1
+        return 1 + steps
 
-    def _is_sane(self, now: float) -> bool:
+    def _is_valid(self, now: float) -> bool:
         return 0 < self.every_s < math.inf and math.isfinite(now - self.since)
 
 
 def resume_ramp(percent: int, now: float, step: float, every_s: float) -> StepRamp:
     """Return a ramp that is at about `percent` at `now` and continues from there."""
-    stairs = max(1, round(percent / 100 / step)) if 0 < step < 1 else 1
-    return StepRamp(now - (stairs - 1) * max(0.0, every_s), step, every_s)
+    steps = max(1, round(percent / 100 / step)) if 0 < step < 1 else 1
+    return StepRamp(now - (steps - 1) * max(0.0, every_s), step, every_s)
