@@ -18,7 +18,7 @@ from gtm.retry import Backoff
 from gtm.waiting import stop_tasks
 
 _log = structlog.get_logger()
-_FIRST_S, _LAST_S = 0.5, 30.0
+_FIRST_BACKOFF_S, _MAX_BACKOFF_S = 0.5, 30.0
 _HEALTHY_AFTER_S = 60.0
 """A failure is forgotten after this long. It exceeds the longest backoff, so an alert does not flap."""
 _PERSISTENT_AFTER = 3
@@ -39,7 +39,7 @@ class Task:
 
 @dataclass(slots=True)
 class ContainedResult:
-    """The result of a `contained` block. `fault` is a one-line error, or empty on success."""
+    """The result of a `contained` block. `error` is a one-line error, or empty on success."""
 
     fault: str = ""
 
@@ -145,7 +145,7 @@ class TaskSupervisor:
         self, name: str, run: Callable[[], Awaitable[None]], on_restart: Callable[[], object] = lambda: None
     ) -> None:
         """Run a task until it returns, restarting it after each failure. Raises FatalError."""
-        backoff = Backoff(_FIRST_S, _LAST_S)
+        backoff = Backoff(_FIRST_BACKOFF_S, _MAX_BACKOFF_S)
 
         async def attempt(*, is_restart: bool) -> None:
             if is_restart:

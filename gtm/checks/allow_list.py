@@ -32,7 +32,9 @@ def _embedded_ipv4(ip: IPv4Address | IPv6Address) -> list[IPv4Address]:
     """Return the IPv4 addresses that a tunnel or translator would deliver an IPv6 packet to."""
     if isinstance(ip, IPv4Address):
         return []
-    found = [*(ip.teredo or ()), *([ip.sixtofour] if ip.sixtofour else ())]
+    addresses = list(ip.teredo or ())
+    if ip.sixtofour:
+        addresses.append(ip.sixtofour)
     if ip.packed[8:12] in _ISATAP or any(ip in network for network in _TRANSLATED):
-        found.append(IPv4Address(ip.packed[12:]))
-    return found
+        addresses.append(IPv4Address(ip.packed[12:]))
+    return addresses

@@ -21,7 +21,7 @@ from gtm.checks.tls import TlsClient
 
 BUSY_HANDSHAKES_PER_S = 50.0
 """Above this rate of TLS checks, a process keeps connections and resumes sessions."""
-_WANTED_DESCRIPTORS = 65_536
+_DESIRED_DESCRIPTORS = 65_536
 _FAILURES = {
     errno.ECONNREFUSED: "connect refused",
     errno.ECONNRESET: "connection reset",
@@ -60,11 +60,11 @@ class AddressCheck:
         self._tls = TlsClient(target.check, host, checker.secrets) if target.check.uses_tls else None
         self._handshakes_per_s = 1 / target.check.interval if self._tls else 0.0
         checker.handshakes_per_s += self._handshakes_per_s
-        self._kept: Connection | None = None
+        self._idle_connection: Connection | None = None
 
     def close(self) -> None:
         """Close the kept connection, and stop counting this address towards the rate of handshakes."""
-        self._drop_kept()
+        self._close_idle_connection()
         self._checker.handshakes_per_s -= self._handshakes_per_s
 
     async def run(self) -> str | None:
@@ -76,21 +76,21 @@ class AddressCheck:
 
     async def _run(self) -> str | None:
         # Servers and firewalls drop idle connections, so only a new connection can fail a check.
-        if self._kept and self._tls and self._busy and self._tls.is_fresh():
+        if self._idle_connection and self._tls and self._is_busy and self._tls.is_fresh():
             with suppress(LocalCheckError):
-                if await self._attempt(self._check_kept) is None:
+                if await self._attempt(self._check_idle_connection) is None:
                     return None
-        self._drop_kept()
+        self._close_idle_connection()
         return await self._attempt(self._connect_and_check)
 
     @property
-    def _busy(self) -> bool:
+    def _is_busy(self) -> bool:
         return self._checker.handshakes_per_s > BUSY_HANDSHAKES_PER_S
 
-    def _drop_kept(self) -> None:
-        if self._kept:
-            self._kept.close()
-            self._kept = None
+    def _close_idle_connection(self) -> None:
+        if self._idle_connection:
+            self._idle_connection.close()
+            self._idle_connection = None
             self._checker.free_connections += 1
 
     async def _attempt(self, check: Callable[[list[tuple[str, str]]], Awaitable[None]]) -> str | None:
@@ -118,10 +118,12 @@ class AddressCheck:
 
     def _headers(self) -> list[tuple[str, str]]:
         read = self._checker.secrets.read
-        headers = [
-            (one.name, one.prefix + read(one.value_file) if one.value_file else one.value or "")
-            for one in self._check.headers
-        ]
+        headers = []
+        for header in self._check.headers:
+            if header.value_file:
+                headers.append((header.name, header.prefix + read(header.value_file)))
+            else:
+                headers.append((header.name, header.value or ""))
         if not any(name.lower() == "user-agent" for name, _ in headers):
             headers.append(("User-Agent", self._checker.user_agent))
         return headers
@@ -135,37 +137,37 @@ class AddressCheck:
                 await connection.connect()
                 await self._exchange(connection, headers)
             return
-        checker, busy = self._checker, self._busy
-        offers = self._tls.offers(busy=busy)
+        checker, is_busy = self._checker, self._is_busy
+        offers = self._tls.offers(busy=is_busy)
         for offer in offers:
             with ExitStack() as stack:
                 connection = stack.enter_context(closing(Connection(self._address, self._port)))
                 await connection.connect()
                 try:
-                    await self._tls.handshake(connection, offer, busy=busy)
+                    await self._tls.handshake(connection, offer, busy=is_busy)
                 except (ssl.SSLError, ConnectionError):
                     if offer is offers[-1]:
                         raise
                     continue
-                may_keep = busy and checker.free_connections > checker.reserved_connections
+                may_keep = is_busy and checker.free_connections > checker.reserved_connections
                 try:
                     if await self._exchange(connection, headers, keep_alive=may_keep):
                         connection.pause()
-                        self._kept = connection
+                        self._idle_connection = connection
                         checker.free_connections -= 1
                         stack.pop_all()
                 finally:
-                    self._tls.finish(save_session=self._kept is None)
+                    self._tls.finish(save_session=self._idle_connection is None)
                 return
 
-    async def _check_kept(self, headers: list[tuple[str, str]]) -> None:
+    async def _check_idle_connection(self, headers: list[tuple[str, str]]) -> None:
         # A server that has closed its listener may still serve its old connections.
         with closing(Connection(self._address, self._port)) as listener:
             await listener.connect()
-        if self._kept and await self._exchange(self._kept, headers, keep_alive=True):
-            self._kept.pause()
+        if self._idle_connection and await self._exchange(self._idle_connection, headers, keep_alive=True):
+            self._idle_connection.pause()
         else:
-            self._drop_kept()
+            self._close_idle_connection()
 
     async def _exchange(
         self, connection: Connection, headers: list[tuple[str, str]], *, keep_alive: bool = False
@@ -215,10 +217,12 @@ def _failure_reason(error: OSError) -> str:
 def _raise_descriptor_limit() -> int:
     """Raise the soft limit on open files, which is often only 1,024, and return it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = _WANTED_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, _WANTED_DESCRIPTORS)
-    if 0 <= soft < wanted:
+    desired_limit = (
+        _DESIRED_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, _DESIRED_DESCRIPTORS)
+    )
+    if 0 <= soft < desired_limit:
         with suppress(OSError, ValueError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-            return wanted
+            resource.setrlimit(resource.RLIMIT_NOFILE, (desired_limit, hard))
+            return desired_limit
         return soft
-    return wanted
+    return desired_limit

@@ -24,14 +24,14 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self._peer = (address, port)
         self._socket = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
-        self._received = 0
+        self._received_bytes = 0
         self._waiter: asyncio.Future[None] | None = None
-        self._reading: int | None = None
+        self._reader_descriptor: int | None = None
 
     @property
     def has_received(self) -> bool:
         """Whether the peer has sent any data during this check."""
-        return self._received > 0
+        return self._received_bytes > 0
 
     async def connect(self) -> None:
         """Complete the TCP handshake."""
@@ -56,8 +56,8 @@ class Connection:
         while True:
             try:
                 tls.do_handshake()
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as wanted:
-                await self._ready(write=isinstance(wanted, ssl.SSLWantWriteError))
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
+                await self._ready(write=isinstance(error, ssl.SSLWantWriteError))
             else:
                 return tls
 
@@ -65,12 +65,12 @@ class Connection:
         while data:
             try:
                 data = data[self._socket.send(data) :]
-            except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as wanted:
-                await self._ready(write=not isinstance(wanted, ssl.SSLWantReadError))
+            except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
+                await self._ready(write=not isinstance(error, ssl.SSLWantReadError))
 
     async def receive(self) -> bytes:
         """Return the next few bytes, or none at the end. Other tasks run first, however fast the peer is."""
-        if self._received > _MAX_RECEIVED_BYTES:
+        if self._received_bytes > _MAX_RECEIVED_BYTES:
             raise CheckFailedError("response too large")
         if isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
             await asyncio.sleep(0)
@@ -79,16 +79,16 @@ class Connection:
         while True:
             try:
                 data = self._socket.recv(_READ_BYTES)
-            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as wanted:
-                await self._ready(write=isinstance(wanted, ssl.SSLWantWriteError))
+            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
+                await self._ready(write=isinstance(error, ssl.SSLWantWriteError))
             else:
-                self._received += len(data)
+                self._received_bytes += len(data)
                 return data
 
     def pause(self) -> None:
         """Stay open and idle until the next check."""
         self._stop_reading()
-        self._received, self._waiter = 0, None
+        self._received_bytes, self._waiter = 0, None
 
     def close(self) -> None:
         """Close without waiting for the peer."""
@@ -106,9 +106,9 @@ class Connection:
         if write:
             self._stop_reading()
             self._loop.add_writer(descriptor, self._wake)
-        elif self._reading is None:
+        elif self._reader_descriptor is None:
             self._loop.add_reader(descriptor, self._wake)
-            self._reading = descriptor
+            self._reader_descriptor = descriptor
         try:
             await self._waiter
         finally:
@@ -120,6 +120,6 @@ class Connection:
             self._waiter.set_result(None)
 
     def _stop_reading(self) -> None:
-        if self._reading is not None:
-            self._loop.remove_reader(self._reading)
-            self._reading = None
+        if self._reader_descriptor is not None:
+            self._loop.remove_reader(self._reader_descriptor)
+            self._reader_descriptor = None

@@ -21,8 +21,8 @@ class StallMeter:
     def __init__(self) -> None:
         self.long_stalls = 0
         self._lost_s = 0.0
-        self._due = 0.0
-        self._users = 0
+        self._due_at = 0.0
+        self._active_timeouts = 0
         self._timer: asyncio.TimerHandle | None = None
 
     @asynccontextmanager
@@ -39,39 +39,39 @@ class StallMeter:
 
         def expire() -> None:
             nonlocal timer
-            if (left_s := deadline - self._responsive_time(loop)) > 0.002:
-                timer = loop.call_later(left_s, expire)
+            if (remaining_s := deadline - self._responsive_time(loop)) > 0.002:
+                timer = loop.call_later(remaining_s, expire)
             else:
                 limit.reschedule(loop.time())
 
         async with asyncio.timeout(None) as limit:
             timer = loop.call_later(seconds, expire)
-            self._users += 1
+            self._active_timeouts += 1
             try:
                 yield
             finally:
-                self._users -= 1
+                self._active_timeouts -= 1
                 timer.cancel()
                 self._responsive_time(loop)
 
     def _responsive_time(self, loop: asyncio.AbstractEventLoop) -> float:
         now = loop.time()
-        if (late_s := now - self._due) > _TICK_S:
+        if (late_s := now - self._due_at) > _TICK_S:
             self._lost_s += late_s
-            self._due = now
+            self._due_at = now
             if late_s >= STALL_S:
                 self.long_stalls += 1
                 _log.warning("health_checks_stalled", seconds=round(late_s, 1))
         return now - self._lost_s
 
     def _schedule(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._due = loop.time() + _TICK_S
+        self._due_at = loop.time() + _TICK_S
         self._timer = loop.call_later(_TICK_S, self._tick, loop)
 
     def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
         self._responsive_time(loop)
         self._timer = None
-        if self._users:
+        if self._active_timeouts:
             self._schedule(loop)
 
 

@@ -87,7 +87,7 @@ class HealthCall:
             raise CheckFailedError(_NOT_GRPC)
         try:
             while frame := self._next_frame():
-                if not _is_graceful_goaway(frame) and self._take_frame(frame):
+                if not _is_graceful_goaway(frame) and self._process_frame(frame):
                     self._require_serving()
                     return True
         except (h2.exceptions.H2Error, WireError):
@@ -105,7 +105,7 @@ class HealthCall:
         self._parsed_bytes = end
         return self._received[start:end]
 
-    def _take_frame(self, frame: bytes) -> bool:
+    def _process_frame(self, frame: bytes) -> bool:
         """Return whether the frame ends the response."""
         for event in self._client.receive_data(frame):
             if isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):

@@ -101,15 +101,15 @@ async def _read_status(connection: Connection, received: bytearray) -> int:
     return int(match[1])
 
 
-async def _find_in_body(connection: Connection, parser: h11.Connection, wanted: bytes) -> None:
+async def _find_in_body(connection: Connection, parser: h11.Connection, expected_text: bytes) -> None:
     body = bytearray()
     for _ in range(_MAX_BODY_PIECES):
         while (event := parser.next_event()) is h11.NEED_DATA:
             parser.receive_data(await connection.receive())
         if isinstance(event, h11.Data):
-            start = max(0, len(body) - len(wanted))
+            start = max(0, len(body) - len(expected_text))
             body += event.data
-            if body.find(wanted, start, MAX_BODY_BYTES) >= 0:
+            if body.find(expected_text, start, MAX_BODY_BYTES) >= 0:
                 return
         if len(body) >= MAX_BODY_BYTES or not isinstance(event, h11.Response | h11.Data):
             break

@@ -108,27 +108,31 @@ class Resolver:
         resolution = await asyncio.wrap_future(self._start(name, ()))
         return None if resolution.error else list(resolution.addresses)
 
-    def _start(self, name: str, known: tuple[str, ...]) -> Future[Resolution]:
+    def _start(self, name: str, known_addresses: tuple[str, ...]) -> Future[Resolution]:
         result: Future[Resolution] = Future()
         result.set_running_or_notify_cancel()
 
         def run() -> None:
-            result.set_result(self._resolve(name, known))
+            result.set_result(self._resolve(name, known_addresses))
 
         try:
             threading.Thread(target=run, name=f"resolve {name}", daemon=True).start()
         except RuntimeError:  # the process may start no more threads
-            result.set_result(Resolution(known, RESOLVER_FAILED))
+            result.set_result(Resolution(known_addresses, RESOLVER_FAILED))
         return result
 
-    def _resolve(self, name: str, known: tuple[str, ...]) -> Resolution:
+    def _resolve(self, name: str, known_addresses: tuple[str, ...]) -> Resolution:
         try:
             with unexpected_errors_are_local(OSError):
-                return Resolution(tuple(self._lookup(name))) if self._lookup else system_resolve(name, known)
+                return (
+                    Resolution(tuple(self._lookup(name)))
+                    if self._lookup
+                    else system_resolve(name, known_addresses)
+                )
         except OSError:
-            return Resolution(known, RESOLVER_FAILED)
+            return Resolution(known_addresses, RESOLVER_FAILED)
         except LocalCheckError as error:
-            return Resolution(known, f"{RESOLVER_FAILED}: {error}")
+            return Resolution(known_addresses, f"{RESOLVER_FAILED}: {error}")
 
 
 def _of_family(addresses: Iterable[str], family: int) -> list[str]:

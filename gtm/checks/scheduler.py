@@ -132,8 +132,10 @@ class CheckScheduler(Generic[Key]):
             elif target.spec is spec or target.spec == spec:
                 continue
             else:
-                kept = target.addresses if target.spec.host == spec.host else {}
-                before = {address: _Address(old.health, old.confirmed) for address, old in kept.items()}
+                old_addresses = target.addresses if target.spec.host == spec.host else {}
+                before = {
+                    address: _Address(old.health, old.confirmed) for address, old in old_addresses.items()
+                }
                 self._stop(key)
             if is_address(spec.host):
                 before = {spec.host: before.get(spec.host) or _Address(AddressHealth())}
@@ -176,7 +178,7 @@ class CheckScheduler(Generic[Key]):
             if is_address(host):
                 continue
             if host not in self._names:
-                watch = self._resolver.watch(host, partial(self._take_resolution, host), self.results(key))
+                watch = self._resolver.watch(host, partial(self._on_resolution, host), self.results(key))
                 self._names[host] = _Name(self._group.create_task(watch, name=f"resolve {host}"))
             self._names[host].keys.add(key)
             if self._names[host].resolution is not None:
@@ -201,7 +203,7 @@ class CheckScheduler(Generic[Key]):
         for host in [host for host, name in self._names.items() if not name.keys]:
             self._names.pop(host).task.cancel()
 
-    def _take_resolution(self, host: str, resolution: Resolution) -> None:
+    def _on_resolution(self, host: str, resolution: Resolution) -> None:
         name = self._names[host]
         if resolution.error:
             self._log_local_error(resolution.error, host)
@@ -237,13 +239,13 @@ class CheckScheduler(Generic[Key]):
     async def _check_forever(self, key: Key, target: _Target, address: str, state: _Address) -> None:
         loop = asyncio.get_running_loop()
         check = target.spec.check
-        due = loop.time() + target.first_delay_s
+        due_at = loop.time() + target.first_delay_s
         batch_s = min(check.interval, 10.0) / _BATCHES_PER_INTERVAL
         # The second check moves to a random phase, which spreads all later checks over the interval.
         step_s = check.interval * SystemRandom().uniform(0.1, 1.1)
         with closing(AddressCheck(self._checker, target.spec, address)) as attempts:
             while True:
-                await asyncio.sleep(due - due % batch_s - loop.time())
+                await asyncio.sleep(due_at - due_at % batch_s - loop.time())
                 async with self._starts:
                     await asyncio.sleep(0)
                 started = loop.time()
@@ -257,15 +259,15 @@ class CheckScheduler(Generic[Key]):
                         self._on_change(key)
                 else:
                     # Stalls extend the timeout. That must not bring back an address that is too slow.
-                    late = loop.time() - started > check.timeout
+                    is_late = loop.time() - started > check.timeout
                     self._on_outcome("failed" if failure else "passed")
-                    if failure or not late or state.health.healthy is not False:
-                        self._take_result(key, state, failure, loop.time())
-                due, step_s = due + step_s, check.interval
+                    if failure or not is_late or state.health.healthy is not False:
+                        self._record_result(key, state, failure, loop.time())
+                due_at, step_s = due_at + step_s, check.interval
                 # Skip the intervals that were missed entirely. The phase stays, so checks stay spread out.
-                due += max(0.0, (loop.time() - due) // step_s) * step_s
+                due_at += max(0.0, (loop.time() - due_at) // step_s) * step_s
 
-    def _take_result(self, key: Key, state: _Address, failure: str | None, now: float) -> None:
+    def _record_result(self, key: Key, state: _Address, failure: str | None, now: float) -> None:
         check = self._targets[key].spec.check
         thresholds = Thresholds(rise=check.rise, fall=check.fall)
         before, changed = (state.health, state.confirmed), []

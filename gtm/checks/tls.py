@@ -45,7 +45,9 @@ class TlsClient:
         self._alpn = {"GRPC": "h2", "HTTPS": "http/1.1"}.get(check.protocol)
         self._server_name = self._tls.server_name or server_name
         # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
-        self._cheapest = Offer.P256 if any(one.value_file for one in check.headers) else Offer.TLS12_P256
+        self._cheapest = (
+            Offer.P256 if any(header.value_file for header in check.headers) else Offer.TLS12_P256
+        )
         self._offer, self._offer_until = self._cheapest, 0.0
         self._session: tuple[ssl.SSLContext, ssl.SSLSession] | None = None
         self._session_until = 0.0
@@ -63,18 +65,21 @@ class TlsClient:
         """Start TLS and check the certificate. Raises OSError, CheckFailedError or LocalCheckError."""
         ca = self._secrets.read_ca(self._tls.ca_file) if self._tls.ca_file else self._tls.ca
         context = _context(ca, self._tls.insecure_skip_verify, self._alpn, offer)
-        kept, self._session, now = self._session, None, time.monotonic()
-        if not (kept and kept[0] is context and busy and self.is_fresh()):
-            kept = None
+        saved_session, self._session = self._session, None
+        now = time.monotonic()
+        if not (saved_session and saved_session[0] is context and busy and self.is_fresh()):
+            saved_session = None
         try:
-            tls = await connection.start_tls(context, self._server_name.rstrip("."), kept and kept[1])
+            tls = await connection.start_tls(
+                context, self._server_name.rstrip("."), saved_session and saved_session[1]
+            )
         except ssl.SSLCertVerificationError as error:
             reason = _VERIFY_FAILURES.get(error.verify_code)
             raise CheckFailedError(reason or f"certificate not trusted: {error.verify_message}") from None
         if busy and (offer != self._offer or now >= self._offer_until):
             self._offer, self._offer_until = offer, now + _RETRY_CHEAPER_OFFER_S
         if tls.session_reused:
-            self._session = kept
+            self._session = saved_session
             return
         if self._tls.min_validity is not None or (busy and not self._tls.insecure_skip_verify):
             self._not_after = _not_after(tls)
@@ -98,10 +103,10 @@ class TlsClient:
     def _expiring(self) -> str | None:
         """Return the failure reason if the last certificate has too little validity left."""
         margin_s = self._tls.min_validity
-        left_s = self._not_after - time.time()
-        if left_s > (margin_s or 0) or (margin_s is None and self._tls.insecure_skip_verify):
+        remaining_s = self._not_after - time.time()
+        if remaining_s > (margin_s or 0) or (margin_s is None and self._tls.insecure_skip_verify):
             return None
-        if left_s <= 0:
+        if remaining_s <= 0:
             return "certificate expired"
         return f"certificate expires within {render_duration(margin_s or 0)}"
 

@@ -22,7 +22,7 @@ class WatchedFiles:
 
     def __init__(self, *paths: Path) -> None:
         self._paths = paths
-        self._seen: tuple[Stamp, ...] | None = None
+        self._last_stamps: tuple[Stamp, ...] | None = None
 
     def needs_reload(self) -> bool:
         """Return True at the first call, and then once after each change, when its writer is done.
@@ -30,9 +30,11 @@ class WatchedFiles:
         A writer can delay that by at most `WRITER_S`, because a revocation must take effect.
         """
         stamps = file_stamps(self._paths)
-        if stamps == self._seen or (self._seen is not None and any(map(_has_active_writer, self._paths))):
+        if stamps == self._last_stamps or (
+            self._last_stamps is not None and any(map(_has_active_writer, self._paths))
+        ):
             return False
-        self._seen = stamps
+        self._last_stamps = stamps
         return True
 
 

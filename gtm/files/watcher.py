@@ -28,7 +28,7 @@ class FileWatcher:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._writes = WriteEvents(path)
-        self._seen, self._has_unfinished_write = self._poll()
+        self._last_stamp, self._has_unfinished_write = self._poll()
         self._was_replaced = False
         """Whether the last change put another file at the path, as a rename does."""
         self._requested = asyncio.Event()
@@ -54,11 +54,11 @@ class FileWatcher:
     async def stays_for(self, seconds: float) -> bool:
         """Wait, at most until `request`, and return whether the file is the same as at the last call."""
         await wait_for_event(self._requested, seconds)
-        before = self._seen
-        self._seen, self._has_unfinished_write = await asyncio.to_thread(self._poll)
-        if before != self._seen:
-            self._was_replaced = is_another_file(before, self._seen)
-        return before == self._seen
+        before = self._last_stamp
+        self._last_stamp, self._has_unfinished_write = await asyncio.to_thread(self._poll)
+        if before != self._last_stamp:
+            self._was_replaced = is_another_file(before, self._last_stamp)
+        return before == self._last_stamp
 
     def may_be_partial(self, previous: AnyStr, current: AnyStr) -> bool:
         """Return whether `current`, which was just read, may be only the first part of a new version."""

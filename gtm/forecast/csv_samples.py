@@ -35,8 +35,8 @@ def read_samples(data: bytes, *, column: str = "", zone: tzinfo = UTC) -> list[t
     """
     rows = _rows(_decode(data))
     start = next(number for number, (_, cells) in enumerate(rows) if _is_data(cells))
-    when = next(number for number, cell in enumerate(rows[start][1]) if _is_time(cell))
-    while start and any(map(_is_time, rows[start - 1][1][when : when + 1])):
+    time_column = next(number for number, cell in enumerate(rows[start][1]) if _is_time(cell))
+    while start and any(map(_is_time, rows[start - 1][1][time_column : time_column + 1])):
         start -= 1  # a row with a bad rate is not a title
     titles = rows[start - 1][1] if start else []
     rows = [(line, cells) for line, cells in rows[start:] if cells != titles]
@@ -44,15 +44,15 @@ def read_samples(data: bytes, *, column: str = "", zone: tzinfo = UTC) -> list[t
     for line, cells in rows:
         if any(cells[width:]):
             raise ConfigError([f"line {line}: has more than {width} cells; quote numbers that have a comma"])
-    what = _rate_column(titles, rows, when, _ascii_digits(column))
+    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(column))
     rows = [(line, [*cells, *[""] * width]) for line, cells in rows]
-    rows = [(line, cells) for line, cells in rows if cells[what].lower() not in _MISSING]
+    rows = [(line, cells) for line, cells in rows if cells[rate_column].lower() not in _MISSING]
     if not rows:
         raise ConfigError(["no row has a rate"])
-    day_first = _is_day_first([(line, cells[when]) for line, cells in rows])
-    decimal = _decimal_separator([(line, cells[what]) for line, cells in rows])
+    day_first = _is_day_first([(line, cells[time_column]) for line, cells in rows])
+    decimal = _decimal_separator([(line, cells[rate_column]) for line, cells in rows])
     return [
-        (_time(line, cells[when], zone, day_first=day_first), _rate(line, cells[what], decimal))
+        (_time(line, cells[time_column], zone, day_first=day_first), _rate(line, cells[rate_column], decimal))
         for line, cells in rows
     ]
 
@@ -89,7 +89,7 @@ def _is_time(cell: str) -> bool:
 
 
 def _is_number(cell: str) -> bool:
-    return any(form.fullmatch(cell.lstrip("-")) for form in _NUMBERS.values()) and bool(
+    return any(pattern.fullmatch(cell.lstrip("-")) for pattern in _NUMBERS.values()) and bool(
         re.search(r"\d", cell)
     )
 
@@ -101,22 +101,30 @@ def _is_data(cells: Sequence[str]) -> bool:
     return any(cell and (cell.lower() in _MISSING or _is_number(cell.split()[0])) for cell in others)
 
 
-def _rate_column(titles: Sequence[str], rows: Sequence[_Row], when: int, wanted: str) -> int:
-    lowered, known = [title.lower() for title in titles], ", ".join(filter(None, titles)) or "none"
-    for title in (wanted.lower(),) if wanted else _RATE_TITLES:
+def _rate_column(titles: Sequence[str], rows: Sequence[_Row], time_column: int, requested_title: str) -> int:
+    lowered, known_titles = [title.lower() for title in titles], ", ".join(filter(None, titles)) or "none"
+    accepted_titles = (requested_title.lower(),) if requested_title else _RATE_TITLES
+    for title in accepted_titles:
         if lowered.count(title) == 1:
             return lowered.index(title)
-    if wanted:
-        raise ConfigError([f"no single column is titled {wanted} (titles: {known})"])
-    numeric = {n for _, cells in rows for n, cell in enumerate(cells) if n != when and _is_number(cell)}
+    if requested_title:
+        raise ConfigError([f"no single column is titled {requested_title} (titles: {known_titles})"])
+    numeric = {
+        index
+        for _, cells in rows
+        for index, cell in enumerate(cells)
+        if index != time_column and _is_number(cell)
+    }
     if len(numeric) > 1:
-        raise ConfigError([f"several columns hold numbers; name the rates with --column (titles: {known})"])
-    return numeric.pop() if numeric else int(when == 0)
+        raise ConfigError(
+            [f"several columns hold numbers; name the rates with --column (titles: {known_titles})"]
+        )
+    return numeric.pop() if numeric else int(time_column == 0)
 
 
 def _is_day_first(cells: Sequence[tuple[int, str]]) -> bool:
     """Return whether dates that end with the year start with the day, judged by all of them."""
-    dates = [(line, found) for line, cell in cells if (found := _DATE.fullmatch(cell)) and len(found[1]) < 4]
+    dates = [(line, match) for line, cell in cells if (match := _DATE.fullmatch(cell)) and len(match[1]) < 4]
     if not dates or any(date[2] == "." or int(date[1]) > 12 for _, date in dates):
         return True
     if any(int(date[3]) > 12 for _, date in dates):
@@ -127,10 +135,11 @@ def _is_day_first(cells: Sequence[tuple[int, str]]) -> bool:
 
 def _decimal_separator(cells: Sequence[tuple[int, str]]) -> str:
     """Return the decimal separator that fits the most numbers."""
-    point, comma = (sum(bool(form.fullmatch(cell)) for _, cell in cells) for form in _NUMBERS.values())
-    for line, cell in cells if point == comma else ():
-        if "," in cell and _is_number(cell):
-            raise ConfigError([f"line {line}: the comma in {cell} is ambiguous; write rates as 1234.5"])
+    point, comma = (sum(bool(pattern.fullmatch(cell)) for _, cell in cells) for pattern in _NUMBERS.values())
+    if point == comma:
+        for line, cell in cells:
+            if "," in cell and _is_number(cell):
+                raise ConfigError([f"line {line}: the comma in {cell} is ambiguous; write rates as 1234.5"])
     return "," if comma > point else "."
 
 
@@ -140,21 +149,21 @@ def _time(line: int, cell: str, zone: tzinfo, *, day_first: bool) -> float:
         return float(cell.replace(",", ".")) / per_second
     date = _DATE.fullmatch(cell)
     clock = _CLOCK.fullmatch((date[5] or "0:00").upper()) if date else None
-    problem = ConfigError([f"line {line}: {cell[:60]!r} is not a time such as 2026-03-01T12:00:00Z"])
+    error = ConfigError([f"line {line}: {cell[:60]!r} is not a time such as 2026-03-01T12:00:00Z"])
     if date is None or clock is None:
-        raise problem
+        raise error
     year, month, day = date[1], date[3], date[4]
     if len(year) < 4:
         year, month, day = (day, month, year) if day_first else (day, year, month)
     hour = int(clock[1]) % 12 + 12 * (clock[3] == "PM") if clock[3] else int(clock[1])
     offset = clock[4] or ("Z" if cell.upper().endswith(("UTC", "GMT")) else "")
     try:
-        found = datetime.fromisoformat(
+        parsed = datetime.fromisoformat(
             f"{'20' * (len(year) == 2)}{year}-{month:0>2}-{day:0>2}T{hour:02}{clock[2]}{offset}"
         )
-        return found.replace(tzinfo=found.tzinfo or zone).timestamp()
+        return parsed.replace(tzinfo=parsed.tzinfo or zone).timestamp()
     except (ValueError, OverflowError):
-        raise problem from None
+        raise error from None
 
 
 def _rate(line: int, cell: str, decimal: str) -> float:

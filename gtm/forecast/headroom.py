@@ -43,11 +43,11 @@ class Headroom:
 
     def loads(self, rates: Mapping[str, Values]) -> dict[str, Values]:
         """Return each cluster's load if the sources sent these rates with today's split."""
-        found: dict[str, Values] = {}
+        loads: dict[str, Values] = {}
         for source, rate in rates.items():
             for target in self.routes[source].targets:
-                found[target.cluster] = found.get(target.cluster, 0.0) + rate * (target.weight / 100)
-        return found
+                loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * (target.weight / 100)
+        return loads
 
     def after_worst_loss(self) -> dict[str, float]:
         """Return each cluster's highest load after the loss of any one other cluster.
@@ -59,8 +59,8 @@ class Headroom:
             (rate, self.routes[name]) for name, rate in self.rates.items() if rate and name in self.routes
         ]
         routes = [(rate, route) for rate, route in routes if route.targets]
-        names = {each.cluster for _, route in routes for each in route.targets}
-        names |= {each.cluster for _, route in routes for each in route.fallbacks}
+        names = {target.cluster for _, route in routes for target in route.targets}
+        names |= {fallback.cluster for _, route in routes for fallback in route.fallbacks}
         index = {name: number for number, name in enumerate(sorted(names))}
         shares, moved = np.zeros((len(routes), len(index))), np.zeros((len(index), len(index)))
         for row, (rate, route) in enumerate(routes):
@@ -79,23 +79,23 @@ def headrooms(world: World, plan: RoutingPlan, services: Container[str]) -> Iter
     """Yield the headroom of each planned service in `services`."""
     demand = demand_of(world)
     others = {str(key) for key in world.global_services() if str(key) not in services}
-    for case in all_service_inputs(world, view_fleet(world), others):
-        service = str(case.key)
-        if service in plan.services:
-            routes = {str(route.source): route for route in plan.services[service].routes}
-            yield Headroom(service, routes, offered_load(demand, service), _limits(case, routes))
+    for service in all_service_inputs(world, view_fleet(world), others):
+        service_name = str(service.key)
+        if service_name in plan.services:
+            routes = {str(route.source): route for route in plan.services[service_name].routes}
+            yield Headroom(service_name, routes, offered_load(demand, service_name), _limits(service, routes))
 
 
-def _limits(case: ServiceInputs, routes: Mapping[str, Route]) -> dict[str, float] | None:
-    capacity = case.spec.capacity
-    rates = endpoint_rates(case, capacity)
-    if capacity is None or not any(case.counts[name].total for name in rates):
+def _limits(service: ServiceInputs, routes: Mapping[str, Route]) -> dict[str, float] | None:
+    capacity = service.spec.capacity
+    rates = endpoint_rates(service, capacity)
+    if capacity is None or not any(service.counts[name].total for name in rates):
         return None
-    usable = {each.cluster for route in routes.values() if not route.outcome for each in route.targets}
-    usable |= {each.cluster for route in routes.values() for each in route.fallbacks}
+    usable = {target.cluster for route in routes.values() if not route.outcome for target in route.targets}
+    usable |= {fallback.cluster for route in routes.values() for fallback in route.fallbacks}
     limits = {
-        name: round(load_limits_of(case, capacity, rates[name], name, 100).limit, 3)
-        for name in case.names
-        if name in usable and not case.intents[name].drains
+        name: round(load_limits_of(service, capacity, rates[name], name, 100).limit, 3)
+        for name in service.names
+        if name in usable and not service.intents[name].drains
     }
     return {name: limit for name, limit in limits.items() if limit > 0}

@@ -18,7 +18,7 @@ INTERVAL_PERCENT = 80
 """How often the actual value should lie within the interval."""
 _HORIZONS = np.array([1, HOUR // 2, HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 3 * DAY, WEEK])
 """The horizons at which models are compared. A step between two of them uses the longer one."""
-_RECENT, _USUAL = 3 * HOUR, 2 * DAY
+_RECENT_HALF_LIFE, _USUAL_HALF_LIFE = 3 * HOUR, 2 * DAY
 """The half-lives of a model's recent error and of its usual error."""
 _RECENT_POWER, _USUAL_POWER, _SURPRISE_POWER = 2.5, 8.0, 2.0
 """How strongly each of the factors in `_weights` lowers a model's weight."""
@@ -38,7 +38,7 @@ MODELS = (
     "trend",
     *(name + suffix for name in _SEASONS for suffix in ("", *(f" at {level} level" for level in _LEVELS))),
 )
-_TINY = 1e-9
+_EPSILON = 1e-9
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,19 +58,21 @@ class Prediction:
 def predict(series: Series, steps: Steps) -> Prediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
     models, end = _Models(series.values), len(series.values) - 1
-    ahead = np.maximum(steps - series.last, 1)
-    horizons = _HORIZONS[np.minimum(np.searchsorted(_HORIZONS, ahead), len(_HORIZONS) - 1)]
-    candidates = models.run(np.full(len(steps), end), ahead)
+    steps_ahead = np.maximum(steps - series.last, 1)
+    horizons = _HORIZONS[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
+    candidates = models.run(np.full(len(steps), end), steps_ahead)
     expected, low, high = np.empty((3, len(steps)))
     best = np.zeros(len(steps), dtype=np.int64)
     longest = end // 2 + 1  # a short history ranks the models at a shorter horizon
     backtest = cache(models.backtest)
     for horizon in np.unique(horizons).tolist():
-        part, tested = horizons == horizon, backtest(horizon)
+        at_horizon, tested = horizons == horizon, backtest(horizon)
         weights = _weights(backtest(min(horizon, longest)), backtest(min(HOUR, longest)))
-        expected[part] = _blend(candidates[:, part], weights)
-        best[part] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, part]), axis=0)
-        low[part], high[part] = _interval(expected[part], _blend(tested.past, weights), tested.actual)
+        expected[at_horizon] = _blend(candidates[:, at_horizon], weights)
+        best[at_horizon] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, at_horizon]), axis=0)
+        low[at_horizon], high[at_horizon] = _interval(
+            expected[at_horizon], _blend(tested.past, weights), tested.actual
+        )
     known = steps <= series.last
     expected[known] = low[known] = high[known] = series.values[-1]
     best[known] = 0
@@ -104,14 +106,16 @@ class _Models:
         rows.append(np.maximum(0.0, recent[origins] + slope * (np.minimum(ahead, 6 * HOUR) + HOUR // 4)))
         for period, count in _SEASONS.values():
             earlier = origins - period * (np.arange(1, count + 1)[:, None] + (ahead - 1) // period)
-            then = np.where(earlier + ahead >= 0, self._values[np.maximum(earlier + ahead, 0)], np.nan)
-            rows.append(_median(then))
+            seasonal_values = np.where(
+                earlier + ahead >= 0, self._values[np.maximum(earlier + ahead, 0)], np.nan
+            )
+            rows.append(_median(seasonal_values))
             for window in _LEVELS.values():
                 # Scale each period by itself, so that a level shift between two of them does no harm.
                 level = self._means[window]
-                was = np.where(earlier >= 0, level[np.maximum(earlier, 0)], np.nan)
-                ratio = (level[origins] + _TINY) / (was + _TINY)
-                rows.append(_median(then * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO)))
+                earlier_level = np.where(earlier >= 0, level[np.maximum(earlier, 0)], np.nan)
+                ratio = (level[origins] + _EPSILON) / (earlier_level + _EPSILON)
+                rows.append(_median(seasonal_values * np.clip(ratio, 1 / _MAX_LEVEL_RATIO, _MAX_LEVEL_RATIO)))
         return np.array(rows)
 
     def backtest(self, horizon: int) -> _Backtest:
@@ -119,18 +123,18 @@ class _Models:
         count = len(self._values)
         targets = np.arange(max(0, count - WEEK), count)
         # Vary long horizons. Exactly one day ahead, the latest value would pass for a seasonal model.
-        ahead = horizon - targets * 7 % (horizon // 2 if horizon > 12 * HOUR else 1)
-        origins = np.maximum(targets - ahead, 0)
-        known = (targets >= ahead) & ~np.isnan(self._values[targets] + self._values[origins])
-        past, actual = self.run(origins[known], ahead[known]), self._values[targets[known]]
-        errors = np.abs(past - actual)
+        steps_ahead = horizon - targets * 7 % (horizon // 2 if horizon > 12 * HOUR else 1)
+        origins = np.maximum(targets - steps_ahead, 0)
+        known = (targets >= steps_ahead) & ~np.isnan(self._values[targets] + self._values[origins])
+        predicted, actual = self.run(origins[known], steps_ahead[known]), self._values[targets[known]]
+        errors = np.abs(predicted - actual)
         usable = np.where(np.sum(~np.isnan(errors), axis=1) >= _MIN_SCORED, 1.0, np.nan)
-        # A model that lacks data in a step gets the median error, so that all are judged on the same steps.
+        # A model that lacks data in a step gets the median error, so that all are compared on the same steps.
         errors = np.where(np.isnan(errors), _median(errors), errors)
         ages = targets[known].max(initial=0) - targets[known]
-        decays = (0.5 ** (ages / half_life) for half_life in (_RECENT, _USUAL))
-        recent, usual = ((errors * each).sum(axis=1) / max(1.0, each.sum()) + _TINY for each in decays)
-        return _Backtest(past, actual, recent * usable, usual * usable)
+        decays = (0.5 ** (ages / half_life) for half_life in (_RECENT_HALF_LIFE, _USUAL_HALF_LIFE))
+        recent, usual = ((errors * decay).sum(axis=1) / max(1.0, decay.sum()) + _EPSILON for decay in decays)
+        return _Backtest(predicted, actual, recent * usable, usual * usable)
 
 
 def _moving_mean(values: Values, window: int) -> Values:
@@ -146,25 +150,25 @@ def _median(rows: Values) -> Values:
     if len(rows) == 1:
         return rows.ravel()
     ranked = np.sort(rows, axis=0)  # NaN sorts last
-    known, every = np.sum(~np.isnan(rows), axis=0), np.arange(rows.shape[1])
-    median: Values = (ranked[(known - 1) // 2, every] + ranked[known // 2, every]) / 2
+    known, columns = np.sum(~np.isnan(rows), axis=0), np.arange(rows.shape[1])
+    median: Values = (ranked[(known - 1) // 2, columns] + ranked[known // 2, columns]) / 2
     return median
 
 
-def _weights(tested: _Backtest, short: _Backtest) -> Values:
+def _weights(tested: _Backtest, short_horizon: _Backtest) -> Values:
     """Weigh the models by their errors at a horizon. Without evidence, use the latest value.
 
     The usual error ranks the models, and the recent error follows a change in the traffic. Errors at a long
-    horizon show a change late, so a model also loses weight if its `short` errors are higher than usual.
+    horizon show a change late, so a model also loses weight if its `short_horizon` errors are unusually high.
     """
     penalty = np.nan_to_num(
         _USUAL_POWER * np.log(tested.usual_error)
         + _RECENT_POWER * np.log(tested.recent_error)
-        + _SURPRISE_POWER * np.nan_to_num(np.log(short.recent_error / short.usual_error)),
+        + _SURPRISE_POWER * np.nan_to_num(np.log(short_horizon.recent_error / short_horizon.usual_error)),
         nan=np.inf,
     )
-    weights: Values = np.exp(min(penalty.min(), 1 / _TINY) - penalty)
-    weights[0] += _TINY
+    weights: Values = np.exp(min(penalty.min(), 1 / _EPSILON) - penalty)
+    weights[0] += _EPSILON
     return weights
 
 
@@ -178,7 +182,7 @@ def _interval(expected: Values, predicted: Values, actual: Values) -> tuple[Valu
     """Return the bounds around `expected` that held in the backtest, with errors relative to the level."""
     if len(actual) < _MIN_SCORED:
         return np.full_like(expected, np.nan), np.full_like(expected, np.nan)
-    floor, tail = actual.mean() / 4 + _TINY, (100 - INTERVAL_PERCENT) / 2
+    floor, tail = actual.mean() / 4 + _EPSILON, (100 - INTERVAL_PERCENT) / 2
     below, above = np.percentile((actual - predicted) / (predicted + floor), (tail, 100 - tail))
     scale = expected + floor
     return np.maximum(0.0, expected + min(below, 0.0) * scale), expected + max(above, 0.0) * scale

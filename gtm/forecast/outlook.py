@@ -26,7 +26,9 @@ def source_fractions(room: Headroom, histories: Mapping[str, Series], steps: Ste
     today = {source: np.full(len(steps), fraction) for source, fraction in room.mix().items()}
     if not today.keys() <= histories.keys():
         return today
-    rates = {name: predict(each, steps).expected for name, each in histories.items() if name in room.routes}
+    rates = {
+        name: predict(history, steps).expected for name, history in histories.items() if name in room.routes
+    }
     total = np.sum(list(rates.values()), axis=0)
     return {
         source: np.where(total > 0, rate / np.where(total > 0, total, 1.0), today.get(source, 0.0))
@@ -38,14 +40,16 @@ def fleet_overloads(room: Headroom, total: Prediction, now_s: float) -> list[Pre
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
     if not room.limits:
         return []
-    whole, largest = sum(room.limits.values()), max(room.limits, key=room.limits.__getitem__)
-    found = [PredictedOverload("fleet", "", whole, *_crossings(total, 1.0, whole, now_s))]
+    total_limit, largest = sum(room.limits.values()), max(room.limits, key=room.limits.__getitem__)
+    overloads = [PredictedOverload("fleet", "", total_limit, *_crossings(total, 1.0, total_limit, now_s))]
     if len(room.limits) > 1:
-        rest = whole - room.limits[largest]
-        found.append(
-            PredictedOverload("without-largest", largest, rest, *_crossings(total, 1.0, rest, now_s))
+        remaining_limit = total_limit - room.limits[largest]
+        overloads.append(
+            PredictedOverload(
+                "without-largest", largest, remaining_limit, *_crossings(total, 1.0, remaining_limit, now_s)
+            )
         )
-    return found
+    return overloads
 
 
 def forecast_demand(
@@ -65,7 +69,7 @@ def forecast_demand(
         history_until=history.last * STEP_S,
         interval_percent=INTERVAL_PERCENT,
         points=[
-            ForecastPoint(at, expected, _known(low), _known(high), model)
+            ForecastPoint(at, expected, _none_if_nan(low), _none_if_nan(high), model)
             for (at, expected, low, high), model in zip(rows, total.models, strict=True)
         ],
         overloads=[*fleet_overloads(room, total, now_s), *clusters],
@@ -74,9 +78,9 @@ def forecast_demand(
 
 def drain_warning(room: Headroom, total: Prediction, cluster: str, now_s: float) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
-    rest = sum(limit for name, limit in (room.limits or {}).items() if name != cluster)
-    expected_at, earliest_at = _crossings(total, 1.0, rest, now_s)
-    limit = f"the limit of {rest:.0f}/s without {cluster}"
+    remaining_limit = sum(limit for name, limit in (room.limits or {}).items() if name != cluster)
+    expected_at, earliest_at = _crossings(total, 1.0, remaining_limit, now_s)
+    limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
     if expected_at is not None:
         peak = f"peak at {total.expected.max():.0f}/s"
         return f"{room.service}: demand is expected to exceed {limit} from {utc(expected_at)}, and {peak}"
@@ -91,13 +95,15 @@ def overload_alert(room: Headroom, overloads: list[PredictedOverload]) -> str | 
 
     A fleet may run without a spare cluster on purpose, so that limit alerts only until demand reaches it.
     """
-    for each in overloads:
-        if each.expected_at is None or (each.scope != "fleet" and room.demand > each.limit):
+    for overload in overloads:
+        if overload.expected_at is None or (overload.scope != "fleet" and room.demand > overload.limit):
             continue
-        clusters = "all its clusters" if each.scope == "fleet" else f"its clusters if {each.cluster} is lost"
+        clusters = (
+            "all its clusters" if overload.scope == "fleet" else f"its clusters if {overload.cluster} is lost"
+        )
         return (
-            f"{room.service}: demand is forecast to overload {clusters} from {utc(each.expected_at)} "
-            f"(limit {each.limit:.0f}/s). Add capacity; see `gtm forecast {room.service}`"
+            f"{room.service}: demand is forecast to overload {clusters} from {utc(overload.expected_at)} "
+            f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {room.service}`"
         )
     return None
 
@@ -107,12 +113,12 @@ def _crossings(
 ) -> tuple[float | None, float | None]:
     """Return when this share of the expected demand, and of the interval's upper end, exceeds a limit."""
 
-    def first(values: Values) -> float | None:
+    def first_crossing(values: Values) -> float | None:
         over = total.steps[values * share > limit]
         return max(now_s, float(over[0] * STEP_S)) if len(over) else None
 
-    return first(total.expected), first(np.fmax(total.expected, total.high))
+    return first_crossing(total.expected), first_crossing(np.fmax(total.expected, total.high))
 
 
-def _known(value: float) -> float | None:
+def _none_if_nan(value: float) -> float | None:
     return None if math.isnan(value) else value

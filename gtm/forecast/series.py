@@ -15,7 +15,7 @@ Steps = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Mean requests per second in each step, from step number `first` on. NaN means no data."""
+    """Mean requests per second in each step, from step number `first_step` on. NaN means no data."""
 
     first: int
     values: Values
@@ -27,19 +27,19 @@ class Series:
 
     def window(self, first: int, last: int) -> Values:
         """Return the values of these steps, both included, with NaN outside the series."""
-        found = np.full(last - first + 1, np.nan)
+        values = np.full(last - first + 1, np.nan)
         start, end = max(first, self.first), min(last, self.last) + 1
         if start < end:
-            found[start - first : end - first] = self.values[start - self.first : end - self.first]
-        return found
+            values[start - first : end - first] = self.values[start - self.first : end - self.first]
+        return values
 
 
 def merge(parts: Sequence[Series], now: int) -> Series | None:
     """Combine series into the history up to step `now`, from its first value to its last. Later parts win."""
     first = now - HISTORY_STEPS + 1
     values = np.full(HISTORY_STEPS, np.nan)
-    for part in parts:
-        window = part.window(first, now)
+    for series in parts:
+        window = series.window(first, now)
         np.copyto(values, window, where=~np.isnan(window))
     known = np.flatnonzero(~np.isnan(values))
     return Series(first + int(known[0]), values[known[0] : known[-1] + 1]) if len(known) else None
@@ -59,7 +59,7 @@ def resample(samples: Sequence[tuple[float, float]], now: int) -> Series | None:
     counts = np.bincount(index, minlength=HISTORY_STEPS)
     means = np.bincount(index, rates[inside], HISTORY_STEPS) / np.where(counts, counts, np.nan)
     spacings = np.diff(np.unique(times[inside]))
-    lasts = max(1, np.ceil(np.median(spacings) / STEP_S)) if len(spacings) else 1
-    every = np.arange(HISTORY_STEPS)
-    latest = np.maximum.accumulate(np.where(counts, every, 0))
-    return merge([Series(first, np.where(every - latest < lasts, means[latest], np.nan))], now)
+    steps_per_sample = max(1, np.ceil(np.median(spacings) / STEP_S)) if len(spacings) else 1
+    all_steps = np.arange(HISTORY_STEPS)
+    latest = np.maximum.accumulate(np.where(counts, all_steps, 0))
+    return merge([Series(first, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now)

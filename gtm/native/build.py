@@ -47,11 +47,11 @@ class Library:
     ) -> None:
         """Compile the sources and `more` into `target`. Raises NotBuilt with the compiler's output."""
         command = [find_compiler(), *flags, f"-I{self.folder}", "-o", str(target)]
-        done = subprocess.run(
+        process = subprocess.run(
             [*command, *map(str, (*self.sources(), *more))], capture_output=True, text=True, check=False
         )
-        if done.returncode:
-            raise NotBuilt(f"the C compiler failed: {done.stderr.strip()[-2000:]}")
+        if process.returncode:
+            raise NotBuilt(f"the C compiler failed: {process.stderr.strip()[-2000:]}")
 
     def build(self) -> bool:
         """Build the library if it is missing, and return whether it was. Raises NotBuilt."""
@@ -81,9 +81,9 @@ FLOW = Library(PACKAGE / "routing" / "native", "flow")
 def find_compiler() -> str:
     """Return the path of a C compiler: `CC`, or else cc, gcc or clang. Raises NotBuilt."""
     for name in (os.environ.get("CC", ""), "cc", "gcc", "clang"):
-        found = shutil.which(name) if name else None
-        if found is not None:
-            return found
+        path = shutil.which(name) if name else None
+        if path is not None:
+            return path
     raise NotBuilt("no C compiler found; install one (Debian: gcc libc6-dev), or use the Python fallback")
 
 
@@ -91,9 +91,9 @@ def main() -> int:
     """Run the command. Returns 0 even without a compiler, because the libraries are optional."""
     try:
         built = [library.name for library in (DNS_LOOP, FLOW) if library.build()]
-        text = f"built the compiled parts: {', '.join(built)}" if built else "compiled parts are up to date"
+        text = f"built the C libraries: {', '.join(built)}" if built else "the C libraries are up to date"
     except NotBuilt as error:
-        text = f"compiled parts not built: {error}"
+        text = f"the C libraries were not built: {error}"
     sys.stdout.write(text + "\n")
     return 0
 

@@ -32,7 +32,7 @@ is then no baseline, because it omits the requests that failed."""
 
 @dataclass(frozen=True, slots=True)
 class Regression:
-    """A check whose limit is exceeded. `certain` is false if the sample is too small to be sure."""
+    """A check whose limit is exceeded. `is_certain` is false if the sample is too small to be sure."""
 
     message: str
     certain: bool
@@ -50,9 +50,9 @@ def add_samples(samples: Iterable[RequestSample]) -> RequestSample:
     samples = list(samples)
     client_errors = [sample.client_errors for sample in samples if sample.client_errors is not None]
     return RequestSample(
-        requests=sum(each.requests for each in samples),
-        errors=sum(each.errors for each in samples),
-        latency=merge_latency(each.latency for each in samples),
+        requests=sum(sample.requests for sample in samples),
+        errors=sum(sample.errors for sample in samples),
+        latency=merge_latency(sample.latency for sample in samples),
         client_errors=sum(client_errors) if samples and len(client_errors) == len(samples) else None,
     )
 
@@ -154,5 +154,9 @@ def _z_score(new_bad: float, new_total: int, old_bad: float, old_total: int) -> 
         (old_bad, old_total * pooled),
         (old_total - old_bad, old_total * (1 - pooled)),
     )
-    g = 2 * sum(seen * math.log(seen / expected) for seen, expected in cells if seen > 0 and expected > 0)
+    g = 2 * sum(
+        observed * math.log(observed / expected)
+        for observed, expected in cells
+        if observed > 0 and expected > 0
+    )
     return math.sqrt(max(0.0, g))

@@ -34,7 +34,7 @@ def start(
         raise GuardRefused(
             f"rollout {previous.name} of {rollout.service} is {previous.phase}; wait for it or abort it"
         )
-    failed = previous is not None and previous.phase is not RolloutPhase.SUCCEEDED
+    previous_run_failed = previous is not None and previous.phase is not RolloutPhase.SUCCEEDED
     serving = {target.cluster for route in (plan.routes if plan else ()) for target in route.targets}
     checks = spec.checks
     ignored = {status for entry in checks.ignore_statuses or () for status in status_range(entry)}
@@ -50,7 +50,9 @@ def start(
         new_clusters=tuple(sorted(set(spec.clusters.new))) if spec.clusters else (),
         keeps_shares=spec.clusters is not None and not serving.isdisjoint(spec.clusters.new),
         waves=_waves(world, spec),
-        steps=tuple(RolloutStep(weight=s.weight, bake_s=s.bake, approval=s.approval) for s in spec.steps),
+        steps=tuple(
+            RolloutStep(weight=step.weight, bake_s=step.bake, approval=step.approval) for step in spec.steps
+        ),
         limits=RolloutLimits(
             min_requests=checks.min_requests,
             max_success_rate_drop=checks.max_success_rate_drop,
@@ -60,7 +62,7 @@ def start(
             ignore_statuses=tuple(sorted(ignored)) or UNSET,
         ),
         started_at=world.clock,
-        previous_run_ended_at=previous.finished_at if previous is not None and failed else None,
+        previous_run_ended_at=previous.finished_at if previous is not None and previous_run_failed else None,
     )
     return begin_step(record, 0, 0, world.clock, by)
 
@@ -112,10 +114,12 @@ def _waves(world: World, spec: RolloutSpec) -> tuple[RolloutWave, ...]:
         return (RolloutWave(clusters=tuple(sorted(set(spec.clusters.new)))),)
     waves = tuple(RolloutWave(clusters=wave.clusters, approval=wave.approval) for wave in spec.waves)
     named = {name for wave in waves for name in wave.clusters}
-    rest = tuple(
-        name for name, each in world.clusters().items() if each.spec.state == "active" and name not in named
+    remaining_clusters = tuple(
+        name
+        for name, cluster in world.clusters().items()
+        if cluster.spec.state == "active" and name not in named
     )
-    return (*waves, RolloutWave(clusters=rest)) if rest or not waves else waves
+    return (*waves, RolloutWave(clusters=remaining_clusters)) if remaining_clusters or not waves else waves
 
 
 def _require_active(record: RolloutRecord, verb: str) -> None:
@@ -131,4 +135,6 @@ def start_errors(world: World, rollout: Rollout) -> list[str]:
     """Return a message for each service, subset or cluster that the Rollout names and that does not exist."""
     service = world.global_services().get(rollout.service)
     findings = check_rollout(rollout, service, world.destination_rules(), world.cluster_names())
-    return [f"{each.path}: {each.message}" for each in findings if each.severity is Severity.ERROR]
+    return [
+        f"{finding.path}: {finding.message}" for finding in findings if finding.severity is Severity.ERROR
+    ]

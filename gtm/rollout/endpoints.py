@@ -47,7 +47,7 @@ def describe_failures(failures: EndpointFailures, now: float) -> str:
 
 
 def _comparable_clusters(
-    world: World, service: ServiceKey, record: RolloutRecord, serving: Iterable[str]
+    world: World, service: ServiceKey, record: RolloutRecord, serving_clusters: Iterable[str]
 ) -> Iterator[tuple[str, bool]]:
     """Yield each cluster whose failures would be the new version's own, and whether it is failing.
 
@@ -55,17 +55,19 @@ def _comparable_clusters(
     """
     reports: Mapping[str, ServiceReport] = world.services.get(service, {})
     started = {name for wave in record.waves[: record.wave + 1] for name in wave.clusters}
-    for cluster in sorted(started.union(serving).intersection(reports) - _in_maintenance(world, service)):
+    for cluster in sorted(
+        started.union(serving_clusters).intersection(reports) - _in_maintenance(world, service)
+    ):
         old_clusters = [cluster] if record.moves_subsets else record.old_clusters
-        _, old_healthy = _count(
+        _, old_healthy = _count_endpoints(
             (reports[name] for name in old_clusters if name in reports), record.old_subset
         )
         if old_healthy and cluster in world.heartbeats:
-            running, healthy = _count([reports[cluster]], record.new_subset)
+            running, healthy = _count_endpoints([reports[cluster]], record.new_subset)
             yield cluster, running > 0 and not healthy
 
 
-def _count(reports: Iterable[ServiceReport], subset: str) -> tuple[int, int]:
+def _count_endpoints(reports: Iterable[ServiceReport], subset: str) -> tuple[int, int]:
     """Return the number of endpoints that are not shutting down, and of those that can serve."""
     localities = [counts for report in reports for counts in report.localities if counts.subset == subset]
     running = sum(counts.total - counts.draining for counts in localities)

@@ -19,7 +19,7 @@ from gtm.rollout.transitions import describe_step, enter_phase, next_step
 WRITE_EVERY_S = 5.0
 """How often progress within a step is stored."""
 LONGEST_GAP_S = 15.0
-"""The most time that one observation may count. Plan time jumps after an outage, in which nobody watched."""
+"""The most time that one observation may count. Plan time jumps after an outage, which nobody observed."""
 MISSING_DATA_AFTER_S = 30.0
 """How long data may be missing before the rollout reports a pause. The bake time stops at once."""
 
@@ -38,63 +38,81 @@ def advance(
     if not record.active:
         return None if deleted and not _is_needed(world, service, record) else record
     if deleted or plan is None:
-        gone = f"Rollout {record.name}" if deleted else f"service {service}"
-        return enter_phase(record, RolloutPhase.ABORTED, now, f"aborted because {gone} was deleted")
-    seen = observe(world, service, record, plan)
-    for each in (*seen.clusters, seen.wave):
-        if each.regression is not None and each.regression.certain:
-            message = f"{_describe_rollback(record)}. {_describe(record, each)}"
+        deleted_resource = f"Rollout {record.name}" if deleted else f"service {service}"
+        return enter_phase(
+            record, RolloutPhase.ABORTED, now, f"aborted because {deleted_resource} was deleted"
+        )
+    observation = observe(world, service, record, plan)
+    for comparison in (*observation.clusters, observation.wave):
+        if comparison.regression is not None and comparison.regression.certain:
+            message = f"{_describe_rollback(record)}. {_describe_regression(record, comparison)}"
             return enter_phase(
-                replace(record, new=each.new, old=each.old), RolloutPhase.ROLLED_BACK, now, message
+                replace(record, new=comparison.new, old=comparison.old),
+                RolloutPhase.ROLLED_BACK,
+                now,
+                message,
             )
-    endpoint_failures = track_failures(world, service, record, seen.serving)
-    after = _count(replace(record, endpoint_failures=endpoint_failures or UNSET), seen, now, locked=locked)
+    endpoint_failures = track_failures(world, service, record, observation.serving)
+    updated = _add_observation(
+        replace(record, endpoint_failures=endpoint_failures or UNSET), observation, now, locked=locked
+    )
     for cluster, failures in endpoint_failures.items():
         if cause := describe_failures(failures, now):
             message = f"{_subject(record, cluster)} {cause}, while {record.old_version} was healthy"
             message = f"{_describe_rollback(record)}. {message}"
-            return enter_phase(after, RolloutPhase.ROLLED_BACK, now, message)
+            return enter_phase(updated, RolloutPhase.ROLLED_BACK, now, message)
     if record.pause_cause is not PauseCause.OPERATOR and record.phase is not RolloutPhase.AWAITING_APPROVAL:
-        after = _decide(after, seen, now, locked=locked)
-    has_news = record.phase is RolloutPhase.PROGRESSING or (after.new, after.old) != (record.new, record.old)
-    is_due = has_news and now - record.observed_at >= WRITE_EVERY_S
-    is_urgent = after.events != record.events or after.endpoint_failures != record.endpoint_failures
-    return after if is_due or is_urgent else record
+        updated = _decide(updated, observation, now, locked=locked)
+    has_progress = record.phase is RolloutPhase.PROGRESSING or (updated.new, updated.old) != (
+        record.new,
+        record.old,
+    )
+    is_due = has_progress and now - record.observed_at >= WRITE_EVERY_S
+    is_urgent = updated.events != record.events or updated.endpoint_failures != record.endpoint_failures
+    return updated if is_due or is_urgent else record
 
 
-def _count(record: RolloutRecord, seen: RolloutObservation, now: float, *, locked: bool) -> RolloutRecord:
+def _add_observation(
+    record: RolloutRecord, observation: RolloutObservation, now: float, *, locked: bool
+) -> RolloutRecord:
     """Add the time and the requests since the last observation to the step."""
-    has_data = not seen.missing and not seen.unavailable
-    counts = record.phase is RolloutPhase.PROGRESSING and has_data and not locked
+    has_data = not observation.missing and not observation.unavailable
+    should_count = record.phase is RolloutPhase.PROGRESSING and has_data and not locked
     # Without a sample in the record, data began to arrive only now.
     elapsed_s = (
-        min(max(0.0, now - record.observed_at), LONGEST_GAP_S) if counts and record.new.requests else 0
+        min(max(0.0, now - record.observed_at), LONGEST_GAP_S) if should_count and record.new.requests else 0
     )
     return replace(
         record,
         observed_at=now,
         data_at=now if has_data else record.data_at,
         baked_s=round(record.baked_s + elapsed_s, 3),
-        requests=round(record.requests + elapsed_s * seen.requests_per_second, 3),
-        new=seen.wave.new,
-        old=seen.wave.old,
-        baselines=seen.baselines,
+        requests=round(record.requests + elapsed_s * observation.requests_per_second, 3),
+        new=observation.wave.new,
+        old=observation.wave.old,
+        baselines=observation.baselines,
     )
 
 
-def _decide(record: RolloutRecord, seen: RolloutObservation, now: float, *, locked: bool) -> RolloutRecord:
+def _decide(
+    record: RolloutRecord, observation: RolloutObservation, now: float, *, locked: bool
+) -> RolloutRecord:
     """Pause, resume, or end the step."""
     step, wave = record.steps[record.step], record.waves[record.wave]
     if locked:
         return _pause(record, now, PauseCause.LOCKED, "overrides are locked")
-    if seen.unavailable:
-        return _pause(record, now, PauseCause.UNAVAILABLE, seen.unavailable)
-    if seen.missing:
-        waited = record.phase is RolloutPhase.PAUSED or now - record.data_at >= MISSING_DATA_AFTER_S
-        return _pause(record, now, PauseCause.MISSING_DATA, seen.missing) if waited else record
+    if observation.unavailable:
+        return _pause(record, now, PauseCause.UNAVAILABLE, observation.unavailable)
+    if observation.missing:
+        has_waited_enough = (
+            record.phase is RolloutPhase.PAUSED or now - record.data_at >= MISSING_DATA_AFTER_S
+        )
+        return (
+            _pause(record, now, PauseCause.MISSING_DATA, observation.missing) if has_waited_enough else record
+        )
     is_baked = record.baked_s >= step.bake_s and record.requests >= record.limits.min_requests
-    if is_baked and seen.wave.regression is not None:
-        message = f"too few requests to decide. {_describe(record, seen.wave)}"
+    if is_baked and observation.wave.regression is not None:
+        message = f"too few requests to decide. {_describe_regression(record, observation.wave)}"
         return _pause(record, now, PauseCause.INCONCLUSIVE, message)
     if not is_baked:
         if record.phase is RolloutPhase.PROGRESSING:
@@ -112,7 +130,7 @@ def _pause(record: RolloutRecord, now: float, cause: PauseCause, message: str) -
     return enter_phase(record, RolloutPhase.PAUSED, now, message, cause=cause)
 
 
-def _describe(record: RolloutRecord, comparison: VersionComparison) -> str:
+def _describe_regression(record: RolloutRecord, comparison: VersionComparison) -> str:
     assert comparison.regression is not None
     subject = _subject(record, comparison.cluster)
     return f"{subject} has {comparison.regression.message} for {record.old_version}"
@@ -130,22 +148,27 @@ def _is_needed(world: World, service: ServiceKey, record: RolloutRecord) -> bool
     if not record.moves_subsets or DocumentKey("GlobalService", *service) not in world.documents:
         return False
     succeeded = record.phase is RolloutPhase.SUCCEEDED
-    lost = record.old_subset if succeeded else record.new_subset
+    retired_subset = record.old_subset if succeeded else record.new_subset
     reports = world.services.get(service, {}).values()
-    if any(part.subset == lost and part.total for report in reports for part in report.localities):
+    if any(
+        locality.subset == retired_subset and locality.total
+        for report in reports
+        for locality in report.localities
+    ):
         return True
-    return succeeded and _is_routed_to(world, service, lost)
+    return succeeded and _is_routed_to(world, service, retired_subset)
 
 
 def _is_routed_to(world: World, service: ServiceKey, subset: str) -> bool:
     """Return whether a VirtualService may name this subset. A service of the same name also counts."""
-    return any(
-        each.destination.subset == subset and each.destination.host.partition(".")[0] == service.name
-        for document in world.documents_of(VirtualService).values()
-        if isinstance(document, VirtualService)
-        for rule in document.spec.http
-        for each in rule.route
-    )
+    for resource in world.documents_of(VirtualService).values():
+        if not isinstance(resource, VirtualService):
+            continue
+        destinations = (route.destination for rule in resource.spec.http for route in rule.route)
+        for destination in destinations:
+            if destination.subset == subset and destination.host.partition(".")[0] == service.name:
+                return True
+    return False
 
 
 def _describe_rollback(record: RolloutRecord) -> str:

@@ -31,14 +31,16 @@ class VersionComparison:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RolloutObservation:
-    """The state of the current step. `unavailable` and `missing` say why it cannot be judged, if so."""
+    """The state of the current step."""
 
     wave: VersionComparison
     clusters: tuple[VersionComparison, ...]
     baselines: dict[str, RequestSample]
     requests_per_second: float
     unavailable: str
+    """Why the new version cannot take the step's traffic, or empty."""
     missing: str
+    """Why there is no data to compare, or empty."""
     serving: Sequence[str] = ()
 
 
@@ -50,23 +52,32 @@ def observe(
     ignored = frozenset(() if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses)
     new = {name: _sample(signal, ignored) for name, signal in new_signals.items()}
     # Where the old version gets no traffic any more, its last requests remain the baseline.
-    live = {
+    live_baselines = {
         name: _sample(signal, ignored)
         for name, signal in old_signals.items()
         if _old_has_traffic(record, name)
     }
     baselines = (
-        {name: _sample(signal, ignored) for name, signal in old_signals.items()} | record.baselines | live
+        {name: _sample(signal, ignored) for name, signal in old_signals.items()}
+        | record.baselines
+        | live_baselines
     )
-    everywhere = add_samples(live.values())
+    fleet_baseline = add_samples(live_baselines.values())
 
     def compare(label: str, names: Collection[str]) -> VersionComparison:
-        own = [name for name in names if name in baselines] or list(live or baselines)
-        ours, theirs = add_samples(new[name] for name in names), add_samples(baselines[name] for name in own)
-        regression = find_regression(ours, theirs, record.limits)
-        if live and not live.keys() & own and not find_regression(ours, everywhere, record.limits):
+        baseline_clusters = [name for name in names if name in baselines] or list(live_baselines or baselines)
+        new_sample, old_sample = (
+            add_samples(new[name] for name in names),
+            add_samples(baselines[name] for name in baseline_clusters),
+        )
+        regression = find_regression(new_sample, old_sample, record.limits)
+        if (
+            live_baselines
+            and not live_baselines.keys() & baseline_clusters
+            and not find_regression(new_sample, fleet_baseline, record.limits)
+        ):
             regression = None  # the old version has become just as bad since the baseline was taken
-        return VersionComparison(cluster=label, new=ours, old=theirs, regression=regression)
+        return VersionComparison(cluster=label, new=new_sample, old=old_sample, regression=regression)
 
     serving = _serving_clusters(world, record, plan)
     measured = [name for name in serving if name in new]
@@ -90,15 +101,21 @@ def _signals_by_version(
 
     def select(subset: str, clusters: Collection[str]) -> dict[str, Signal]:
         if subset:
-            found = {name: each.subsets[subset] for name, each in signals.items() if subset in each.subsets}
+            selected = {
+                name: signal.subsets[subset] for name, signal in signals.items() if subset in signal.subsets
+            }
         else:
-            found = {name: each for name, each in signals.items() if name in clusters}
-        return {name: each for name, each in found.items() if each.attempts}
+            selected = {name: signal for name, signal in signals.items() if name in clusters}
+        return {name: signal for name, signal in selected.items() if signal.attempts}
 
     new = select(record.new_subset, record.new_clusters)
     if (ended := record.previous_run_ended_at) is not None:
         # A window that reaches back into a failed run still holds that run's errors.
-        new = {name: one for name, one in new.items() if world.clock - one.window_s - SIGNAL_DELAY_S > ended}
+        new = {
+            name: signal
+            for name, signal in new.items()
+            if world.clock - signal.window_s - SIGNAL_DELAY_S > ended
+        }
     return new, select(record.old_subset, record.old_clusters)
 
 
@@ -125,7 +142,7 @@ def _calling_clusters(world: World, record: RolloutRecord) -> list[str]:
     return [
         name
         for name in record.waves[record.wave].clusters
-        if name in world.profiles and not all(each.is_foreign for each in world.profiles[name].gateways)
+        if name in world.profiles and not all(gateway.is_foreign for gateway in world.profiles[name].gateways)
     ]
 
 
@@ -148,7 +165,7 @@ def _unavailable(world: World, record: RolloutRecord, plan: ServicePlan) -> Iter
         route = plan.route(Source(SourceKind.CLUSTER, name))
         if route is None:
             continue
-        # A policy is no passing failure, so there is nothing to wait for.
+        # A policy is not a temporary failure, so there is nothing to wait for.
         forbidden = {entry.cluster for entry in route.excluded if entry.because.reason is Reason.FORBIDDEN}
         if forbidden and forbidden >= plan.clusters.keys():
             continue

@@ -59,8 +59,8 @@ async def run_standalone(settings: StandaloneSettings, file: Path, on_ready: OnR
             dns["resolvers"] = ports.system_resolvers()
         if settings.health:
             ports.http_address("health.listen", settings.health.listen, state_dir)
-        chosen = {"state_dir": state_dir, "dns": settings.dns.model_copy(update=dns)}
-        await StandaloneApp(settings.model_copy(update=chosen), store, file, on_ready).run()
+        resolved = {"state_dir": state_dir, "dns": settings.dns.model_copy(update=dns)}
+        await StandaloneApp(settings.model_copy(update=resolved), store, file, on_ready).run()
     finally:
         await store.close()
 
@@ -87,10 +87,10 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to load, plan, publish or save."""
-        found = [self._sync.fault] if self._sync.fault else []
+        errors = [self._sync.fault] if self._sync.fault else []
         if self._database.fault:
-            found.append(f"{self._database.fault}. Failover works, but a restart would lose recent changes")
-        return [*found, *super().faults()]
+            errors.append(f"{self._database.fault}. Failover works, but a restart would lose recent changes")
+        return [*errors, *super().faults()]
 
     async def serve(self) -> None:
         """Serve until cancelled. Raises ConfigError or OSError if the process cannot start."""
@@ -124,8 +124,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         settings = self._settings
         address = ports.http_address("--api-listen", settings.api.listen, settings.state_dir)
         token = load_token(settings.state_dir)
-        gate = OwnerAuthenticator(token, self._user)
-        api = api_application(self, self._registry, gate=gate, publisher=self._publications)
+        authenticator = OwnerAuthenticator(token, self._user)
+        api = api_application(self, self._registry, gate=authenticator, publisher=self._publications)
         api[COOKIE_NAME] = f"{LOCAL_COOKIE}-{address.port}"
         await serve_http(stack, api, address, None)
         if settings.health:
@@ -134,7 +134,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             file=str(self._file),
             state_dir=str(settings.state_dir),
             api=str(address),
-            dns=tuple(str(ports.reachable_at(each)) for each in settings.dns.listen),
+            dns=tuple(str(ports.reachable_at(address)) for address in settings.dns.listen),
             token=token,
         )
 
@@ -152,14 +152,14 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 async def _register_witness(store: Store, name: str) -> None:
     """Make this process the only witness. The resource is implicit, so that backups leave it out."""
     metadata = {"name": name, "annotations": {IMPLIED_BY_ANNOTATION: "gtm up"}}
-    own = Witness.model_validate({"metadata": metadata, "spec": {"site": name, "region": name}})
-    key = keys.document(own.key)
+    witness = Witness.model_validate({"metadata": metadata, "spec": {"site": name, "region": name}})
+    key = keys.document(witness.key)
     stored = (await store.list(key.removesuffix(name))).entries
     if [entry.key for entry in stored] != [key]:
         others = [entry.key for entry in stored if entry.key != key]
-        votes = [DeletePrefix(f"witnesses/{each.rpartition('/')[2]}/") for each in others]
+        votes = [DeletePrefix(f"witnesses/{witness_key.rpartition('/')[2]}/") for witness_key in others]
         with suppress(NotSaved):  # `gtm status` reports it
-            await store.commit((), (Put(key, codec.encode(own)), *map(Delete, others), *votes))
+            await store.commit((), (Put(key, codec.encode(witness)), *map(Delete, others), *votes))
 
 
 def _user_name() -> str:

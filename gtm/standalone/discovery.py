@@ -52,27 +52,30 @@ async def announce(instance: Instance) -> asyncio.Server:
 
 def instance_at(state_dir: Path) -> Instance | None:
     try:
-        owner, wanted = state_dir.stat().st_uid, str(state_dir.resolve())
+        owner, resolved_path = state_dir.stat().st_uid, str(state_dir.resolve())
     except OSError:
         return None
-    found = _instances(_PREFIX, lambda user: user in (owner, os.geteuid()))
-    return next((each for each in found if each.state_dir == wanted), None)
+    instances = _instances(_PREFIX, lambda user: user in (owner, os.geteuid()))
+    return next((instance for instance in instances if instance.state_dir == resolved_path), None)
 
 
 def running_instances() -> list[Instance]:
     """Return this user's instances. Root also gets those of system services, but not those of people."""
-    own = os.geteuid()
-    return list(_instances(_scope(), lambda user: user == own or (own == 0 and user not in _LOGIN_USERS)))
+    own_uid = os.geteuid()
+    return list(
+        _instances(_scope(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS))
+    )
 
 
 def nearby(instances: Sequence[Instance]) -> list[Instance]:
     """Return the instances whose file or state directory is in the current directory."""
     with suppress(FileNotFoundError):
-        here = Path.cwd()
+        current_dir = Path.cwd()
         return [
-            each
-            for each in instances
-            if here in (Path(each.file).parent, Path(each.state_dir).parent, Path(each.state_dir))
+            instance
+            for instance in instances
+            if current_dir
+            in (Path(instance.file).parent, Path(instance.state_dir).parent, Path(instance.state_dir))
         ]
     return []
 
@@ -80,7 +83,9 @@ def nearby(instances: Sequence[Instance]) -> list[Instance]:
 def only(instances: Sequence[Instance]) -> Instance | None:
     """Return the one instance, or None. Raises ConfigError for several: a guess could drain the wrong one."""
     if len(instances) > 1:
-        choices = sorted(f"  GTM_STATE_DIR={each.state_dir}  (DNS on {each.dns[0]})" for each in instances)
+        choices = sorted(
+            f"  GTM_STATE_DIR={instance.state_dir}  (DNS on {instance.dns[0]})" for instance in instances
+        )
         raise ConfigError(["several instances of `gtm up` are running; choose one with:", *choices])
     return instances[0] if instances else None
 
@@ -89,7 +94,7 @@ def _scope() -> str:
     return f"{_PREFIX}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
 
 
-def _instances(prefix: str, trusts: Callable[[int], bool]) -> Iterator[Instance]:
+def _instances(prefix: str, is_trusted_user: Callable[[int], bool]) -> Iterator[Instance]:
     try:
         lines = Path("/proc/net/unix").read_text(errors="replace").splitlines()
     except OSError:
@@ -99,7 +104,7 @@ def _instances(prefix: str, trusts: Callable[[int], bool]) -> Iterator[Instance]
         with suppress(OSError, msgspec.DecodeError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_S)
             connection.connect(f"\0{name}")
-            if trusts(_peer_user(connection)):
+            if is_trusted_user(_peer_user(connection)):
                 with connection.makefile("rb") as response:
                     yield msgspec.json.decode(response.read(_MAX_BYTES), type=Instance)
 

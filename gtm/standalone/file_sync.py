@@ -56,24 +56,28 @@ class FileChange:
 def plan_file_change(world: World, owned: Sequence[DocumentKey], text: str) -> FileChange:
     """Plan replacing the `owned` resources with those in `text`. Raises ConfigError with all errors."""
     loaded = _parse(text)
-    documents = [each for each in loaded.documents if not isinstance(each, Witness)]
+    documents = [resource for resource in loaded.documents if not isinstance(resource, Witness)]
     if not documents:
         raise ConfigError(["has no resources that `gtm up` serves; add a DnsZone"])
-    keys = {each.key for each in documents}
-    written = [each for each in documents if world.documents.get(each.key) != each]
+    keys = {resource.key for resource in documents}
+    written = [resource for resource in documents if world.documents.get(resource.key) != resource]
     deleted = [key for key in owned if key not in keys and key in world.documents]
     check_zone_sizes(written)
     planned = prepare(world, written, deleted, findings=loaded.findings)
-    if errors := [str(loaded.locate(each)) for each in planned.findings if str(each) in planned.refused]:
+    if errors := [
+        str(loaded.locate(finding)) for finding in planned.findings if str(finding) in planned.refused
+    ]:
         raise ConfigError(errors)
-    warnings = [str(loaded.locate(each)) for each in planned.findings if each.severity is not Severity.INFO]
+    warnings = [
+        str(loaded.locate(finding)) for finding in planned.findings if finding.severity is not Severity.INFO
+    ]
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
     return FileChange(owned=tuple(sorted(keys)), written=written, deleted=deleted, warnings=warnings)
 
 
 class FileSync:
-    """Applies the file at `path` to `store`, as `user`. `world` returns the followed state of that store."""
+    """Applies the file at `path` to `store`, as `user`. `get_world` returns that store's state."""
 
     def __init__(self, path: Path, store: Store, world: Callable[[], World], user: str) -> None:
         self._path = path
@@ -101,7 +105,7 @@ class FileSync:
                 else:
                     plan_file_change(World(), (), text)
             except ConfigError as error:
-                raise ConfigError([f"{self._path}: {fault}" for fault in error.faults]) from error
+                raise ConfigError([f"{self._path}: {message}" for message in error.faults]) from error
 
     async def run(self) -> None:
         """Apply the file now and after each change, until cancelled."""
@@ -198,6 +202,6 @@ class FileSync:
 
 def _parse(text: str) -> LoadedManifest:
     loaded = load_text(text)
-    if errors := [str(each) for each in loaded.findings if each.severity is Severity.ERROR]:
+    if errors := [str(finding) for finding in loaded.findings if finding.severity is Severity.ERROR]:
         raise ConfigError(errors)
     return loaded

@@ -23,19 +23,22 @@ def dns_addresses(wanted: Sequence[ListenAddress], state_dir: Path) -> tuple[Lis
 
     Workers share their ports, so their own `bind` would not notice another server that shares it too.
     """
-    kinds = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
-    own = _surviving_worker_ports(state_dir / "dns")
+    socket_types = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
+    worker_ports = _surviving_worker_ports(state_dir / "dns")
     if not wanted:
-        return (_default_address("--listen", DNS_PORT, kinds, state_dir / "dns.port", own),)
-    return tuple(each if each.port in own else _usable("--listen", each, kinds) for each in wanted)
+        return (_default_address("--listen", DNS_PORT, socket_types, state_dir / "dns.port", worker_ports),)
+    return tuple(
+        address if address.port in worker_ports else _require_bindable("--listen", address, socket_types)
+        for address in wanted
+    )
 
 
 def http_address(flag: str, wanted: ListenAddress | None, state_dir: Path) -> ListenAddress:
     """Return the address for an HTTP listener; by default that of the API. Raises ConfigError."""
-    kinds = (socket.SOCK_STREAM,)
+    socket_types = (socket.SOCK_STREAM,)
     if wanted is None:
-        return _default_address(flag, API_PORT, kinds, state_dir / "api.port", set())
-    return _usable(flag, wanted, kinds)
+        return _default_address(flag, API_PORT, socket_types, state_dir / "api.port", set())
+    return _require_bindable(flag, wanted, socket_types)
 
 
 def reachable_at(address: ListenAddress) -> ListenAddress:
@@ -46,41 +49,49 @@ def reachable_at(address: ListenAddress) -> ListenAddress:
 
 def system_resolvers(path: Path = Path("/etc/resolv.conf")) -> tuple[ListenAddress, ...]:
     """Return the host's recursive resolvers, which flatten a CNAME target at an apex."""
-    found = []
+    resolvers = []
     with suppress(OSError):
         for host in re.findall(
             r"^nameserver\s+([0-9A-Fa-f.:]+)(?!\S)", path.read_text(errors="replace"), re.M
         ):
             with suppress(ValueError):
-                found.append(ListenAddress.check(f"[{host}]:53" if ":" in host else f"{host}:53"))
-    return tuple(found)
+                resolvers.append(ListenAddress.check(f"[{host}]:53" if ":" in host else f"{host}:53"))
+    return tuple(resolvers)
 
 
 def _default_address(
-    flag: str, first: int, kinds: Sequence[socket.SocketKind], memo: Path, own: set[int]
+    flag: str,
+    first_port: int,
+    socket_types: Sequence[socket.SocketKind],
+    port_file: Path,
+    worker_ports: set[int],
 ) -> ListenAddress:
     """Return the first free loopback port. A restart tries its previous port first."""
-    ports = list(range(first, first + _ALTERNATIVES))
+    ports = list(range(first_port, first_port + _ALTERNATIVES))
     with suppress(OSError, ValueError):
-        previous = int(memo.read_text())
+        previous = int(port_file.read_text())
         ports.sort(key=lambda port: port != previous)
     for port in ports:
         address = ListenAddress(f"127.0.0.1:{port}")
         with suppress(ConfigError):
-            if port in own or _usable(flag, address, kinds):
+            if port in worker_ports or _require_bindable(flag, address, socket_types):
                 with suppress(OSError):
-                    memo.write_text(f"{port}\n")
+                    port_file.write_text(f"{port}\n")
                 return address
-    raise ConfigError([f"{flag}: ports {first} to {max(ports)} are all in use; pass an address"])
+    raise ConfigError([f"{flag}: ports {first_port} to {max(ports)} are all in use; pass an address"])
 
 
-def _usable(flag: str, address: ListenAddress, kinds: Sequence[socket.SocketKind]) -> ListenAddress:
+def _require_bindable(
+    flag: str, address: ListenAddress, socket_types: Sequence[socket.SocketKind]
+) -> ListenAddress:
     """Bind the address briefly, and return it with port 0 replaced by a free port."""
     port = address.port
-    for kind in reversed(kinds):
+    for socket_type in reversed(socket_types):
         try:
-            with socket.socket(socket.AF_INET6 if ":" in address.host else socket.AF_INET, kind) as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+            with socket.socket(
+                socket.AF_INET6 if ":" in address.host else socket.AF_INET, socket_type
+            ) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, socket_type == socket.SOCK_STREAM)
                 if probe.family == socket.AF_INET6:
                     probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
                 probe.bind((address.host, port))
@@ -114,7 +125,11 @@ def _surviving_worker_ports(directory: Path) -> set[int]:
     ports = set()
     for slot, _ in enumerate(directory.glob("worker-*.pid")):
         with suppress(OSError, ValueError):
-            words = Path(f"/proc/{read_worker_pid(directory, slot)}/cmdline").read_bytes().split(b"\0")
-            if os.fsencode(directory) in words:
-                ports |= {int(word.rpartition(b":")[2]) for word in words if word.startswith(b"--listen=")}
+            arguments = Path(f"/proc/{read_worker_pid(directory, slot)}/cmdline").read_bytes().split(b"\0")
+            if os.fsencode(directory) in arguments:
+                ports |= {
+                    int(argument.rpartition(b":")[2])
+                    for argument in arguments
+                    if argument.startswith(b"--listen=")
+                }
     return ports

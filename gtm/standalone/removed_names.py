@@ -36,7 +36,7 @@ class RemovedNamesSaver:
         # Other names may be missing from the first table only because their ALIAS is not resolved yet.
         hosts = [name for name, is_host in answered.items() if is_host]
         self._names.restore(saved, hosts, time.time() - time.monotonic())
-        self._saved = self._outline()
+        self._saved = self._summarize()
 
     async def run(self) -> None:
         """Save each change, until cancelled."""
@@ -46,14 +46,14 @@ class RemovedNamesSaver:
 
     async def save(self) -> None:
         """Save the names if they have changed."""
-        if (outline := self._outline()) != self._saved:
+        if (summary := self._summarize()) != self._saved:
             value = msgspec.json.encode(self._names.export(time.time() - time.monotonic()))
             with suppress(StoreUnavailable):  # a full disk has its own alert
                 await self._store.commit((), (Put(REMOVED_NAMES_KEY, value),))
-                self._saved = outline
+                self._saved = summary
 
-    def _outline(self) -> list[tuple[bytes, int, float]]:
+    def _summarize(self) -> list[tuple[bytes, int, float]]:
         return [
-            (item.name, min(item.queries, MIN_QUERIES), item.queried_s // _QUERY_TIME_STEP_S)
-            for item in self._names.export(0.0)
+            (removal.name, min(removal.queries, MIN_QUERIES), removal.queried_s // _QUERY_TIME_STEP_S)
+            for removal in self._names.export(0.0)
         ]

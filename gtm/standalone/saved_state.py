@@ -48,11 +48,11 @@ def with_ttl_limits(limits: Mapping[str, int], table: AnswerTable) -> AnswerTabl
     """Return the table with the TTL of each service's answers capped at its limit."""
 
     def capped(node: Node) -> Node:
-        sets = {rtype: steered for rtype in node.steered if (steered := table.steered(node, rtype))}
-        limit = next((limits.get(steered.service) for steered in sets.values()), None)
+        record_sets = {rtype: steered for rtype in node.steered if (steered := table.steered(node, rtype))}
+        limit = next((limits.get(steered.service) for steered in record_sets.values()), None)
         if limit is None or node.steered_ttl is None or node.steered_ttl <= limit:
             return node
-        shortened = {rtype: replace(steered, ttl=limit) for rtype, steered in sets.items()}
+        shortened = {rtype: replace(steered, ttl=limit) for rtype, steered in record_sets.items()}
         return replace(node, steered=encode_families(shortened), steered_ttl=limit)
 
     if not limits or table.not_ready:

@@ -46,20 +46,20 @@ EXPORT_LABEL_SELECTOR = "gtm.internal/export=true"
 
 def watched_kinds() -> tuple[SyncedKind, ...]:
     """Return the kinds to watch: gtm's, Istio's and Gateway API's. The last two both have a `Gateway`."""
-    found: dict[tuple[str, str], list[str]] = {}
+    versions_by_kind: dict[tuple[str, str], list[str]] = {}
     for name, model in KINDS.items():
-        for spelling in get_args(model.model_fields["api_version"].annotation):
-            group, _, version = spelling.partition("/")
+        for api_version in get_args(model.model_fields["api_version"].annotation):
+            group, _, version = api_version.partition("/")
             if group != "config.istio.io":  # removed from Istio years ago
-                found.setdefault((name, group), []).append(version)
+                versions_by_kind.setdefault((name, group), []).append(version)
     return tuple(
         SyncedKind(name, group, tuple(versions), "" if group == GTM_API_GROUP else EXPORT_LABEL_SELECTOR)
-        for (name, group), versions in found.items()
+        for (name, group), versions in versions_by_kind.items()
     )
 
 
 class SyncController:
-    """Syncs one cluster. `source` marks its resources, so that two clusters never overwrite each other."""
+    """Syncs one cluster. `source_cluster` marks its resources, so no other cluster overwrites them."""
 
     def __init__(self, cluster: ClusterObjects, managers: Managers, source: str, reason: str) -> None:
         self._cluster = cluster
@@ -67,25 +67,25 @@ class SyncController:
         self._source = source
         self._reason = reason
         self._changed = asyncio.Event()
-        self._kept = tuple(ObjectCache(cluster, kind, self._changed.set) for kind in watched_kinds())
-        self._told: str = ""
-        self._refused: Mapping[DocumentKey, SyncResult] = {}
+        self._caches = tuple(ObjectCache(cluster, kind, self._changed.set) for kind in watched_kinds())
+        self._last_warning: str = ""
+        self._rejected: Mapping[DocumentKey, SyncResult] = {}
         self._analyzed: object = None
         self._findings: Mapping[str, Sequence[str]] = {}
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
-            for each in self._kept:
-                group.create_task(each.run())
-            for each in self._kept:
-                await each.answered.wait()
+            for cache in self._caches:
+                group.create_task(cache.run())
+            for cache in self._caches:
+                await cache.answered.wait()
             backoff = Backoff(0.5, RETRY_S)
             while True:
                 self._changed.clear()
                 try:
                     await self._compare()
                 except (GtmError, *UNREACHABLE) as error:
-                    self._say("not_followed", str(error).partition("\n")[0] or type(error).__name__)
+                    self._warn_once("not_followed", str(error).partition("\n")[0] or type(error).__name__)
                     await backoff.wait(retry_after(error))
                     continue
                 backoff.reset()
@@ -94,78 +94,84 @@ class SyncController:
 
     async def _compare(self) -> None:
         """Compare all objects with the stored resources, write the differences, and update each status."""
-        objects = [(each, tree) for each in self._kept for tree in each.objects]
+        objects = [(cache, manifest) for cache in self._caches for manifest in cache.objects]
         # Istio and Gateway API both have a Gateway. Delete neither kind until both have been listed.
-        asked = {each.kind.name for each in self._kept if each.standing is Standing.ASKED}
-        known = {each.kind.name for each in self._kept if each.standing is Standing.KNOWN} - asked
+        undetermined = {cache.kind.name for cache in self._caches if cache.standing is Standing.ASKED}
+        served_kinds = {
+            cache.kind.name for cache in self._caches if cache.standing is Standing.KNOWN
+        } - undetermined
         stored = await self._managers.get("documents")
-        found = compare([tree for _, tree in objects], stored, self._source, known)
-        verdicts = dict(found.verdicts) | await self._write(found)
-        self._say_refused({key: each for key, each in verdicts.items() if each != IN_EFFECT})
-        await self._delete(found.delete)
+        diff = compare([manifest for _, manifest in objects], stored, self._source, served_kinds)
+        results = dict(diff.verdicts) | await self._write(diff)
+        self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
+        await self._delete(diff.delete)
         await self._analyze(stored)
         clusters = await self._managers.get("clusters")
         services = {row["service"]: row["clusters"] for row in await self._managers.get("shares")}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        for each, tree in objects:
-            if each.kind.group == GTM_API_GROUP and each.kind.name != "Rollout":
-                key = key_of(tree)
-                state = {**_state(tree, clusters, services), "findings": self._findings.get(str(key), ())}
-                status = render_status(tree, verdicts[key], state if verdicts[key].accepted else {}, now)
-                await self._tell(each, tree, status)
-        if rollouts := [(each, tree) for each, tree in objects if each.kind.name == "Rollout"]:
-            await self._sync_rollouts(rollouts, verdicts, now)
+        for cache, manifest in objects:
+            if cache.kind.group == GTM_API_GROUP and cache.kind.name != "Rollout":
+                key = key_of(manifest)
+                state = {**_state(manifest, clusters, services), "findings": self._findings.get(str(key), ())}
+                status = render_status(manifest, results[key], state if results[key].accepted else {}, now)
+                await self._write_status(cache, manifest, status)
+        if rollouts := [(cache, manifest) for cache, manifest in objects if cache.kind.name == "Rollout"]:
+            await self._sync_rollouts(rollouts, results, now)
 
     async def _sync_rollouts(
         self,
         objects: Sequence[tuple[ObjectCache, Tree]],
-        verdicts: Mapping[DocumentKey, SyncResult],
+        results: Mapping[DocumentKey, SyncResult],
         now: str,
     ) -> None:
         """Start the runs that annotations ask for, and update each Rollout's status."""
-        accepted = [tree for _, tree in objects if verdicts[key_of(tree)].accepted]
+        accepted = [manifest for _, manifest in objects if results[key_of(manifest)].accepted]
         try:
             rows = {row["name"]: row for row in await self._managers.get("rollouts")}
         except ConfigError:
             if accepted:
                 raise
             rows = {}  # a manager of 0.1.0 knows neither the kind nor the route
-        pending = [tree for tree in accepted if pending_trigger(tree, rows.get(rollout_name(tree), {}))]
+        pending = [
+            manifest
+            for manifest in accepted
+            if pending_trigger(manifest, rows.get(rollout_name(manifest), {}))
+        ]
         text = f"another Rollout of this service is pending too; remove the annotation {START} from one"
-        refusals = dict.fromkeys(competing(pending), text)
-        for tree in pending:
-            if (name := rollout_name(tree)) not in refusals:
-                body = {"reason": self._reason, "trigger": pending_trigger(tree, {})}
+        rejections = dict.fromkeys(competing(pending), text)
+        for manifest in pending:
+            if (name := rollout_name(manifest)) not in rejections:
+                body = {"reason": self._reason, "trigger": pending_trigger(manifest, {})}
                 try:
                     rows[name] = await self._managers.post(f"rollouts/{name}/start", body)
                     _log.info("rollout_started", rollout=name, trigger=body["trigger"])
                 except (ConfigError, GuardRefused) as error:
-                    refusals[name] = "; ".join(str(error).splitlines())
-        for cache, tree in objects:
-            key, name = key_of(tree), rollout_name(tree)
+                    rejections[name] = "; ".join(str(error).splitlines())
+        for cache, manifest in objects:
+            key, name = key_of(manifest), rollout_name(manifest)
             status = render_rollout_status(
-                tree,
-                verdicts[key],
+                manifest,
+                results[key],
                 rows.get(name, {}),
-                refusal=refusals.get(name, ""),
+                refusal=rejections.get(name, ""),
                 findings=self._findings.get(str(key), ()),
                 now=now,
             )
-            await self._tell(cache, tree, status)
+            await self._write_status(cache, manifest, status)
 
-    async def _write(self, found: SyncDiff) -> dict[DocumentKey, SyncResult]:
+    async def _write(self, diff: SyncDiff) -> dict[DocumentKey, SyncResult]:
         """Write in batches. Retry a rejected batch one by one, so that a bad resource blocks no other."""
-        keys = list(found.write)
-        verdicts: dict[DocumentKey, SyncResult] = {}
+        keys = list(diff.write)
+        results: dict[DocumentKey, SyncResult] = {}
         for start in range(0, len(keys), WRITE_BATCH_SIZE):
-            part = keys[start : start + WRITE_BATCH_SIZE]
+            batch = keys[start : start + WRITE_BATCH_SIZE]
             try:
-                await self._apply([found.write[key] for key in part])
-                verdicts |= dict.fromkeys(part, IN_EFFECT)
+                await self._apply([diff.write[key] for key in batch])
+                results |= dict.fromkeys(batch, IN_EFFECT)
             except (ConfigError, GuardRefused):
-                for key in part:
-                    verdicts[key] = await self._apply_one(found.write[key])
-        return verdicts
+                for key in batch:
+                    results[key] = await self._apply_one(diff.write[key])
+        return results
 
     async def _apply_one(self, document: Tree) -> SyncResult:
         try:
@@ -176,55 +182,57 @@ class SyncController:
 
     async def _apply(self, documents: Sequence[Tree]) -> None:
         text = "\n---\n".join(json.dumps(document) for document in documents)
-        answer = await self._managers.post("documents", {"text": text, "reason": self._reason})
-        if answer["written"]:
-            _log.info("documents_followed", written=answer["written"])
+        response = await self._managers.post("documents", {"text": text, "reason": self._reason})
+        if response["written"]:
+            _log.info("documents_followed", written=response["written"])
 
-    async def _delete(self, gone: Sequence[DocumentKey]) -> None:
-        if not gone:
+    async def _delete(self, keys: Sequence[DocumentKey]) -> None:
+        if not keys:
             return
-        targets = [[key.kind, key.namespace, key.name] for key in gone]
+        targets = [[key.kind, key.namespace, key.name] for key in keys]
         try:
             await self._managers.delete("documents", {"documents": targets, "reason": self._reason})
-            _log.info("documents_deleted", documents=[str(key) for key in gone])
-        except GuardRefused as refusal:
-            self._say("deletion_refused", str(refusal), documents=[str(key) for key in gone])
+            _log.info("documents_deleted", documents=[str(key) for key in keys])
+        except GuardRefused as error:
+            self._warn_once("deletion_refused", str(error), documents=[str(key) for key in keys])
 
     async def _analyze(self, stored: Sequence[Tree]) -> None:
         """Refresh the findings if the resources changed. A dry run of any resource returns them all."""
-        own = next((tree for tree in stored if source_of(tree) == self._source), None)
-        if own is not None and stored != self._analyzed:
-            answer = await self._managers.post("documents", {"text": json.dumps(own), "dry_run": True})
-            self._findings, self._analyzed = findings_by_document(answer["findings"]), stored
+        own_resource = next((manifest for manifest in stored if source_of(manifest) == self._source), None)
+        if own_resource is not None and stored != self._analyzed:
+            response = await self._managers.post(
+                "documents", {"text": json.dumps(own_resource), "dry_run": True}
+            )
+            self._findings, self._analyzed = findings_by_document(response["findings"]), stored
 
-    async def _tell(self, kept: ObjectCache, tree: Tree, status: Tree) -> None:
-        if status != tree.get("status"):
+    async def _write_status(self, cache: ObjectCache, manifest: Tree, status: Tree) -> None:
+        if status != manifest.get("status"):
             try:
-                await self._cluster.tell(kept.place, tree, status)
-            except ClusterRefused as refusal:
-                if refusal.retry_after_s:
+                await self._cluster.tell(cache.place, manifest, status)
+            except ClusterRefused as error:
+                if error.retry_after_s:
                     raise
                 # For example, the CRD is outdated. The other objects still get their status.
-                self._say("status_refused", str(refusal).splitlines()[0], document=str(key_of(tree)))
+                self._warn_once("status_refused", str(error).splitlines()[0], document=str(key_of(manifest)))
 
-    def _say_refused(self, refused: Mapping[DocumentKey, SyncResult]) -> None:
+    def _log_rejected(self, rejected: Mapping[DocumentKey, SyncResult]) -> None:
         """Log each rejected object once, and again if the reason changes."""
-        for key, verdict in refused.items():
-            if self._refused.get(key) != verdict:
-                _log.warning("document_not_followed", document=str(key), reason=verdict.message)
-        self._refused = refused
+        for key, result in rejected.items():
+            if self._rejected.get(key) != result:
+                _log.warning("document_not_followed", document=str(key), reason=result.message)
+        self._rejected = rejected
 
-    def _say(self, event: str, reason: str, **more: object) -> None:
+    def _warn_once(self, event: str, reason: str, **fields: object) -> None:
         """Log a warning unless it repeats the previous one."""
-        if reason != self._told:
-            _log.warning(event, reason=reason, **more)
-        self._told = reason
+        if reason != self._last_warning:
+            _log.warning(event, reason=reason, **fields)
+        self._last_warning = reason
 
 
-def _state(tree: Tree, clusters: Sequence[Tree], services: Mapping[str, Tree]) -> Tree:
+def _state(manifest: Tree, clusters: Sequence[Tree], services: Mapping[str, Tree]) -> Tree:
     """Return the status fields of an accepted object; empty for a service that has no plan yet."""
-    key = key_of(tree)
+    key = key_of(manifest)
     if key.kind == "Cluster":
         return cluster_state(clusters, key.name)
-    known = services.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
-    return service_state(known) if known is not None else {}
+    shares = services.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
+    return service_state(shares) if shares is not None else {}

@@ -51,8 +51,8 @@ class ClusterObjects:
     @property
     def api(self) -> KubernetesApi:
         """The client for informers. It calls `list` and `changes` if a subclass overrides them."""
-        own = (type(self).list, type(self).changes) == (ClusterObjects.list, ClusterObjects.changes)
-        return self._api if own else _SubclassAdapter(self)
+        is_unmodified = (type(self).list, type(self).changes) == (ClusterObjects.list, ClusterObjects.changes)
+        return self._api if is_unmodified else _SubclassAdapter(self)
 
     async def list(self, place: Place, selector: str) -> Listed | None:
         """Return the objects that match a label selector, or None if the cluster does not serve the kind."""
@@ -92,12 +92,12 @@ class _SubclassAdapter(KubernetesApi):
         self, method: str, path: str, shape: type[Answer], body: object = None, **_: str
     ) -> Answer:
         try:
-            found = await self._cluster.list(*_parse_path(path)[:2])
+            listing = await self._cluster.list(*_parse_path(path)[:2])
         except ClusterRefused as error:
             raise ApiRefused(0, str(error), error.retry_after_s) from error
-        if found is None:
+        if listing is None:
             raise ApiRefused(NOT_FOUND, path)
-        page = {"metadata": {"resourceVersion": found.revision}, "items": found.items}
+        page = {"metadata": {"resourceVersion": listing.revision}, "items": listing.items}
         return msgspec.json.decode(msgspec.json.encode(page), type=shape)
 
     @asynccontextmanager

@@ -17,12 +17,14 @@ UNKNOWN_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class SyncedKind:
-    """A kind in a cluster's API. `versions` best first; `selector` picks by labels, '' = all."""
+    """A kind in a cluster's API."""
 
     name: str
     group: str
     versions: tuple[str, ...]
+    """The API versions, preferred first."""
     selector: str = ""
+    """A label selector. Empty selects all objects."""
 
     def place(self, version: str) -> Place:
         """Group, version and plural."""
@@ -30,7 +32,7 @@ class SyncedKind:
 
 
 class Standing(StrEnum):
-    """Whether the cluster serves a kind. ASKED means that it has not said yet."""
+    """Whether the cluster serves a kind. ASKED means that the API server has not responded yet."""
 
     ASKED = "asked"
     KNOWN = "known"

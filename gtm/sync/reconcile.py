@@ -68,66 +68,71 @@ def compare(
     An invalid object leaves its resource unchanged. A resource from another source is reported as a conflict.
     A cluster without any objects deletes nothing, because it may be new or restored.
     """
-    present = {key_of(tree): tree for tree in stored}
+    stored_by_key = {key_of(manifest): manifest for manifest in stored}
     write: dict[DocumentKey, Tree] = {}
-    verdicts: dict[DocumentKey, SyncResult] = {}
-    oldest, younger = _by_name(objects)
-    for key, tree in oldest.items():
-        wanted, faults = _document(tree, source)
-        before = present.get(key)
-        if wanted is None:
-            verdicts[key] = SyncResult(accepted=False, reason="Invalid", message="; ".join(faults))
-        elif before is None or source_of(before) == source or _may_adopt(tree, wanted, before):
-            if wanted == before:
-                verdicts[key] = _duplicate_result(tree, younger[key]) if key in younger else IN_EFFECT
+    results: dict[DocumentKey, SyncResult] = {}
+    oldest, duplicates = _by_name(objects)
+    for key, manifest in oldest.items():
+        desired, errors = _document(manifest, source)
+        before = stored_by_key.get(key)
+        if desired is None:
+            results[key] = SyncResult(accepted=False, reason="Invalid", message="; ".join(errors))
+        elif before is None or source_of(before) == source or _may_adopt(manifest, desired, before):
+            if desired == before:
+                results[key] = (
+                    _duplicate_result(manifest, duplicates[key]) if key in duplicates else IN_EFFECT
+                )
             else:
-                write[key] = wanted
+                write[key] = desired
         else:
-            verdicts[key] = SyncResult(accepted=False, reason="Conflict", message=_conflict(key, before))
-    gone = [
+            results[key] = SyncResult(accepted=False, reason="Conflict", message=_conflict(key, before))
+    deleted = [
         key
-        for key, tree in present.items()
-        if objects and source_of(tree) == source and key not in oldest and key.kind in kinds
+        for key, manifest in stored_by_key.items()
+        if objects and source_of(manifest) == source and key not in oldest and key.kind in kinds
     ]
-    return SyncDiff(write=write, delete=tuple(sorted(gone)), verdicts=verdicts)
+    return SyncDiff(write=write, delete=tuple(sorted(deleted)), verdicts=results)
 
 
 def _by_name(objects: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree], dict[DocumentKey, Tree]]:
     """Return the oldest object for each key, and any newer duplicate (a `Gateway` of the other API)."""
     oldest: dict[DocumentKey, Tree] = {}
-    younger: dict[DocumentKey, Tree] = {}
-    for tree in objects:
-        key = key_of(tree)
+    duplicates: dict[DocumentKey, Tree] = {}
+    for manifest in objects:
+        key = key_of(manifest)
         if key in oldest:
-            tree, younger[key] = sorted((oldest[key], tree), key=_age)
-        oldest[key] = tree
-    return oldest, younger
+            manifest, duplicates[key] = sorted((oldest[key], manifest), key=_age)
+        oldest[key] = manifest
+    return oldest, duplicates
 
 
-def _age(tree: Tree) -> tuple[str, str]:
-    return str((tree.get("metadata") or {}).get("creationTimestamp")), str(tree.get("apiVersion"))
+def _age(manifest: Tree) -> tuple[str, str]:
+    return str((manifest.get("metadata") or {}).get("creationTimestamp")), str(manifest.get("apiVersion"))
 
 
-def _duplicate_result(tree: Tree, other: Tree) -> SyncResult:
+def _duplicate_result(manifest: Tree, duplicate: Tree) -> SyncResult:
     message = (
-        f"the {tree['apiVersion']} object is in effect; the newer {other['apiVersion']} object is ignored"
+        f"the {manifest['apiVersion']} object is in effect; "
+        f"the newer {duplicate['apiVersion']} object is ignored"
     )
     return SyncResult(accepted=True, reason="Accepted", message=f"{message}. Give it another name")
 
 
-def _document(tree: Tree, source: str) -> tuple[Tree | None, list[str]]:
+def _document(manifest: Tree, source: str) -> tuple[Tree | None, list[str]]:
     """Return the object in stored form, or its validation errors."""
-    metadata = dict(tree.get("metadata") or {})
+    metadata = dict(manifest.get("metadata") or {})
     annotations = {
         name: value
         for name, value in (metadata.get("annotations") or {}).items()
         if name not in (ADOPT, _LAST_APPLIED)
     }
     metadata["annotations"] = {**annotations, SOURCE: source}
-    documents, findings = load_documents(json.dumps({**tree, "metadata": metadata}))
-    faults = [f"{each.path}: {each.message}" for each in findings if each.severity is Severity.ERROR]
-    if faults or not documents:
-        return None, faults or ["contains no resource"]
+    documents, findings = load_documents(json.dumps({**manifest, "metadata": metadata}))
+    errors = [
+        f"{finding.path}: {finding.message}" for finding in findings if finding.severity is Severity.ERROR
+    ]
+    if errors or not documents:
+        return None, errors or ["contains no resource"]
     return documents[0].model_dump(mode="json", by_alias=True), []
 
 
@@ -136,13 +141,13 @@ def source_of(stored: Tree) -> str:
     return str(((stored.get("metadata") or {}).get("annotations") or {}).get(SOURCE, ""))
 
 
-def _may_adopt(tree: Tree, wanted: Tree, before: Tree) -> bool:
+def _may_adopt(manifest: Tree, desired: Tree, before: Tree) -> bool:
     """Return whether the object may take over a resource: it asks to, or matches an unowned one."""
-    claims = ((tree.get("metadata") or {}).get("annotations") or {}).get(ADOPT) == "true"
-    return claims or (not source_of(before) and wanted["spec"] == before["spec"])
+    asks_to_adopt = ((manifest.get("metadata") or {}).get("annotations") or {}).get(ADOPT) == "true"
+    return asks_to_adopt or (not source_of(before) and desired["spec"] == before["spec"])
 
 
 def _conflict(key: DocumentKey, before: Tree) -> str:
     source = source_of(before)
-    holder = f"it is synced from cluster {source}" if source else "it was applied directly"
-    return f"{key}: {holder}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"
+    origin = f"it is synced from cluster {source}" if source else "it was applied directly"
+    return f"{key}: {origin}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"

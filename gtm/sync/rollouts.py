@@ -33,13 +33,16 @@ def rollout_name(tree: Tree) -> str:
 
 def pending_trigger(tree: Tree, row: Tree) -> str:
     """Return the annotation's value if it has not started a run yet, or else ''."""
-    wanted = _annotation(tree)
-    return "" if wanted in (row.get("trigger"), (tree.get("status") or {}).get("trigger")) else wanted
+    trigger = _annotation(tree)
+    return "" if trigger in (row.get("trigger"), (tree.get("status") or {}).get("trigger")) else trigger
 
 
 def competing(pending: Sequence[Tree]) -> set[str]:
     """Return the pending objects that share a service. None may start, because no order is defined."""
-    services = {rollout_name(tree): (key_of(tree).namespace, tree["spec"]["service"]) for tree in pending}
+    services = {
+        rollout_name(manifest): (key_of(manifest).namespace, manifest["spec"]["service"])
+        for manifest in pending
+    }
     counts = Counter(services.values())
     return {name for name, service in services.items() if counts[service] > 1}
 
@@ -75,5 +78,5 @@ def render_rollout_status(
     return status.model_dump(mode="json", by_alias=True)
 
 
-def _annotation(tree: Tree) -> str:
-    return str(((tree.get("metadata") or {}).get("annotations") or {}).get(START, ""))
+def _annotation(manifest: Tree) -> str:
+    return str(((manifest.get("metadata") or {}).get("annotations") or {}).get(START, ""))

@@ -11,7 +11,7 @@ from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentS
 from gtm.sync.reconcile import SyncResult, Tree
 
 ACCEPTED = "Accepted"
-_MOST_FINDINGS = 20
+_MAX_FINDINGS = 20
 
 
 def render_status(tree: Tree, verdict: SyncResult, state: Tree, now: str) -> Tree:
@@ -22,8 +22,8 @@ def render_status(tree: Tree, verdict: SyncResult, state: Tree, now: str) -> Tre
 
 def accepted_condition(tree: Tree, verdict: SyncResult, now: str) -> ConditionPart:
     """Return the condition that says whether the object is in effect."""
-    holds: Literal["True", "False"] = "True" if verdict.accepted else "False"
-    return condition(tree, ACCEPTED, holds, verdict.reason, verdict.message, now)
+    condition_status: Literal["True", "False"] = "True" if verdict.accepted else "False"
+    return condition(tree, ACCEPTED, condition_status, verdict.reason, verdict.message, now)
 
 
 def condition(
@@ -31,7 +31,8 @@ def condition(
 ) -> ConditionPart:
     """Return a condition of the object. `lastTransitionTime` changes only with the condition's status."""
     before: Tree = next(
-        (each for each in (tree.get("status") or {}).get("conditions") or () if each.get("type") == kind), {}
+        (entry for entry in (tree.get("status") or {}).get("conditions") or () if entry.get("type") == kind),
+        {},
     )
     return ConditionPart(
         type=kind,
@@ -45,12 +46,12 @@ def condition(
 
 def findings_by_document(told: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Group findings such as `warning: GlobalService/shop/web: spec.dns.ttl: …` by resource."""
-    found: dict[str, tuple[str, ...]] = {}
+    by_resource: dict[str, tuple[str, ...]] = {}
     for sentence in told:
         severity, _, rest = sentence.partition(": ")
         name, _, message = rest.partition(": ")
-        found[name] = (*found.get(name, ()), f"{severity}: {message}")[:_MOST_FINDINGS]
-    return found
+        by_resource[name] = (*by_resource.get(name, ()), f"{severity}: {message}")[:_MAX_FINDINGS]
+    return by_resource
 
 
 def cluster_state(rows: Iterable[Tree], name: str) -> Tree:
@@ -65,16 +66,19 @@ def service_state(clusters: Mapping[str, Tree]) -> Tree:
     have only `share`, which they do not weight.
     """
     shares = {name: row.get("unweighted_share", row["share"]) for name, row in clusters.items()}
-    parts = tuple(
+    cluster_shares = tuple(
         ClusterSharePart(
             name=name,
             share=f"{shares[name]:.0%}",
-            healthy=one["healthy"],
-            total=one["total"],
-            reason=one["reason"],
+            healthy=row["healthy"],
+            total=row["total"],
+            reason=row["reason"],
         )
-        for name, one in clusters.items()
+        for name, row in clusters.items()
     )
-    healthy, total = sum(one.healthy for one in parts), sum(one.total for one in parts)
-    shown = " ".join(f"{one.name}={one.share}" for one in parts if shares[one.name])
-    return {"clusters": parts, "shares": shown, "healthy": f"{healthy}/{total}"}
+    healthy, total = (
+        sum(cluster.healthy for cluster in cluster_shares),
+        sum(cluster.total for cluster in cluster_shares),
+    )
+    shown = " ".join(f"{cluster.name}={cluster.share}" for cluster in cluster_shares if shares[cluster.name])
+    return {"clusters": cluster_shares, "shares": shown, "healthy": f"{healthy}/{total}"}

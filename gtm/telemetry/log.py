@@ -20,25 +20,25 @@ _BLANK = "[secret]"
 
 def configure_logging(level: Level = "info", json: bool = False) -> None:
     """Configure structlog and the standard library's logging. Call it once at process start."""
-    least = logging.getLevelNamesMapping()[level.upper()]
+    min_level = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(
-        processors=[*_shared(), _renderer(json=json)],
-        wrapper_class=structlog.make_filtering_bound_logger(least),
+        processors=[*_shared_processors(), _renderer(json=json)],
+        wrapper_class=structlog.make_filtering_bound_logger(min_level),
         logger_factory=structlog.WriteLoggerFactory(sys.stderr),
         cache_logger_on_first_use=False,
     )
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=_shared(),
+            foreign_pre_chain=_shared_processors(),
             processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, _renderer(json=json)],
         )
     )
     # Drop library messages below the warning level.
-    logging.basicConfig(level=max(least, logging.WARNING), handlers=[handler], force=True)
+    logging.basicConfig(level=max(min_level, logging.WARNING), handlers=[handler], force=True)
 
 
-def _shared() -> list[Processor]:
+def _shared_processors() -> list[Processor]:
     return [
         structlog.contextvars.merge_contextvars,
         structlog.processors.add_log_level,

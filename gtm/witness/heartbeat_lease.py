@@ -75,12 +75,12 @@ class HeartbeatLease:
         self._lease = 0
         self._sequence = 0
         self._revision: int | None = None
-        self._last_own = 0
+        self._last_own_revision = 0
         self._taken_over = False
-        self._speaking = asyncio.Event()
-        self._speaking.set()
-        self._beats = Counter("gtm_witness_heartbeats", "Heartbeats written", registry=registry)
-        self._claims = Counter(
+        self._writable = asyncio.Event()
+        self._writable.set()
+        self._heartbeats_counter = Counter("gtm_witness_heartbeats", "Heartbeats written", registry=registry)
+        self._claims_counter = Counter(
             "gtm_witness_claims", "Times the witness name was claimed or reclaimed", registry=registry
         )
         Gauge("gtm_witness_round", "The last completed probe round", registry=registry).set_function(
@@ -94,20 +94,20 @@ class HeartbeatLease:
 
     def pause_writes(self) -> None:
         """Pause all writes until `resume_writes` is called, so that the lease expires. Used by drills."""
-        self._speaking.clear()
+        self._writable.clear()
 
     def resume_writes(self) -> None:
         """Resume writing, including the writes that are waiting."""
-        self._speaking.set()
+        self._writable.set()
 
     async def wait_until_writable(self) -> None:
         """Wait until writes resume. Prepare the data afterwards, so that it is not stale."""
-        await self._speaking.wait()
+        await self._writable.wait()
 
     @property
     def silent(self) -> bool:
         """Whether writes are paused."""
-        return not self._speaking.is_set()
+        return not self._writable.is_set()
 
     async def beat(self) -> Committed:
         """Renew the lease, or replace it if it has expired, and write the next heartbeat.
@@ -121,7 +121,7 @@ class HeartbeatLease:
 
         Raises TakenOver, or StoreUnavailable if the outcome of the write is unknown.
         """
-        await self._speaking.wait()
+        await self._writable.wait()
         async with self._lock:
             for _ in range(_MAX_ATTEMPTS):
                 if self._taken_over:
@@ -137,16 +137,16 @@ class HeartbeatLease:
     async def _attempt(self, operations: Sequence[Operation], *, beat: bool) -> Committed:
         revision = self._revision
         if revision is None:
-            revision, ours = await self._look()
-            beat = beat or not ours
+            revision, is_own_heartbeat = await self._read_heartbeat()
+            beat = beat or not is_own_heartbeat
         compares = (Compare(self._key, revision),)
         if not beat:
             return await self._store.commit(compares, operations)
         self._revision = None  # until the outcome is known
         await self._renew()
         committed = await self._store.commit(compares, (self._next_beat(), *operations))
-        self._revision = self._last_own = committed.revision
-        self._beats.inc()
+        self._revision = self._last_own_revision = committed.revision
+        self._heartbeats_counter.inc()
         return committed
 
     def _next_beat(self) -> Put:
@@ -181,21 +181,21 @@ class HeartbeatLease:
             return
         self._lease = await self._store.grant(self._lease_ttl_s)
 
-    async def _look(self) -> tuple[int, bool]:
+    async def _read_heartbeat(self) -> tuple[int, bool]:
         """Return the heartbeat key's current revision and whether this instance wrote it."""
         listing = await self._store.list(self._key)
         entry = next((entry for entry in listing.entries if entry.key == self._key), None)
-        found = decode_if_valid(entry, Heartbeat)
-        if entry and found and found.instance == self.instance:
-            self._revision = self._last_own = entry.mod_revision
+        heartbeat = decode_if_valid(entry, Heartbeat)
+        if entry and heartbeat and heartbeat.instance == self.instance:
+            self._revision = self._last_own_revision = entry.mod_revision
             return entry.mod_revision, True
-        if entry and found and self._last_own and entry.mod_revision > self._last_own:
+        if entry and heartbeat and self._last_own_revision and entry.mod_revision > self._last_own_revision:
             self._taken_over = True
-            _log.error("name_taken_over", key=self._key, by=found.instance, was=self.instance)
-            raise TakenOver(f"{self._key}: instance {found.instance} has taken this name over")
-        if not self._last_own:
-            self.previous = found
+            _log.error("name_taken_over", key=self._key, by=heartbeat.instance, was=self.instance)
+            raise TakenOver(f"{self._key}: instance {heartbeat.instance} has taken this name over")
+        if not self._last_own_revision:
+            self.previous = heartbeat
         self.claims += 1
-        self._claims.inc()
-        _log.info("name_claimed", key=self._key, instance=self.instance, again=bool(self._last_own))
+        self._claims_counter.inc()
+        _log.info("name_claimed", key=self._key, instance=self.instance, again=bool(self._last_own_revision))
         return (entry.mod_revision if entry else 0), False

@@ -22,8 +22,8 @@ from gtm.witness.votes import WitnessProbeResult
 READY_PATH = "/.gtm/ready"
 HANDSHAKE_EVERY_S = 300.0
 
-_MAX_HEAD = 16384
-_MAX_BODY = 65536
+_MAX_HEAD_BYTES = 16384
+_MAX_BODY_BYTES = 65536
 _STATUS, _LENGTH = re.compile("[0-9]{3}"), re.compile("[0-9]{1,9}")
 _Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -59,7 +59,11 @@ class ReadyConnection:
                 pass  # the idle connection was closed: reconnect before counting a failure
         self.close()
         self._stream = await asyncio.open_connection(
-            self._address, self._port, ssl=self._context, server_hostname=self._server_name, limit=_MAX_HEAD
+            self._address,
+            self._port,
+            ssl=self._context,
+            server_hostname=self._server_name,
+            limit=_MAX_HEAD_BYTES,
         )
         self._opened_at = time.monotonic()
         return await get_ready(self._stream, self._server_name)
@@ -71,7 +75,7 @@ class PublicProbe:
     def __init__(self, address: str, port: int) -> None:
         self._address = address
         self._port = port
-        self._plain = False
+        self._is_plaintext = False
 
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
         """Run one probe on a new connection. Raises only on cancellation."""
@@ -79,20 +83,20 @@ class PublicProbe:
 
     def close(self) -> None:
         """Forget whether the port uses TLS."""
-        self._plain = False
+        self._is_plaintext = False
 
     async def _probe(self) -> float:
-        if self._plain:
-            return await self._once(None)
+        if self._is_plaintext:
+            return await self._probe_once(None)
         try:
-            return await self._once(_unverified_context())
+            return await self._probe_once(_unverified_context())
         except ssl.SSLError:
-            took = await self._once(None)
-        self._plain = True
-        return took
+            elapsed_s = await self._probe_once(None)
+        self._is_plaintext = True
+        return elapsed_s
 
-    async def _once(self, context: ssl.SSLContext | None) -> float:
-        stream = await asyncio.open_connection(self._address, self._port, ssl=context, limit=_MAX_HEAD)
+    async def _probe_once(self, context: ssl.SSLContext | None) -> float:
+        stream = await asyncio.open_connection(self._address, self._port, ssl=context, limit=_MAX_HEAD_BYTES)
         try:
             return await get_ready(stream, self._address)
         finally:
@@ -118,11 +122,11 @@ class PortProbe:
         """Do nothing, because this probe keeps no connection."""
 
     async def _probe(self) -> float:
-        began = time.monotonic()
+        started_at = time.monotonic()
         _, writer = await asyncio.open_connection(self._address, self._port)
-        took = time.monotonic() - began
+        elapsed_s = time.monotonic() - started_at
         writer.transport.abort()
-        return took
+        return elapsed_s
 
 
 @cache
@@ -139,18 +143,18 @@ def _unverified_context() -> ssl.SSLContext:
 async def get_ready(stream: _Stream, host: str) -> float:
     """Return the response time in seconds. Raises OSError, EOFError or WireError unless the status is 200."""
     reader, writer = stream
-    sent = time.monotonic()
+    sent_at = time.monotonic()
     writer.write(f"GET {READY_PATH} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: gtm-witness\r\n\r\n".encode())
     head = await reader.readuntil(b"\r\n\r\n")
-    took = time.monotonic() - sent
-    status, length, keep = _parse_head(head)
+    elapsed_s = time.monotonic() - sent_at
+    status, length, can_reuse = _parse_head(head)
     if length:
         await reader.readexactly(length)
     if status != 200:
         raise WireError(f"HTTP {status}")
-    if not keep:
+    if not can_reuse:
         writer.transport.abort()
-    return took
+    return elapsed_s
 
 
 def _parse_head(head: bytes) -> tuple[int, int, bool]:
@@ -163,9 +167,11 @@ def _parse_head(head: bytes) -> tuple[int, int, bool]:
         name.strip().lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)
     }
     length = fields.get("content-length", "")
-    known = _LENGTH.fullmatch(length) is not None and int(length) <= _MAX_BODY
-    keep = known and fields.get("connection", "").lower() != "close" and parts[0] == "HTTP/1.1"
-    return int(parts[1]), int(length) if known else 0, keep
+    has_valid_length = _LENGTH.fullmatch(length) is not None and int(length) <= _MAX_BODY_BYTES
+    can_reuse = (
+        has_valid_length and fields.get("connection", "").lower() != "close" and parts[0] == "HTTP/1.1"
+    )
+    return int(parts[1]), int(length) if has_valid_length else 0, can_reuse
 
 
 async def _run_probe(
@@ -184,7 +190,7 @@ async def _run_probe(
 async def _attempt(probe: Callable[[], Awaitable[float]], timeout_s: float) -> WitnessProbeResult:
     try:
         async with stall_meter().timeout(timeout_s):
-            took = await probe()
+            elapsed_s = await probe()
     except TimeoutError:
         reason = f"timeout after {timeout_s:g}s"
     except asyncio.LimitOverrunError:
@@ -203,5 +209,5 @@ async def _attempt(probe: Callable[[], Awaitable[float]], timeout_s: float) -> W
     except (ValueError, ArithmeticError) as error:
         reason = f"invalid address: {error}"  # reported addresses are untrusted
     else:
-        return WitnessProbeResult(True, round(took * 1000, 3))
+        return WitnessProbeResult(True, round(elapsed_s * 1000, 3))
     return WitnessProbeResult(False, reason=reason)

@@ -20,19 +20,23 @@ GatewayResults = Mapping[str, Mapping[str, AddressVote]]
 
 def clusters_without_quorum(world: World) -> set[str]:
     """Return the active clusters that too few witnesses can vote out, unless most of them reach it."""
-    everyone, found = electorate(world), set()
+    all_witnesses, clusters = electorate(world), set()
     for name, cluster in world.clusters().items():
         if cluster.spec.state != "active" or name not in world.profiles:
             continue
-        jury = counted_witnesses(everyone, name, cluster.site, cluster.spec.locality.region)
-        if tally(everyone, jury, lambda _: False, stale=False, silence=None).carried:
+        counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
+        if tally(all_witnesses, counted, lambda _: False, stale=False, silence=None).carried:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
-        voters = [each for each in jury if each.name in everyone.rounds]
-        passing = [each for each in voters if all(_reaches(world, each.name, name, one) for one in public)]
-        if 2 * len(passing) <= len(jury) or len({each.site for each in passing}) < 2:
-            found.add(name)
-    return found
+        voters = [witness for witness in counted if witness.name in all_witnesses.rounds]
+        passing = [
+            witness
+            for witness in voters
+            if all(_reaches(world, witness.name, name, gateway) for gateway in public)
+        ]
+        if 2 * len(passing) <= len(counted) or len({witness.site for witness in passing}) < 2:
+            clusters.add(name)
+    return clusters
 
 
 def _reaches(world: World, witness: str, cluster: str, gateway: str) -> bool | None:
@@ -41,7 +45,7 @@ def _reaches(world: World, witness: str, cluster: str, gateway: str) -> bool | N
 
 
 class LocalGatewayProbes:
-    """Probes public listeners for the DNS node `name`, starting from the `saved` results."""
+    """Probes public listeners for the DNS node `name`, starting from `saved_results`."""
 
     def __init__(self, name: str, settings: WitnessTiming, saved: GatewayResults) -> None:
         self._name = name
@@ -56,20 +60,22 @@ class LocalGatewayProbes:
 
     async def probe(self, world: World, clusters: Collection[str]) -> None:
         """Run one round, and forget all other clusters."""
-        targets = [
-            ListenerTarget(
-                cluster=cluster,
-                gateway=gateway.name,
-                side=Side.PUBLIC,
-                address=address,
-                port=gateway.ports.public,
-                connect_only=gateway.is_foreign,
-            )
-            for cluster in clusters
-            for gateway in world.profiles[cluster].gateways
-            for address in gateway.addresses
-            if gateway.ports.public
-        ]
+        targets: list[ListenerTarget] = []
+        for cluster in clusters:
+            for gateway in world.profiles[cluster].gateways:
+                if not gateway.ports.public:
+                    continue
+                targets += [
+                    ListenerTarget(
+                        cluster=cluster,
+                        gateway=gateway.name,
+                        side=Side.PUBLIC,
+                        address=address,
+                        port=gateway.ports.public,
+                        connect_only=gateway.is_foreign,
+                    )
+                    for address in gateway.addresses
+                ]
         self.apply_round(world, await self._prober.probe(targets))
 
     def apply_round(self, world: World, outcomes: Mapping[WitnessTarget, WitnessProbeResult]) -> None:
@@ -100,6 +106,10 @@ class LocalGatewayProbes:
     def _has_route(self, world: World, key: tuple[str, str]) -> bool:
         """Return whether an external load balancer is at this node's site or has responded to it before."""
         witnesses = world.witnesses()
-        own, other = witnesses.get(self._name), witnesses.get(key[0])
-        is_here = own is not None and other is not None and own.site == other.site
-        return is_here or _reaches(world, self._name, *key) is not None
+        own_witness, cluster_witness = witnesses.get(self._name), witnesses.get(key[0])
+        is_same_site = (
+            own_witness is not None
+            and cluster_witness is not None
+            and own_witness.site == cluster_witness.site
+        )
+        return is_same_site or _reaches(world, self._name, *key) is not None

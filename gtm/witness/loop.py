@@ -47,11 +47,12 @@ _MAX_WRITE_BYTES = 1024 * 1024
 
 
 class WitnessLoop:
-    """Runs the witness `name` at `site`. It calls `world` in every round and reports `roles` in heartbeats.
+    """Runs the witness `name` at `site`. It calls `get_world` every round and reports `roles` in heartbeats.
 
-    `tenure` is the claim on the name, through which agents also write their reports. `beside` lists this
-    process's other SVIDs, whose errors are reported along with those of `identity`. Without an
-    identity, the witness skips the probes that need mutual TLS. `checks` limits the health checks of targets.
+    `heartbeat_lease` is the claim on the name, through which agents also write their reports.
+    `other_identities` lists this process's other SVIDs, whose errors are reported along with those of
+    `identity`. Without an identity, the witness skips the probes that need mutual TLS. `check_settings`
+    limits the health checks of targets.
     """
 
     def __init__(
@@ -72,14 +73,14 @@ class WitnessLoop:
         self._store = store
         self._world = world
         self._settings = settings
-        self._identity, self._beside = identity, beside
+        self._identity, self._other_identities = identity, beside
         self.tenure = HeartbeatLease(name, store, settings.lease_ttl_s, registry)
         self.tenure.roles = roles
-        self._note_identity()
+        self._record_identity()
         self._prober = Prober(identity, settings.probe_timeout_s)
         self._probe_error = ""
         self._tallies: dict[str, ClusterProbeTally] = {}
-        self._found: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
+        self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
         self._stored: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
         self.checker = TargetChecker(name, world, checks or CheckSettings(), registry)
@@ -132,8 +133,8 @@ class WitnessLoop:
                 group.create_task(self.checker.run())
                 group.create_task(self._write_votes())
         except BaseExceptionGroup as errors:
-            taken = errors.subgroup(TakenOver)
-            if taken is None:
+            takeovers = errors.subgroup(TakenOver)
+            if takeovers is None:
                 raise
             raise TakenOver(f"witness {self._name}: another instance has taken this name over") from errors
         finally:
@@ -141,34 +142,36 @@ class WitnessLoop:
 
     async def _probe_rounds(self) -> None:
         loop = asyncio.get_running_loop()
-        due = loop.time()
+        due_at = loop.time()
         while True:
             targets = self._targets()
             outcomes = await self._prober.probe((*targets.sides, *targets.peers))
             self._finish_round(targets, outcomes)
-            due = max(due + self._settings.probe_interval_s, loop.time())
-            await asyncio.sleep(due - loop.time())
+            due_at = max(due_at + self._settings.probe_interval_s, loop.time())
+            await asyncio.sleep(due_at - loop.time())
 
     def _targets(self) -> WitnessTargets:
         """Return the probe targets. They are cached, because computing them is slow in a large fleet."""
         world = self._world()
-        parts = (world.documents, world.profiles, world.trust, world.bundles, world.cluster_ledgers)
-        if len(parts) != len(self._found[0]) or any(map(operator.is_not, parts, self._found[0])):
-            known = world.witnesses().get(self._name)
-            site = known.site if known else self._site
-            chosen = probed_by(world, self._name) if known else None
-            self._found = parts, find_targets(world, self._name, site, chosen)
-        return self._found[1]
+        inputs = (world.documents, world.profiles, world.trust, world.bundles, world.cluster_ledgers)
+        if len(inputs) != len(self._cached_targets[0]) or any(
+            map(operator.is_not, inputs, self._cached_targets[0])
+        ):
+            registration = world.witnesses().get(self._name)
+            site = registration.site if registration else self._site
+            probed_clusters = probed_by(world, self._name) if registration else None
+            self._cached_targets = inputs, find_targets(world, self._name, site, probed_clusters)
+        return self._cached_targets[1]
 
     def _finish_round(
         self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
     ) -> None:
         self._round += 1
-        self._count(targets, outcomes)
+        self._tally_round(targets, outcomes)
         connected = any(outcome.ok for outcome in outcomes.values())
         was_connected = self.tenure.connected_round == self.tenure.round
         self.tenure.round = self._round
-        self._note_identity()
+        self._record_identity()
         if connected:
             self.tenure.connected_round = self._round
         for outcome in outcomes.values():
@@ -177,16 +180,18 @@ class WitnessLoop:
         if connected != was_connected or self._operations():
             self._wake.set()
 
-    def _note_identity(self) -> None:
+    def _record_identity(self) -> None:
         """Record the SVID's validity period and file errors for the next heartbeat."""
         if self._identity is None:
             return
         identity = self._identity.current()
-        faults = [files.fault for files in (self._identity, *self._beside) if files.fault]
-        self.tenure.identity_fault = "; ".join(faults)
+        errors = [files.fault for files in (self._identity, *self._other_identities) if files.fault]
+        self.tenure.identity_fault = "; ".join(errors)
         self.tenure.valid_s = identity.not_before.timestamp(), identity.not_after.timestamp()
 
-    def _count(self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]) -> None:
+    def _tally_round(
+        self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
+    ) -> None:
         results = _by_cluster(targets, outcomes)
         errors = (
             f"gateway {target.gateway} of {target.cluster}: {error}"
@@ -198,24 +203,26 @@ class WitnessLoop:
         # Keep existing votes while this witness is unregistered or has not yet seen its registration.
         registered = self._name in self._world().witnesses()
         tallies = {} if registered else dict(self._tallies)
-        sides: dict[str, list[ListenerTarget]] = defaultdict(list)
-        for side in targets.sides:
-            sides[side.cluster].append(side)
+        listeners: dict[str, list[ListenerTarget]] = defaultdict(list)
+        for listener in targets.sides:
+            listeners[listener.cluster].append(listener)
         for cluster in targets.clusters:
             before = self._tallies.get(cluster, ClusterProbeTally())
-            offered = {(side.gateway, side.side) for side in sides[cluster]}
+            offered = {(listener.gateway, listener.side) for listener in listeners[cluster]}
             if not offered:
                 tallies[cluster] = before
                 continue
             tally = apply_probe_round(
                 before, offered, results.get(cluster, {}), self._round, self._settings.thresholds
             )
-            own = {side: outcomes[side] for side in sides[cluster] if side in outcomes}
-            self._log_turns(cluster, before, tally, own)
+            cluster_outcomes = {
+                listener: outcomes[listener] for listener in listeners[cluster] if listener in outcomes
+            }
+            self._log_health_changes(cluster, before, tally, cluster_outcomes)
             tallies[cluster] = tally
         self._tallies = tallies
 
-    def _log_turns(
+    def _log_health_changes(
         self,
         cluster: str,
         old: ClusterProbeTally,
@@ -244,21 +251,23 @@ class WitnessLoop:
         """Return the writes that sync the votes to etcd, or none while etcd's contents are unknown."""
         if self._stored is None:
             return []
-        wanted = {
+        desired = {
             keys.vantage(self._name, cluster): encode(tally.vantage)
             for cluster, tally in self._tallies.items()
         } | self._target_votes()
-        kept = self._inherited if self._inherited and time.monotonic() < self._inherited_until else set()
+        inherited_keys = (
+            self._inherited if self._inherited and time.monotonic() < self._inherited_until else set()
+        )
         puts: list[Operation] = [
-            Put(key, value) for key, value in wanted.items() if self._stored.get(key) != value
+            Put(key, value) for key, value in desired.items() if self._stored.get(key) != value
         ]
-        return puts + [Delete(key) for key in sorted(self._stored.keys() - wanted.keys() - kept)]
+        return puts + [Delete(key) for key in sorted(self._stored.keys() - desired.keys() - inherited_keys)]
 
     def _target_votes(self) -> dict[str, bytes]:
         """Return the encoded votes on targets by key. Only changed votes are encoded again."""
         self._encoded = {
-            service: known
-            if (known := self._encoded.get(service)) and known[0] is vote
+            service: cached
+            if (cached := self._encoded.get(service)) and cached[0] is vote
             else (vote, keys.target_votes(self._name, service), encode(vote))
             for service, vote in self.checker.votes().items()
             if vote.targets
@@ -285,9 +294,9 @@ class WitnessLoop:
                 _log.info("votes_written_again", failures=backoff.failures)
             backoff.reset()
             self.write_failing = False
-            due = loop.time() + self._settings.heartbeat_interval_s
+            due_at = loop.time() + self._settings.heartbeat_interval_s
             try:
-                async with asyncio.timeout_at(due):
+                async with asyncio.timeout_at(due_at):
                     await self._wake.wait()
             except TimeoutError:
                 pass
@@ -299,7 +308,7 @@ class WitnessLoop:
         if self._stored is None:
             await self.tenure.beat()
             self._stored = await self._read_stored()
-            self._take_up(self._stored)
+            self._restore_votes(self._stored)
         operations = _first_transaction(self._operations())
         self.tenure.check_error = self.check_error
         await self.tenure.write(operations, beat=True)
@@ -321,7 +330,7 @@ class WitnessLoop:
             self._inherited_until = time.monotonic() + self._settings.startup_grace_s
         return {entry.key: entry.value for entry in (*vantages.entries, *votes.entries)}
 
-    def _take_up(self, stored: Mapping[str, bytes]) -> None:
+    def _restore_votes(self, stored: Mapping[str, bytes]) -> None:
         """Restore the votes and the round number that were published before a restart."""
         previous = self.tenure.previous
         newest = previous.round if previous else 0
@@ -355,10 +364,10 @@ def _by_cluster(
         outcome = outcomes.get(target)
         if outcome is None:
             continue
-        place = (target.gateway, target.side)
-        known = merged[target.cluster].get(place)
-        merged[target.cluster][place] = (
-            outcome if known is None else min(known, outcome, key=_result_sort_key)
+        listener_key = (target.gateway, target.side)
+        best = merged[target.cluster].get(listener_key)
+        merged[target.cluster][listener_key] = (
+            outcome if best is None else min(best, outcome, key=_result_sort_key)
         )
     return dict(merged)
 

@@ -46,12 +46,12 @@ class Prober:
     async def probe(self, targets: Iterable[WitnessTarget]) -> Mapping[WitnessTarget, WitnessProbeResult]:
         """Probe each verifiable target once. Each probe's timeout runs from its own start."""
         self._retain(targets)
-        begun: dict[WitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
+        tasks: dict[WitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
         async with asyncio.TaskGroup() as group:
             for target, probe in list(self._probes.items()):
-                begun[target] = group.create_task(probe.probe(self._timeout_s))
+                tasks[target] = group.create_task(probe.probe(self._timeout_s))
                 await asyncio.sleep(PROBE_STAGGER_S)
-        results = {target: task.result() for target, task in begun.items()}
+        results = {target: task.result() for target, task in tasks.items()}
         errors = {target: result.reason for target, result in results.items() if result.local_error}
         for error in set(errors.values()) - set(self.local_errors.values()):
             _log.warning("probe_not_run", error=error, kept="the last result")
@@ -64,14 +64,14 @@ class Prober:
         self._probes.clear()
 
     def _retain(self, targets: Iterable[WitnessTarget]) -> None:
-        wanted = dict.fromkeys(targets)
-        for target in self._probes.keys() - wanted.keys():
+        desired = dict.fromkeys(targets)
+        for target in self._probes.keys() - desired.keys():
             self._probes.pop(target).close()
-        for target in wanted:
-            if target not in self._probes and (probe := self._make(target)):
+        for target in desired:
+            if target not in self._probes and (probe := self._create_probe(target)):
                 self._probes[target] = probe
 
-    def _make(self, target: WitnessTarget) -> WitnessProbe | None:
+    def _create_probe(self, target: WitnessTarget) -> WitnessProbe | None:
         try:
             if isinstance(target, PeerTarget):
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
@@ -92,8 +92,8 @@ class Prober:
 
     def _peer_context(self) -> ssl.SSLContext:
         identity = self._required_identity()
-        own = identity.current().spiffe_id
-        return client_ssl_context(identity, allowed=allow_kinds(own.trust_domain, MANAGER, DNS))
+        spiffe_id = identity.current().spiffe_id
+        return client_ssl_context(identity, allowed=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain

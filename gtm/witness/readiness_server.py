@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Serves `GET /.gtm/ready` over mutual TLS, so that other witnesses can check that this site is reachable.
 
-DNS nodes run this server. Managers add `answer_ready` to their own.
+DNS nodes run this server. Managers add `handle_ready` to their own.
 """
 
 import ssl

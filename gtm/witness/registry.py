@@ -22,10 +22,10 @@ from gtm.store.world_builder import WorldBuilder
 _log = structlog.get_logger()
 
 _CLUSTERS = "config/cluster/"
-_ALWAYS = (_CLUSTERS, "config/witness/", "ledger/", "trust/")
+_ALWAYS_WATCHED = (_CLUSTERS, "config/witness/", "ledger/", "trust/")
 _SERVICES = "config/globalservice/"
 _SELECTS_WATCHES = {KeyKind.DOCUMENT, KeyKind.CLUSTER_LEDGER, KeyKind.PROFILE}
-_WANTED = _SELECTS_WATCHES | {KeyKind.TRUST, KeyKind.BUNDLE, KeyKind.SERVICE, KeyKind.TARGET_VOTES}
+_CACHED_KINDS = _SELECTS_WATCHES | {KeyKind.TRUST, KeyKind.BUNDLE, KeyKind.SERVICE, KeyKind.TARGET_VOTES}
 
 
 def target_votes_prefix(witness: str) -> str:
@@ -39,7 +39,7 @@ class WitnessView:
         self._name = name
         self._store = store
         self._world = World()
-        self._chosen: tuple[str, ...] = ()
+        self._probed_clusters: tuple[str, ...] = ()
         self._watches: dict[str, asyncio.Task[None]] = {}
         self._votes_listed = asyncio.Event()
         self._documents_changed = asyncio.Event()
@@ -47,7 +47,7 @@ class WitnessView:
         """Set once the Cluster resources have been listed."""
         Gauge(
             "gtm_witness_probed_clusters", "Clusters that this witness probes", registry=registry
-        ).set_function(lambda: len(self._chosen))
+        ).set_function(lambda: len(self._probed_clusters))
 
     @property
     def world(self) -> World:
@@ -59,19 +59,19 @@ class WitnessView:
             self._watches.clear()
             self._documents_changed.set()
         async with asyncio.TaskGroup() as group:
-            for prefix in _ALWAYS:
+            for prefix in _ALWAYS_WATCHED:
                 group.create_task(self._follow(prefix))
             group.create_task(self._follow(target_votes_prefix(self._name)))
             group.create_task(self._follow_services())
             while True:
                 await self._documents_changed.wait()
                 self._documents_changed.clear()
-                self._choose(group)
+                self._update_watches(group)
 
-    def _choose(self, group: asyncio.TaskGroup) -> None:
+    def _update_watches(self, group: asyncio.TaskGroup) -> None:
         world = self._world
-        self._chosen = probed_by(world, self._name)
-        prefixes = {key(cluster) for cluster in self._chosen for key in (keys.profile, keys.bundle)}
+        self._probed_clusters = probed_by(world, self._name)
+        prefixes = {key(cluster) for cluster in self._probed_clusters for key in (keys.profile, keys.bundle)}
         # A profile tells whether a cluster with targets has an agent, and so a witness.
         prefixes |= {keys.profile(cluster) for cluster in world.clusters().keys() & world.target_clusters()}
         if any(service.spec.health_check for service in world.global_services().values()):
@@ -79,7 +79,8 @@ class WitnessView:
             prefixes |= {
                 f"clusters/{cluster}/services/"
                 for cluster, profile in world.profiles.items()
-                if keys.profile(cluster) in prefixes and any(each.is_foreign for each in profile.gateways)
+                if keys.profile(cluster) in prefixes
+                and any(gateway.is_foreign for gateway in profile.gateways)
             }
         for prefix in self._watches.keys() - prefixes:
             self._watches.pop(prefix).cancel()
@@ -92,43 +93,45 @@ class WitnessView:
 
     async def _follow(self, prefix: str) -> None:
         cluster_id = revision = 0
-        async for news in self._store.follow(prefix):
-            if isinstance(news, Listing):
+        async for update in self._store.follow(prefix):
+            if isinstance(update, Listing):
                 same_history = (
-                    news.cluster_id == (cluster_id or news.cluster_id) and news.revision >= revision
+                    update.cluster_id == (cluster_id or update.cluster_id) and update.revision >= revision
                 )
-                cluster_id = news.cluster_id
-                self._take_listing(prefix, news, remove_absent=same_history)
+                cluster_id = update.cluster_id
+                self._apply_listing(prefix, update, remove_absent=same_history)
                 if prefix == _CLUSTERS:
                     self.listed.set()
                 elif prefix == target_votes_prefix(self._name):
                     self._votes_listed.set()
             else:
-                self._take(news.changes, news.revision)
-            revision = news.revision
+                self._apply_changes(update.changes, update.revision)
+            revision = update.revision
 
-    def _take_listing(self, prefix: str, listing: Listing, *, remove_absent: bool) -> None:
+    def _apply_listing(self, prefix: str, listing: Listing, *, remove_absent: bool) -> None:
         changes = [Change(entry.key, entry.value, entry.mod_revision) for entry in listing.entries]
         if remove_absent:
             present = {entry.key for entry in listing.entries}
-            gone = [key for key in self._world.revisions if key.startswith(prefix) and key not in present]
-            changes += [Change(key, None, listing.revision) for key in gone]
+            removed_keys = [
+                key for key in self._world.revisions if key.startswith(prefix) and key not in present
+            ]
+            changes += [Change(key, None, listing.revision) for key in removed_keys]
         else:
             _log.warning("store_history_lost", prefix=prefix, revision=listing.revision)
-        self._take(tuple(changes), listing.revision)
+        self._apply_changes(tuple(changes), listing.revision)
 
-    def _take(self, changes: tuple[Change, ...], revision: int) -> None:
-        draft = WorldBuilder(self._world)
-        documents = False
+    def _apply_changes(self, changes: tuple[Change, ...], revision: int) -> None:
+        builder = WorldBuilder(self._world)
+        affects_watches = False
         for change in changes:
-            place = codec.parse_store_key(change.key)
-            if place is None or place.slot not in _WANTED:
+            parsed_key = codec.parse_store_key(change.key)
+            if parsed_key is None or parsed_key.slot not in _CACHED_KINDS:
                 continue
-            documents = documents or place.slot in _SELECTS_WATCHES
+            affects_watches = affects_watches or parsed_key.slot in _SELECTS_WATCHES
             if change.value is None:
-                draft.remove(change.key)
+                builder.remove(change.key)
             else:
-                draft.put(change.key, change.value, change.mod_revision)
-        self._world = draft.finish(max(revision, self._world.position.revision))
-        if documents:
+                builder.put(change.key, change.value, change.mod_revision)
+        self._world = builder.finish(max(revision, self._world.position.revision))
+        if affects_watches:
             self._documents_changed.set()

@@ -33,10 +33,10 @@ _Results = dict[str, AddressVote]
 
 
 class TargetChecker:
-    """Checks the targets that `world` assigns to the witness `name`.
+    """Checks the targets that the state assigns to the witness `name`.
 
-    A new target starts from its vote in `saved` or else in the state, so a restart forgets no failure.
-    Each of the `listeners` is called as soon as a change of a vote can change DNS answers.
+    A new target starts from its vote in `saved_votes` or else in the state, so a restart forgets no failure.
+    Each of the `change_callbacks` is called as soon as a change of a vote can change DNS answers.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class TargetChecker:
         counters = {result: outcomes.labels(result) for result in ("passed", "failed", "local_error")}
         self._scheduler = CheckScheduler[_Key](
             settings,
-            self._take_check,
+            self._on_check_change,
             on_outcome=lambda result: counters[result].inc(),
             lookup=lookup,
             group_of=operator.itemgetter(0),
@@ -84,8 +84,8 @@ class TargetChecker:
         if not self._errors:
             return ""
         (service, target), error = min(self._errors.items())
-        more = f" and {len(self._errors) - 1} more" if len(self._errors) > 1 else ""
-        return f"{target} of {service}{more}: {error}"
+        others_note = f" and {len(self._errors) - 1} more" if len(self._errors) > 1 else ""
+        return f"{target} of {service}{others_note}: {error}"
 
     def votes(self) -> Mapping[ServiceKey, TargetVotes]:
         """Return the vote on each checked service. A vote that has not changed stays the same object."""
@@ -93,7 +93,9 @@ class TargetChecker:
             if service not in self._results:
                 self._votes.pop(service, None)
                 continue
-            vote = TargetVotes(targets={key: each for key, each in self._results[service].items() if each})
+            vote = TargetVotes(
+                targets={key: results for key, results in self._results[service].items() if results}
+            )
             if vote != self._votes.get(service):
                 self._votes[service] = vote
         self._changed.clear()
@@ -111,31 +113,39 @@ class TargetChecker:
     def _inputs_changed(self, world: World) -> bool:
         """Return whether the set of checks may have changed. Reports matter only by their presence."""
         before = self._inputs
-        parts = (world.documents, world.profiles, world.cluster_ledgers, world.services)
-        if before and all(map(operator.is_, parts, before[0])):
+        inputs = (world.documents, world.profiles, world.cluster_ledgers, world.services)
+        if before and all(map(operator.is_, inputs, before[0])):
             return False
         if before is None or world.documents is not before[0][0]:
-            self._checked = [key for key, each in world.global_services().items() if each.spec.health_check]
+            self._checked = [
+                key for key, resource in world.global_services().items() if resource.spec.health_check
+            ]
         exporters = {key: set(world.services[key]) for key in self._checked if key in world.services}
-        self._inputs = parts, exporters
-        return before is None or exporters != before[1] or any(map(operator.is_not, parts[:3], before[0]))
+        self._inputs = inputs, exporters
+        return before is None or exporters != before[1] or any(map(operator.is_not, inputs[:3], before[0]))
 
     def _update(self, world: World, group: asyncio.TaskGroup) -> None:
-        wanted = {
-            (service, each.key): each
+        checks_by_key = {
+            (service, check.key): check
             for service, checks in wanted_checks(world, self._name).items()
-            for each in checks
+            for check in checks
         }
         results: dict[ServiceKey, dict[str, _Results]] = {}
-        for (service, target), each in wanted.items():
-            results.setdefault(service, {})[target] = self._last_known(world, service, each)
+        for (service, target), check in checks_by_key.items():
+            results.setdefault(service, {})[target] = self._last_known(world, service, check)
         self._changed |= results.keys() | self._results.keys()
         self._results = results
-        self._errors = {key: error for key, error in self._errors.items() if key in wanted}
+        self._errors = {key: error for key, error in self._errors.items() if key in checks_by_key}
         if world.documents:
             self.saved = {}
-        checked = {key: found for key, each in wanted.items() if (found := _check_target(each))}
-        self._update_lookups({key: each.host for key, each in wanted.items() if key not in checked}, group)
+        checked = {
+            key: check_target
+            for key, check in checks_by_key.items()
+            if (check_target := _check_target(check))
+        }
+        self._update_lookups(
+            {key: check.host for key, check in checks_by_key.items() if key not in checked}, group
+        )
         known = {
             (service, target): {
                 address: CheckResult(health.healthy, health.reason)
@@ -148,11 +158,11 @@ class TargetChecker:
         self._scheduler.update(checked, known)
         self._notify()
 
-    def _last_known(self, world: World, service: ServiceKey, wanted: WantedCheck) -> _Results:
-        target = wanted.key
+    def _last_known(self, world: World, service: ServiceKey, check: WantedCheck) -> _Results:
+        target = check.key
         if target in self._results.get(service, ()):
             return self._results[service][target]
-        if is_address(wanted.host) and why_forbidden(wanted.host, self._allowed_networks):
+        if is_address(check.host) and why_forbidden(check.host, self._allowed_networks):
             return {}  # no check would ever correct the old result
         stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
         vote = self.saved.get(service, stored)
@@ -165,31 +175,31 @@ class TargetChecker:
         for key in hosts.keys() - self._lookups.keys():
             service, target = key
             known = self._results[service][target]
-            watch = self._resolver.watch(hosts[key], partial(self._take_lookup, key), known)
+            watch = self._resolver.watch(hosts[key], partial(self._on_resolution, key), known)
             self._lookups[key] = group.create_task(watch)
 
-    def _take_lookup(self, key: _Key, resolution: Resolution) -> None:
+    def _on_resolution(self, key: _Key, resolution: Resolution) -> None:
         addresses, error = resolution
-        self._note_error(key, error)
+        self._record_error(key, error)
         if addresses:
             self._set_results(key, dict.fromkeys(addresses, AddressVote(True)))
         elif not error:
             self._set_results(key, {UNRESOLVED: AddressVote(False, "host name not found")})
 
-    def _take_check(self, key: _Key) -> None:
-        found = self._scheduler.results(key)
-        self._note_error(key, max((each.local_error for each in found.values()), default=""))
+    def _on_check_change(self, key: _Key) -> None:
+        results = self._scheduler.results(key)
+        self._record_error(key, max((health.local_error for health in results.values()), default=""))
         unconfirmed = self._scheduler.unconfirmed(key)
         decided = {
-            address: AddressVote(each.healthy, each.reason, provisional=address in unconfirmed)
-            for address, each in found.items()
-            if each.healthy is not None
+            address: AddressVote(health.healthy, health.reason, provisional=address in unconfirmed)
+            for address, health in results.items()
+            if health.healthy is not None
         }
         # A name that has moved keeps its vote until one of its new addresses has a result.
         if decided:
             self._set_results(key, decided)
 
-    def _note_error(self, key: _Key, error: str) -> None:
+    def _record_error(self, key: _Key, error: str) -> None:
         if error:
             self._errors[key] = error
         else:
@@ -202,7 +212,7 @@ class TargetChecker:
             return
         self._results[service][target] = results
         self._changed.add(service)
-        if not before and is_address(target) and all(each.healthy for each in results.values()):
+        if not before and is_address(target) and all(health.healthy for health in results.values()):
             return  # an unchecked address already counts as healthy, so a start causes no burst of writes
         for address, health in results.items():
             if health.healthy != before.get(address, AddressVote(True)).healthy:
@@ -218,22 +228,21 @@ class TargetChecker:
             self._notify()
 
     def _notify(self) -> None:
-        for listener in self.listeners:
-            listener()
+        for callback in self.listeners:
+            callback()
 
     def _count_addresses(self) -> Tally[bool]:
-        return Tally(
-            health.healthy
-            for targets in self._results.values()
-            for results in targets.values()
-            for health in results.values()
-        )
+        counts = Tally[bool]()
+        for targets in self._results.values():
+            for results in targets.values():
+                counts.update(health.healthy for health in results.values())
+        return counts
 
 
-def _check_target(wanted: WantedCheck) -> CheckTarget | None:
-    if wanted.check is None or wanted.port is None:
+def _check_target(check: WantedCheck) -> CheckTarget | None:
+    if check.check is None or check.port is None:
         return None
-    return CheckTarget(wanted.check, wanted.host, wanted.port)
+    return CheckTarget(check.check, check.host, check.port)
 
 
 def _health_of(results: _Results) -> dict[str, tuple[bool, bool]]:

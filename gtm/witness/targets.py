@@ -56,19 +56,19 @@ def find_targets(world: World, name: str, site: str, chosen: Iterable[str] | Non
     """Return the targets of witness `name` at `site`. `chosen` limits the clusters."""
     limit = None if chosen is None else set(chosen)
     clusters = [
-        document
-        for cluster, document in world.clusters().items()
-        if document.spec.state == "active" and document.site != site and (limit is None or cluster in limit)
+        resource
+        for cluster, resource in world.clusters().items()
+        if resource.spec.state == "active" and resource.site != site and (limit is None or cluster in limit)
     ]
     return WitnessTargets(
-        sides=tuple(side for document in clusters for side in _cluster_listener_targets(world, document)),
+        sides=tuple(target for resource in clusters for target in _cluster_listener_targets(world, resource)),
         peers=tuple(
             PeerTarget(witness=peer.name, address=address, port=port)
             for peer in world.witnesses().values()
             if peer.ready and peer.name != name and peer.site != site
             for address, port in [_split_host_port(peer.ready)]
         ),
-        clusters=tuple(document.metadata.name for document in clusters),
+        clusters=tuple(resource.metadata.name for resource in clusters),
     )
 
 
@@ -76,10 +76,10 @@ def gateway_listener_targets(
     cluster: str, gateway: Gateway, trust_domain: str, bundle: str
 ) -> list[ListenerTarget]:
     """Return a target for each of a gateway's listeners at each of its addresses."""
-    found = []
+    targets = []
     for address in gateway.addresses:
         if gateway.ports.ingress:
-            found.append(
+            targets.append(
                 ListenerTarget(
                     cluster=cluster,
                     gateway=gateway.name,
@@ -92,7 +92,7 @@ def gateway_listener_targets(
                 )
             )
         if gateway.ports.public:
-            found.append(
+            targets.append(
                 ListenerTarget(
                     cluster=cluster,
                     gateway=gateway.name,
@@ -102,19 +102,21 @@ def gateway_listener_targets(
                     connect_only=gateway.is_foreign,
                 )
             )
-    return found
+    return targets
 
 
-def _cluster_listener_targets(world: World, document: Cluster) -> list[ListenerTarget]:
-    name, trust_domain = document.metadata.name, document.spec.trust_domain
+def _cluster_listener_targets(world: World, resource: Cluster) -> list[ListenerTarget]:
+    name, trust_domain = resource.metadata.name, resource.spec.trust_domain
     profile = world.profiles.get(name)
     bundle = world.trust.get(trust_domain) or world.bundles.get(name) or ""
     gateways = profile.gateways if profile else ()
     return [
-        side for gateway in gateways for side in gateway_listener_targets(name, gateway, trust_domain, bundle)
+        target
+        for gateway in gateways
+        for target in gateway_listener_targets(name, gateway, trust_domain, bundle)
     ]
 
 
-def _split_host_port(ready: str) -> tuple[str, int]:
-    host, _, port = ready.rpartition(":")
+def _split_host_port(address: str) -> tuple[str, int]:
+    host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)

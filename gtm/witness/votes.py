@@ -72,11 +72,13 @@ def restore_tally(vantage: Vantage) -> ClusterProbeTally:
     return ClusterProbeTally(
         states={
             (gateway, side): ProbeState(up=up)
-            for gateway, sight in vantage.gateways.items()
-            for side, up in ((Side.INGRESS, sight.ingress), (Side.PUBLIC, sight.public))
+            for gateway, reachability in vantage.gateways.items()
+            for side, up in ((Side.INGRESS, reachability.ingress), (Side.PUBLIC, reachability.public))
             if up is not None
         },
-        changed_round={gateway: sight.changed_round for gateway, sight in vantage.gateways.items()},
+        changed_round={
+            gateway: reachability.changed_round for gateway, reachability in vantage.gateways.items()
+        },
         published_ms=vantage.round_trip_ms,
     )
 

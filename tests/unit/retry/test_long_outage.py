@@ -253,7 +253,7 @@ async def kubernetes_status_writer(outage):
 @scenario(cap_s=3)
 async def kubernetes_sync(outage):
     follower = controller.SyncController(ClusterObjects(None), None, "eu", "")
-    follower._kept, follower._compare = (), outage.raising(ApiUnreachable)
+    follower._caches, follower._compare = (), outage.raising(ApiUnreachable)
     await follower.run()
 
 
