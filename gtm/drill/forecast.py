@@ -154,16 +154,18 @@ def trim_forecast(found: Forecast) -> Forecast:
     )
 
 
-def _returning_percent(now: ForecastBaseline, planned: Replanned) -> float:
+def _returning_percent(baseline: ForecastBaseline, planned: Replanned) -> float:
     """Return the percentage of all traffic that will move before every ramp-up ends."""
-    world = now.ground.world
+    world = baseline.ground.world
     ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
     changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
     if not changed:
         return 0.0
     later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
     plan = replan(planned.memory, later).plan
-    return compute_impact(now, later, plan, compare_with_baseline(now.ground, later, plan)).moved.percent
+    return compute_impact(
+        baseline, later, plan, compare_with_baseline(baseline.ground, later, plan)
+    ).moved.percent
 
 
 def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:

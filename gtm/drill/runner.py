@@ -320,7 +320,7 @@ class Runner:
         errors.append(f"overrides could not be removed ({last_error}); they expire within 30 s")
         return "; ".join(errors)
 
-    async def _wait_until_restored(self, drill: "_Drill", before: Targets) -> float | None:
+    async def _wait_until_restored(self, drill: "_Drill", shares_before: Targets) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
         A drill that ends early skips this wait.
@@ -330,7 +330,9 @@ class Runner:
         while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STAYS_S:
             with suppress(GtmError, Ended):
                 reasons = await self._steady_state_violations(drill)
-                reasons += unrestored_shares(before, await self._control.targets(), drill.spec.clusters)
+                reasons += unrestored_shares(
+                    shares_before, await self._control.targets(), drill.spec.clusters
+                )
                 if reasons:
                     stable_since_s = None
                     self._restore_error = f"not fully restored: {'; '.join(reasons[:SHOWN])}"
@@ -369,14 +371,14 @@ class Runner:
         self._record_event(f"the report could not be stored: {last_error}")
 
     def _report(
-        self, drill: "_Drill", outcome: Outcome, reason: str, before: Targets, restored: float | None
+        self, drill: "_Drill", outcome: Outcome, reason: str, shares_before: Targets, restored_s: float | None
     ) -> Report:
         watch = self._watch
         times = Times(
             detected=watch.detected,
             decided=watch.decided,
             gateways=dict(sorted(watch.gateways.items())),
-            restored=restored,
+            restored=restored_s,
         )
         observations = DrillObservations(
             state=drill.state,
@@ -385,7 +387,7 @@ class Runner:
             fault_at=self._fault_at,
             held_until=self._fault_ended_at,
             ended=time.monotonic(),
-            before=before,
+            before=shares_before,
             noticed=times,
             amiss=self._restore_error,
             samples=self._samples(drill),

@@ -201,7 +201,7 @@ def with_sidecars(topology: Topology, pick: PickPort) -> Topology:
 
 
 def _cluster(
-    name: str, net: int, coordinates: Coordinates, gateways: int, pick_port: PickPort
+    name: str, net: int, coordinates: Coordinates, gateway_count: int, pick_port: PickPort
 ) -> ClusterSite:
     base = f"127.0.{net}"
 
@@ -227,7 +227,7 @@ def _cluster(
         name=name,
         net=net,
         coordinates=coordinates,
-        gateways=tuple(gateway(number) for number in range(1, gateways + 1)),
+        gateways=tuple(gateway(number) for number in range(1, gateway_count + 1)),
         backends=(backend("a", 11), backend("b", 21)),
         replacements=(backend("a", 31, "-next"), backend("b", 41, "-next")),
         agent_xds=f"{base}.8:{pick_port(f'{base}.8')}",

@@ -145,23 +145,23 @@ def evaluate_expectations(
     return tuple(expectation for expectation in expectations if expectation is not None)
 
 
-def _expect_within(what: str, limit_s: float | None, measured: float | None) -> Expectation | None:
+def _expect_within(label: str, limit_s: float | None, measured_s: float | None) -> Expectation | None:
     if limit_s is None:
         return None
     return Expectation(
-        what=what,
+        what=label,
         wanted=f"within {limit_s:g} s",
-        measured="not seen" if measured is None else f"after {measured:.1f} s",
-        holds=measured is not None and measured <= limit_s,
+        measured="not seen" if measured_s is None else f"after {measured_s:.1f} s",
+        holds=measured_s is not None and measured_s <= limit_s,
     )
 
 
-def _expect_few_failures(what: str, max_share: float | None, requests: Counts | None) -> Expectation | None:
+def _expect_few_failures(label: str, max_share: float | None, requests: Counts | None) -> Expectation | None:
     if max_share is None:
         return None
     wanted = f"at most {100 * max_share:g} %"
     if requests is None or not requests.total:
         measured = "no shift was seen" if requests is None else "none was sent"
-        return Expectation(what=what, wanted=wanted, measured=measured, holds=False)
+        return Expectation(what=label, wanted=wanted, measured=measured, holds=False)
     measured = f"{100 * requests.failed_share:.3g} % of {requests.total}"
-    return Expectation(what=what, wanted=wanted, measured=measured, holds=requests.failed_share <= max_share)
+    return Expectation(what=label, wanted=wanted, measured=measured, holds=requests.failed_share <= max_share)

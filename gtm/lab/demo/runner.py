@@ -398,7 +398,9 @@ def _digest(event: Seen) -> str:
     return str(event.value["digests"]["plan"])
 
 
-def _first_new_sample(moves: Moves, fault: float, samples: Sequence[tuple[float, bool]]) -> float | None:
+def _first_new_sample(moves: Moves, fault_at: float, samples: Sequence[tuple[float, bool]]) -> float | None:
     """Return the time of the first new sample; with `entirely`, the first after the last old one."""
-    since = max((at for at, is_new in samples if not is_new), default=fault) if moves.entirely else fault
+    since = (
+        max((at for at, is_new in samples if not is_new), default=fault_at) if moves.entirely else fault_at
+    )
     return min((at for at, is_new in samples if is_new and at >= since), default=None)

@@ -135,9 +135,9 @@ async def gateway_frozen(stage: Stage) -> StepResult:
     )
 
 
-async def _gateway_gone(stage: Stage, name: str, *, frozen: bool) -> StepResult:
+async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> StepResult:
     gateway = _eu(stage).gateways[0]
-    step = await stage.begin(name)
+    step = await stage.begin(description)
     stage.strike(step, gateway.address)
     if frozen:
         stage.freeze(gateway.name)
