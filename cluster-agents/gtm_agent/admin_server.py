@@ -50,8 +50,8 @@ class AdminServer:
             await runner.cleanup()
 
     async def _healthz(self, _: web.Request) -> web.Response:
-        alive = self._is_alive()
-        return web.json_response({"alive": alive}, status=200 if alive else 503)
+        is_alive = self._is_alive()
+        return web.json_response({"alive": is_alive}, status=200 if is_alive else 503)
 
     async def _readyz(self, _: web.Request) -> web.Response:
         conditions = dict(self._conditions())

@@ -63,7 +63,7 @@ from gtm_agent.wasm.modules import WasmModules
 
 _log = structlog.get_logger()
 
-_REGION_EVERY_S = 1.0
+_REGION_POLL_INTERVAL_S = 1.0
 
 
 class Agent:
@@ -74,70 +74,77 @@ class Agent:
         self._registry = registry
         self.supervisor = TaskSupervisor(registry)
         self._identities = Identities(settings)
-        cluster, gateways = settings.cluster, settings.gateways
-        own = [gateway for gateway in gateways if not gateway.external]
+        cluster = settings.cluster
+        gateways = settings.gateways
+        managed_gateways = [gateway for gateway in gateways if not gateway.external]
         self._kubernetes = open_kubernetes(settings)
         self._source = open_source(settings, self._kubernetes, registry)
-        self._board = SnapshotCache()
+        self._snapshots = SnapshotCache()
         self._observer = HealthObserver(
             self._source, self._on_health_changed, registry, Prometheus(settings.prometheus), settings.checks
         )
-        self._desks = {
-            gateway.name: GatewayReplicas(gateway.name, self._board, self._gateways_changed)
-            for gateway in own
+        self._replicas = {
+            gateway.name: GatewayReplicas(gateway.name, self._snapshots, self._gateways_changed)
+            for gateway in managed_gateways
         }
-        self._stand_ins = LastAcceptedStore(settings.state_dir, self._desks)
+        self._last_accepted = LastAcceptedStore(settings.state_dir, self._replicas)
         cache = AssignmentCache(settings.state_dir)
         modules = WasmModules(settings.wasm, settings.checks.allowed_networks, settings.state_dir)
-        self._relay = ConfigMerger(own, self._desks, self._identities.gateway, cache, registry, modules)
-        source = self._source
-        find = source.service if isinstance(source, KubernetesSource) else lambda _: None
-        self._edge = GatewayAddressTracker(gateways, find, self._edge_changed)
-        self._balancers = LoadBalancerTracker(self._balancers_changed)
-        self._turn = open_leader_election(settings, self._kubernetes, registry)
-        self._importer = self._open_importer()
-        look_up = source.addresses if isinstance(source, KubernetesSource) else lambda _: ()
-        egress = partial(egress_addresses, gateways, look_up)
-        self._callers = GrpcClientXdsServer(
-            egress, lambda: frozenset().union(*(desk.egress_hosts for desk in self._desks.values())), registry
+        self._merger = ConfigMerger(
+            managed_gateways, self._replicas, self._identities.gateway, cache, registry, modules
         )
-        if self._relay.assignment is not None:
-            self._callers.take(self._relay.assignment)
+        source = self._source
+        find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
+        self._gateway_addresses = GatewayAddressTracker(
+            gateways, find_service, self._gateway_addresses_changed
+        )
+        self._balancers = LoadBalancerTracker(self._balancers_changed)
+        self._election = open_leader_election(settings, self._kubernetes, registry)
+        self._importer = self._open_importer()
+        ready_addresses = source.addresses if isinstance(source, KubernetesSource) else lambda _: ()
+        egress = partial(egress_addresses, gateways, ready_addresses)
+        self._grpc_clients = GrpcClientXdsServer(egress, self._egress_hosts, registry)
+        if self._merger.assignment is not None:
+            self._grpc_clients.take(self._merger.assignment)
         self._sidecars = settings.sidecars and SidecarXdsServer(
             settings.sidecars, cluster, self._identities, self._kubernetes, egress, registry
         )
         self._self_probe = SelfProbe(
             cluster,
-            self._edge.gateways,
+            self._gateway_addresses.gateways,
             self._identities.control,
             self._identities.cluster,
             self._gateways_changed,
             registry,
         )
         self._managers = ManagerConnection(settings.managers, cluster, self._identities.control, registry)
-        self._load = LoadTracker(cluster, [gateway.name for gateway in own])
+        self._load = LoadTracker(cluster, [gateway.name for gateway in managed_gateways])
         self._signals = SignalTracker(
-            self._desks, lambda: self._observer.judgements, Prometheus(settings.prometheus), registry
+            self._replicas, lambda: self._observer.judgements, Prometheus(settings.prometheus), registry
         )
-        reports = LoadReportService(identify=self._identify, on_load=self._take_load, registry=registry)
-        inspection = ClientStatusService(clients=self._clients, may_ask=self._may_inspect)
-        self._log_levels = LogLevelService(cluster, self._desks, self._identify)
+        load_reports = LoadReportService(identify=self._identify, on_load=self._on_load, registry=registry)
+        client_status = ClientStatusService(clients=self._clients, may_ask=self._may_inspect)
+        self._log_levels = LogLevelService(cluster, self._replicas, self._identify)
         self._server = XdsServer(
-            self._board,
+            self._snapshots,
             identify=self._identify,
             on_status=self._on_status,
             registry=registry,
-            beside=(reports.register, inspection.register, self._log_levels.register),
+            beside=(load_reports.register, client_status.register, self._log_levels.register),
             name=f"agent/{cluster}",
         )
         self._xds_port: int | None = None
         self._reporter: Reporter | None = None
-        self._telling = False
-        self._subsets_of: object = None
+        self._is_report_scheduled = False
+        self._subset_clusters: object = None
+
+    def _egress_hosts(self) -> frozenset[str]:
+        return frozenset().union(*(replicas.egress_hosts for replicas in self._replicas.values()))
 
     def _open_importer(self) -> Importer | None:
         """Return the ServiceImport controller, or None without a Kubernetes source and managers."""
-        source, (settings, *_) = self._source, self._settings.sources
+        source = self._source
+        settings = self._settings.sources[0]
         if not (isinstance(source, KubernetesSource) and self._kubernetes and settings.kubernetes):
             return None
         if not self._settings.managers:
@@ -149,8 +156,8 @@ class Agent:
             source.metrics,
             self._registry,
         )
-        if self._relay.assignment is not None:
-            importer.take(self._relay.assignment)
+        if self._merger.assignment is not None:
+            importer.take(self._merger.assignment)
         return importer
 
     async def run(self) -> None:
@@ -170,8 +177,8 @@ class Agent:
         except TakenOver as error:
             raise TakenOver(f"cluster {settings.cluster}: a newer agent has taken over") from error
         finally:
-            for desk in self._desks.values():
-                desk.close()
+            for replicas in self._replicas.values():
+                replicas.close()
             await self._server.stop()
             await admin.stop()
             if self._kubernetes:
@@ -180,19 +187,22 @@ class Agent:
 
     def _tasks(self, store: Store) -> Iterator[Task]:
         """Yield the background tasks that the leader and a standby both run."""
-        settings, relay = self._settings, self._relay
+        settings = self._settings
+        merger = self._merger
         view = WitnessView(settings.cluster, store, self._registry)
         yield Task("lag", LoopLag(self._registry).run)
         yield Task("service discovery", self._observer.run_source, essential=True)
         yield Task("health checks", self._observer.run_probes, essential=True)
-        yield Task("assignment cache", relay.run_cache)
-        yield Task("Wasm modules", relay.run_modules)
-        yield Task("accepted configuration", self._stand_ins.run)
-        keys_changed = relay.keys_changed
+        yield Task("assignment cache", merger.run_cache)
+        yield Task("Wasm modules", merger.run_modules)
+        yield Task("accepted configuration", self._last_accepted.run)
+        keys_changed = merger.keys_changed
         yield Task(
-            "public certificates", partial(relay.public_keys.run, keys_changed), on_restart=keys_changed
+            "public certificates", partial(merger.public_keys.run, keys_changed), on_restart=keys_changed
         )
-        yield Task("gateway addresses", self._edge.run, on_restart=self._edge_changed)
+        yield Task(
+            "gateway addresses", self._gateway_addresses.run, on_restart=self._gateway_addresses_changed
+        )
         yield Task("load balancer addresses", self._balancers.run, on_restart=self._balancers_changed)
         yield Task("gateway checks", self._self_probe.run, on_restart=self._gateways_changed)
         yield Task("etcd watch", view.run, essential=True)
@@ -203,20 +213,20 @@ class Agent:
         if settings.managers:
             yield Task(
                 "assignments",
-                lambda: self._managers.run(relay.assignment, self._take_assignment, relay.held),
+                lambda: self._managers.run(merger.assignment, self._on_assignment, merger.held),
                 essential=True,
             )
         if settings.callers:
-            yield Task("gRPC clients", partial(self._callers.run, str(settings.callers.listen)))
+            yield Task("gRPC clients", partial(self._grpc_clients.run, str(settings.callers.listen)))
         if self._sidecars:
             yield Task(
-                "sidecars", partial(self._sidecars.run, lambda: relay.assignment, self._observer.settled)
+                "sidecars", partial(self._sidecars.run, lambda: merger.assignment, self._observer.settled)
             )
 
     async def _become_leader(self, store: Store, view: WitnessView) -> None:
         """Start the tasks that report and vote, once this agent is the leader."""
-        if self._turn:
-            await self._turn.wait()
+        if self._election:
+            await self._election.wait()
         settings, registry = self._settings, self._registry
         witness = WitnessLoop(
             settings.cluster,
@@ -235,8 +245,8 @@ class Agent:
         publisher = ReportPublisher(settings.cluster, store, witness.tenure, registry)
         reporter = Reporter(
             settings.cluster,
-            self._edge.gateways,
-            self._desks,
+            self._gateway_addresses.gateways,
+            self._replicas,
             self._self_probe.answers,
             lambda: self._observer.judgements,
             self._balancers,
@@ -247,11 +257,17 @@ class Agent:
         start(Task("witness", witness.run, essential=True))
         start(Task("reports", publisher.run, essential=True))
         start(Task("log levels", partial(self._log_levels.run, store, publisher.want)))
-        start(Task("first report", partial(self._report, reporter, publisher, view, orders), essential=True))
-        if self._turn:
-            start(Task("lease", self._turn.keep, essential=True))
-        own = settings.sources[0].kubernetes
-        if self._importer and own and own.imports:
+        start(
+            Task(
+                "first report",
+                partial(self._start_reporting, reporter, publisher, view, orders),
+                essential=True,
+            )
+        )
+        if self._election:
+            start(Task("lease", self._election.keep, essential=True))
+        kubernetes_source = settings.sources[0].kubernetes
+        if self._importer and kubernetes_source and kubernetes_source.imports:
             start(Task("service imports", self._importer.run))
 
     def _alerts(self) -> list[str]:
@@ -265,25 +281,35 @@ class Agent:
         settings = self._settings
         if not settings.drills.allow:
             return None
-        named = dict.fromkeys(filter(None, (one.egress_service or one.service for one in settings.gateways)))
-        hands = FaultInjector(
+        gateway_services = dict.fromkeys(
+            filter(None, (gateway.egress_service or gateway.service for gateway in settings.gateways))
+        )
+        injector = FaultInjector(
             tenure,
             publisher,
-            self._desks,
+            self._replicas,
             self._kubernetes,
-            [ServiceKey(*name.split("/")) for name in named],
+            [ServiceKey(*name.split("/")) for name in gateway_services],
             lambda: {
-                key: tuple(map(ServiceKey.parse, each.service.behind or ())) or (key,)
-                for key, each in self._observer.judgements.items()
+                key: tuple(map(ServiceKey.parse, observed.service.behind or ())) or (key,)
+                for key, observed in self._observer.judgements.items()
             },
         )
         control = self._identities.control
         return DrillOrderExecutor(
-            settings.cluster, settings.drills.allow, store, control, tenure, publisher, hands, self._registry
+            settings.cluster,
+            settings.drills.allow,
+            store,
+            control,
+            tenure,
+            publisher,
+            injector,
+            self._registry,
         )
 
     def _identity_watchers(self) -> Iterator[Task]:
-        metrics, identities = IdentityMetrics(self._registry), self._identities
+        metrics = IdentityMetrics(self._registry)
+        identities = self._identities
 
         def watcher(name: str, files: IdentityFiles, on_change: Callable[[Identity], None]) -> Iterator[Task]:
             if files in identities.used:
@@ -292,9 +318,9 @@ class Agent:
 
         yield from watcher("control", identities.control, self._managers.renew)
         yield from watcher("cluster", identities.cluster, self._cluster_identity_changed)
-        yield from watcher("gateway", identities.gateway, lambda _: self._relay.keys_changed())
+        yield from watcher("gateway", identities.gateway, lambda _: self._merger.keys_changed())
 
-    async def _report(
+    async def _start_reporting(
         self,
         reporter: Reporter,
         publisher: ReportPublisher,
@@ -307,97 +333,100 @@ class Agent:
             self._source.set_has_reports(has_reports=reporter.has_stored_services())
         await view.listed.wait()
         await self._observer.settled.wait()
-        await self._edge.look()
+        await self._gateway_addresses.look()
         await self._balancers.look()
         reporter.inherit()
         reporter.publish_profile()  # must precede reports that name its gateways
         if orders:
             orders.inherit()
-        self._take_region(reporter, view)
-        self._take_subsets(reporter)
+        self._update_region(reporter, view)
+        self._update_subsets(reporter)
         if self._identities.cluster in self._identities.used:
             reporter.publish_bundle(self._identities.cluster.current().bundle)
         reporter.publish_services(self._observer.judgements)
         self._reporter = reporter
-        reporter.publish_gateways(self._relay.version())
+        reporter.publish_gateways(self._merger.version())
         self._load.open(publisher, asyncio.get_running_loop().time())
         publisher.open()
-        _log.info("reporting", services=len(self._observer.judgements), region=self._relay.region)
-        self.supervisor.start(Task("region", partial(self._keep_region, reporter, view)))
+        _log.info("reporting", services=len(self._observer.judgements), region=self._merger.region)
+        self.supervisor.start(Task("region", partial(self._follow_region, reporter, view)))
         self.supervisor.start(Task("signals", partial(self._signals.run, self._settings.cluster, publisher)))
         if orders:
             self.supervisor.start(Task("drill orders", orders.run))
 
-    async def _keep_region(self, reporter: Reporter, view: WitnessView) -> None:
+    async def _follow_region(self, reporter: Reporter, view: WitnessView) -> None:
         while True:
-            await asyncio.sleep(_REGION_EVERY_S)
-            self._take_region(reporter, view)
+            await asyncio.sleep(_REGION_POLL_INTERVAL_S)
+            self._update_region(reporter, view)
 
-    def _take_assignment(self, assignment: XdsSnapshot) -> None:
-        self._relay.take_assignment(assignment)
+    def _on_assignment(self, assignment: XdsSnapshot) -> None:
+        self._merger.take_assignment(assignment)
         self._gateways_changed()  # even if their configuration is unchanged
-        self._callers.take(assignment)
+        self._grpc_clients.take(assignment)
         if self._importer:
             self._importer.take(assignment)
         if self._reporter:
-            self._take_subsets(self._reporter)
+            self._update_subsets(self._reporter)
 
-    def _take_subsets(self, reporter: Reporter) -> None:
-        assignment = self._relay.assignment
-        if assignment is not None and assignment.of(CLUSTER) is not self._subsets_of:
-            self._subsets_of = assignment.of(CLUSTER)
+    def _update_subsets(self, reporter: Reporter) -> None:
+        assignment = self._merger.assignment
+        if assignment is not None and assignment.of(CLUSTER) is not self._subset_clusters:
+            self._subset_clusters = assignment.of(CLUSTER)
             subsets = read_subsets(assignment)
             if subsets:
                 self._source.want_labels()
             reporter.set_subsets(subsets)
 
-    def _take_region(self, reporter: Reporter, view: WitnessView) -> None:
-        document = view.world.clusters().get(self._settings.cluster)
-        region = document.spec.locality.region if document else self._relay.region
-        if region != self._relay.region:
-            self._relay.region = region
-            self._relay.set_services(self._endpoints(self._observer.judgements))
+    def _update_region(self, reporter: Reporter, view: WitnessView) -> None:
+        cluster = view.world.clusters().get(self._settings.cluster)
+        region = cluster.spec.locality.region if cluster else self._merger.region
+        if region != self._merger.region:
+            self._merger.region = region
+            self._merger.set_services(self._endpoints(self._observer.judgements))
         reporter.set_region(region)
 
     def _on_health_changed(self, changed: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.
-        self._relay.set_services(self._endpoints(changed))
-        judgements = self._observer.judgements
+        self._merger.set_services(self._endpoints(changed))
+        observed = self._observer.judgements
         self._balancers.follow(
-            {key: judgements[key].service.balancers if key in judgements else None for key in changed}
+            {key: observed[key].service.balancers if key in observed else None for key in changed}
         )
         if self._reporter:
             self._reporter.publish_services(changed)
 
     def _endpoints(self, keys: Iterable[ServiceKey]) -> dict[ServiceKey, tuple[LocalEndpoint, ...] | None]:
-        region, cluster, judgements = self._relay.region, self._settings.cluster, self._observer.judgements
+        region = self._merger.region
+        cluster = self._settings.cluster
+        observed = self._observer.judgements
         return {
-            key: _local_endpoints(judgements[key], region, cluster) if key in judgements else None
-            for key in keys
+            key: _local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
         }
 
-    def _edge_changed(self) -> None:
+    def _gateway_addresses_changed(self) -> None:
         if self._reporter:
             self._reporter.publish_profile()
 
     def _balancers_changed(self) -> None:
-        self._edge_changed()
+        self._gateway_addresses_changed()
         if self._reporter:  # after the profile, which lists the gateways in these reports
-            behind = [
-                key for key, each in self._observer.judgements.items() if each.service.balancers is not None
+            with_balancers = [
+                key
+                for key, observed in self._observer.judgements.items()
+                if observed.service.balancers is not None
             ]
-            self._reporter.publish_services(behind)
+            self._reporter.publish_services(with_balancers)
 
     def _gateways_changed(self) -> None:
         # ACKs arrive in bursts, so report once per event loop iteration.
-        if self._reporter and not self._telling:
-            self._telling = True
+        if self._reporter and not self._is_report_scheduled:
+            self._is_report_scheduled = True
             asyncio.get_running_loop().call_soon(self._report_gateways)
 
     def _report_gateways(self) -> None:
-        self._telling = False
+        self._is_report_scheduled = False
         if self._reporter:
-            self._reporter.publish_gateways(self._relay.version())
+            self._reporter.publish_gateways(self._merger.version())
 
     def _cluster_identity_changed(self, identity: Identity) -> None:
         if self._reporter:
@@ -408,35 +437,37 @@ class Agent:
         expected = str(gateway_id(domain, self._settings.cluster))
         if peer.spiffe_ids != (expected,):
             raise PermissionError(f"{', '.join(peer.spiffe_ids) or 'nobody'} is not {expected}")
-        gateway = self._desks.get(gateway_of(node.id))
+        gateway = self._replicas.get(gateway_of(node.id))
         if gateway is None:
-            raise PermissionError(f"no gateway is named {node.id!r} here; known: {', '.join(self._desks)}")
+            raise PermissionError(f"no gateway is named {node.id!r} here; known: {', '.join(self._replicas)}")
         if node.extensions:
             gateway.greet(node.id, node.extensions)
         return node.id
 
     def _clients(self) -> Iterable[tuple[str, Iterable[ResourceStatus]]]:
-        for node_id, rows in self._server.clients():
-            yield node_id, mark_rejected_rows(rows, self._desks[gateway_of(node_id)].refused(node_id))
+        for node_id, statuses in self._server.clients():
+            yield node_id, mark_rejected_rows(statuses, self._replicas[gateway_of(node_id)].refused(node_id))
 
     def _may_inspect(self, peer: PeerIdentity) -> bool:
         """Return whether the peer is a local gateway, the agent, or an operator in its trust domain."""
-        own = self._identities.cluster.current().spiffe_id
-        operators = allow_kinds(own.trust_domain, OPERATOR)
-        known = {str(own), str(gateway_id(own.trust_domain, self._settings.cluster))}
-        return any(text in known or operators(SpiffeId.parse(text)) for text in peer.spiffe_ids)
+        agent_id = self._identities.cluster.current().spiffe_id
+        is_operator = allow_kinds(agent_id.trust_domain, OPERATOR)
+        local_ids = {str(agent_id), str(gateway_id(agent_id.trust_domain, self._settings.cluster))}
+        return any(
+            peer_id in local_ids or is_operator(SpiffeId.parse(peer_id)) for peer_id in peer.spiffe_ids
+        )
 
     def _on_status(self, view: str, _node_id: str, status: ClientStatus) -> None:
-        gateway = self._desks[gateway_of(view)]
+        gateway = self._replicas[gateway_of(view)]
         gateway.take_status(view, status)
         if not gateway.knows(view):
             self._load.forget(view)
 
-    def _take_load(self, gateway: str, load: GatewayLoad) -> None:
-        self._load.take(gateway, load, asyncio.get_running_loop().time())
-        self._signals.take(gateway, load)
-        self._desks[gateway_of(gateway)].take_traffic(gateway, load.sides)
-        self._desks[gateway_of(gateway)].take_ejected(gateway, load.ejected)
+    def _on_load(self, node_id: str, load: GatewayLoad) -> None:
+        self._load.take(node_id, load, asyncio.get_running_loop().time())
+        self._signals.take(node_id, load)
+        self._replicas[gateway_of(node_id)].take_traffic(node_id, load.sides)
+        self._replicas[gateway_of(node_id)].take_ejected(node_id, load.ejected)
 
     def ready_conditions(self) -> dict[str, bool]:
         """Return the readiness conditions. They do not depend on etcd or the managers."""
@@ -450,16 +481,16 @@ class Agent:
         return not self.supervisor.failing_essential_tasks
 
 
-def _local_endpoints(judgement: ObservedService, region: str, cluster: str) -> tuple[LocalEndpoint, ...]:
+def _local_endpoints(observed: ObservedService, region: str, cluster: str) -> tuple[LocalEndpoint, ...]:
     return tuple(
         LocalEndpoint(
-            address=one.endpoint.address,
-            port=one.endpoint.port,
-            ports=judgement.service.places(one.endpoint),
-            locality=endpoint_locality(one.endpoint, region),
-            health=EndpointHealth(one.condition.value),
-            labels=labels_of(one.endpoint, region, cluster),
+            address=evaluated.endpoint.address,
+            port=evaluated.endpoint.port,
+            ports=observed.service.places(evaluated.endpoint),
+            locality=endpoint_locality(evaluated.endpoint, region),
+            health=EndpointHealth(evaluated.condition.value),
+            labels=labels_of(evaluated.endpoint, region, cluster),
         )
-        for one in judgement.judged
-        if not one.endpoint.behind
+        for evaluated in observed.judged
+        if not evaluated.endpoint.behind
     )

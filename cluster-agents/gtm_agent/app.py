@@ -63,27 +63,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
             asyncio.run(fetch_identities(settings))
         agent = Agent(settings, CollectorRegistry())
     except ConfigError as error:
-        for fault in error.faults:
-            sys.stderr.write(f"{fault}\n")
+        for message in error.faults:
+            sys.stderr.write(f"{message}\n")
         return EXIT_CONFIG
     tune_interpreter_for_latency()
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
-        return runner.run(_until_stopped(agent, settings, options.config))
+        return runner.run(_run_until_stopped(agent, settings, options.config))
 
 
 def _check(settings: AgentSettings) -> int:
-    faults = list(check_files(settings))
+    errors = list(check_files(settings))
     checks: list[Callable[[], object]] = [partial(open_kubernetes, settings)]
     checks += [partial(read_services, source.static.path) for source in settings.sources if source.static]
-    if settings.identity.spire is None:  # else the agent fills the folders when it starts
+    if settings.identity.spire is None:  # else the agent fills the directories when it starts
         checks.append(partial(Identities, settings))
     for check in checks:
         try:
             check()
         except ConfigError as error:
-            faults += error.faults
-    if faults:
-        raise ConfigError(faults)
+            errors += error.faults
+    if errors:
+        raise ConfigError(errors)
     sys.stdout.write(f"{settings.cluster}: settings, services and identities are good\n")
     return EXIT_STOPPED
 
@@ -104,31 +104,31 @@ def _listen_setting(settings: AgentSettings, error: OSError) -> str:
     return ", ".join(f"{name}.listen" for name in names or ["api"])
 
 
-async def _until_stopped(agent: Agent, settings: AgentSettings, config: Path) -> int:
+async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path: Path) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    working = asyncio.create_task(agent.run(), name="agent")
-    waiting = asyncio.create_task(stop.wait(), name="stop")
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signal_number, stop.set)
+    agent_task = asyncio.create_task(agent.run(), name="agent")
+    stop_task = asyncio.create_task(stop.wait(), name="stop")
     try:
-        await asyncio.wait((working, waiting), return_when=asyncio.FIRST_COMPLETED)
-        if not working.done():
+        await asyncio.wait((agent_task, stop_task), return_when=asyncio.FIRST_COMPLETED)
+        if not agent_task.done():
             _log.info("stopping")
             return EXIT_STOPPED
-        await working
+        await agent_task
     except TakenOver as error:
         _log.error("taken_over", reason=str(error))
     except OSError as error:
         sys.stderr.write(
-            f"{config}: {_listen_setting(settings, error)}: {error}; use a local address and a free port, "
-            "or stop the process that uses the port\n"
+            f"{config_path}: {_listen_setting(settings, error)}: {error}; use a local address and a free "
+            "port, or stop the process that uses the port\n"
         )
         return EXIT_CONFIG
     except Exception:
         _log.exception("agent_broke")
     finally:
-        await cancel_and_wait(working, waiting)
+        await cancel_and_wait(agent_task, stop_task)
     return EXIT_FAILED
 
 

@@ -53,7 +53,7 @@ def open_source(
     if len(settings.sources) > 1:
         raise ConfigError(["sources: only one source is supported; put all services in it"])
     if kubernetes:
-        own = settings.sources[0].kubernetes
-        return KubernetesSource(kubernetes, registry, own.hosts if own else ())
+        source_settings = settings.sources[0].kubernetes
+        return KubernetesSource(kubernetes, registry, source_settings.hosts if source_settings else ())
     assert settings.sources[0].static
     return StaticSource(settings.sources[0].static.path, registry, wait_for_reports=True)

@@ -9,15 +9,18 @@ from gtm_agent.settings import AgentSettings
 
 
 def identity_sources(settings: AgentSettings) -> list[WorkloadSource]:
-    folder, spire = settings.identity.dir, settings.identity.spire
+    directory, spire = settings.identity.dir, settings.identity.spire
     if spire is None:
         return []
-    agent, gateway = match_kinds(AGENT, name=settings.cluster), match_kinds(GATEWAY, name=settings.cluster)
-    wanted = {"cluster": agent, "gateway": gateway}
-    own = {folder / name: kind for name, kind in wanted.items() if name in settings.identities}
-    sources = [WorkloadSource(spire.socket, own, spire.timeout)] if own else []
+    agent = match_kinds(AGENT, name=settings.cluster)
+    gateway = match_kinds(GATEWAY, name=settings.cluster)
+    matchers = {"cluster": agent, "gateway": gateway}
+    cluster_matchers = {
+        directory / name: matcher for name, matcher in matchers.items() if name in settings.identities
+    }
+    sources = [WorkloadSource(spire.socket, cluster_matchers, spire.timeout)] if cluster_matchers else []
     if spire.control_socket:
-        sources.append(WorkloadSource(spire.control_socket, {folder / "control": agent}, spire.timeout))
+        sources.append(WorkloadSource(spire.control_socket, {directory / "control": agent}, spire.timeout))
     return sources
 
 
@@ -31,26 +34,26 @@ class Identities:
     """The agent's identities. Raises ConfigError that lists every invalid identity in use."""
 
     def __init__(self, settings: AgentSettings) -> None:
-        folder = settings.identity.dir
-        self.control = IdentityFiles(folder / "control")
-        self.cluster = IdentityFiles(folder / "cluster")
-        self.gateway = IdentityFiles(folder / "gateway")
+        directory = settings.identity.dir
+        self.control = IdentityFiles(directory / "control")
+        self.cluster = IdentityFiles(directory / "cluster")
+        self.gateway = IdentityFiles(directory / "gateway")
         files = {"control": self.control, "cluster": self.cluster, "gateway": self.gateway}
         self.used = [files[name] for name in settings.identities]
-        faults: list[str] = []
-        for each in self.used:
+        errors: list[str] = []
+        for identity in self.used:
             try:
-                each.current()
+                identity.current()
             except ConfigError as error:
-                faults += error.faults
-        if faults:
-            raise ConfigError(faults)
+                errors += error.faults
+        if errors:
+            raise ConfigError(errors)
         if self.gateway not in self.used:
             return
         domain = self.cluster.current().spiffe_id.trust_domain
         expected = gateway_id(domain, settings.cluster)
-        found = self.gateway.current().spiffe_id
-        if found != expected:
+        actual = self.gateway.current().spiffe_id
+        if actual != expected:
             raise ConfigError(
-                [f"{self.gateway.svid_path}: is {found}, not {expected}; issue a new certificate"]
+                [f"{self.gateway.svid_path}: is {actual}, not {expected}; issue a new certificate"]
             )

@@ -73,11 +73,11 @@ class Balancer(NamedTuple):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredEndpoint:
     """One backend. A `draining` endpoint finishes its requests but gets no new ones. `ready` comes from the
-    source. `hostname` is its name in a headless service, derived from the address if empty. `behind` names
-    the backing Service that it belongs to.
+    source. `hostname` is its name in a headless service, derived from the address if empty.
+    `backing_service` names the Service that it belongs to.
 
-    `port` serves the service's first port and is probed. `further` maps the names of the other service ports
-    that the endpoint serves to its own ports.
+    `port` serves the service's first port and is probed. `additional_ports` maps the names of the other
+    service ports that the endpoint serves to its own ports.
     """
 
     address: str
@@ -98,8 +98,8 @@ class DesiredService:
     reach endpoints directly, by name. `export` describes the Kubernetes export.
 
     `balancers` replace the cluster's gateways for clients: empty means not yet known, and None means use the
-    gateways. `exposure` lists the hosts served there. `behind` lists the Services that jointly serve those
-    hosts. All of them must be healthy, and gateways cannot treat their endpoints as one service.
+    gateways. `exposure` lists the hosts served there. `backing_services` jointly serve those hosts. All of
+    them must be healthy, and gateways cannot treat their endpoints as one service.
     """
 
     key: ServiceKey
@@ -117,8 +117,10 @@ class DesiredService:
     def places(self, endpoint: DesiredEndpoint) -> dict[int, int]:
         """Map each service port number to the endpoint's port."""
         first, *others = self.ports
-        found = {port.port: endpoint.further[port.name] for port in others if port.name in endpoint.further}
-        return {first.port: endpoint.port, **found}
+        additional = {
+            port.port: endpoint.further[port.name] for port in others if port.name in endpoint.further
+        }
+        return {first.port: endpoint.port, **additional}
 
 
 Services = Mapping[ServiceKey, DesiredService]
@@ -135,8 +137,8 @@ class EndpointKey(NamedTuple):
 
 
 class EndpointProbeStatus(NamedTuple):
-    """The health decided by a probe. `up` is None until a probe finishes. `doubt` explains why the probe is
-    currently inconclusive; the last result then applies, or else the source's readiness.
+    """The health decided by a probe. `up` is None until a probe finishes. While the probe is inconclusive,
+    the last result applies, or else the source's readiness.
     """
 
     up: bool | None

@@ -95,7 +95,7 @@ class SourceSettings(SettingsPart):
     """Reads services from the Kubernetes API server. Inside a pod, `{}` is enough."""
 
     @model_validator(mode="after")
-    def _one(self) -> Self:
+    def _exactly_one_source(self) -> Self:
         if (self.static is None) == (self.kubernetes is None):
             raise ValueError("needs exactly one of static and kubernetes")
         return self
@@ -163,32 +163,32 @@ class GatewaySettings(SettingsPart):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         if (self.address is None) == (self.service is None):
-            faults.append("needs exactly one of address and service")
+            errors.append("needs exactly one of address and service")
         if self.service and not (self.bind or self.external):
-            faults.append("bind: is missing; behind a load balancer, set it to 0.0.0.0 or ::")
+            errors.append("bind: is missing; behind a load balancer, set it to 0.0.0.0 or ::")
         ports = [port for port in (self.egress, self.ingress, self.public) if port]
         if not ports:
-            faults.append("has no port; set egress, ingress or public")
+            errors.append("has no port; set egress, ingress or public")
         if len(set(ports)) != len(ports):
-            faults.append("uses one port for two listeners; give each listener its own port")
+            errors.append("uses one port for two listeners; give each listener its own port")
         if (self.public_certificate is None) != (self.public_key is None):
-            faults.append("public_key: must be set together with public_certificate; set both or neither")
+            errors.append("public_key: must be set together with public_certificate; set both or neither")
         if self.public_secret and self.public_certificate:
-            faults.append("public_secret: conflicts with public_certificate; set only one of them")
+            errors.append("public_secret: conflicts with public_certificate; set only one of them")
         if self.public_secret and not self.public:
-            faults.append("public_secret: requires a public listener; set public")
+            errors.append("public_secret: requires a public listener; set public")
         has_tls = self.public_certificate or self.public_secret
         if self.external and (self.egress or has_tls or self.http3):
-            faults.append("external: cannot be combined with egress, TLS or http3 settings; remove them")
+            errors.append("external: cannot be combined with egress, TLS or http3 settings; remove them")
         if self.connect_only and (self.ingress or not self.external):
-            faults.append(
+            errors.append(
                 "connect_only: requires external and no ingress port, because ingress needs mutual TLS"
             )
         if self.http3 and not (self.public and has_tls):
-            faults.append("http3: requires TLS; set public, and public_certificate or public_secret")
-        raise_validation_errors(faults)
+            errors.append("http3: requires TLS; set public, and public_certificate or public_secret")
+        raise_validation_errors(errors)
         return self
 
 
@@ -275,40 +275,48 @@ class AgentSettings(SettingsPart):
         """Return the directory names of the identities in use. The agent presents `cluster` to its gateways
         and sends them `gateway`.
         """
-        own = any(not gateway.external for gateway in self.gateways)
-        gateways = ("cluster",) if self.gateways or self.xds else ()
-        return ("control", *gateways, *(("gateway",) if own else ()))
+        names = ["control"]
+        if self.gateways or self.xds:
+            names.append("cluster")
+        if any(not gateway.external for gateway in self.gateways):
+            names.append("gateway")
+        return tuple(names)
 
     @model_validator(mode="after")
     def _unique(self) -> Self:
         names = [gateway.name for gateway in self.gateways]
-        faults = [
-            f"gateways: two are named {name}" for name in sorted({n for n in names if names.count(n) > 1})
+        duplicate_names = sorted({name for name in names if names.count(name) > 1})
+        errors = [f"gateways: two are named {name}" for name in duplicate_names]
+        listeners = [
+            (gateway.address or gateway.service, (gateway.egress, gateway.ingress, gateway.public))
+            for gateway in self.gateways
         ]
-        sides = [(g.address or g.service, (g.egress, g.ingress, g.public)) for g in self.gateways]
-        binds = [(place, port) for place, ports in sides for port in ports if port]
-        twice = sorted({bind for bind in binds if binds.count(bind) > 1})
-        faults += [f"gateways: {address} port {port} is used by two gateways" for address, port in twice]
+        binds = [(address, port) for address, ports in listeners for port in ports if port]
+        duplicates = sorted({bind for bind in binds if binds.count(bind) > 1})
+        errors += [f"gateways: {address} port {port} is used by two gateways" for address, port in duplicates]
         if "gateway" in self.identities:
-            faults += [
+            errors += [
                 f"{name}: is missing; it is required to configure gateways"
                 for name, value in (("managers", self.managers), ("xds", self.xds))
                 if not value
             ]
-        for name, wanted in (("callers", self.callers), ("sidecars", self.sidecars)):
-            if wanted and not any(gateway.egress for gateway in self.gateways):
-                faults.append(f"{name}: no gateway has an egress listener; set egress on a gateway")
+        for name, section in (("callers", self.callers), ("sidecars", self.sidecars)):
+            if section and not any(gateway.egress for gateway in self.gateways):
+                errors.append(f"{name}: no gateway has an egress listener; set egress on a gateway")
         if not any(source.kubernetes for source in self.sources):
-            faults += [
+            errors += [
                 f"{name}: needs a Kubernetes source"
                 for name, value in (
                     ("lease", self.lease),
-                    *((f"drills.allow: {each}", each) for each in self.drills.allow if "kill" in each),
-                    *((f"gateways[{n}].service", one.service) for n, one in enumerate(self.gateways)),
+                    *((f"drills.allow: {fault}", fault) for fault in self.drills.allow if "kill" in fault),
+                    *(
+                        (f"gateways[{index}].service", gateway.service)
+                        for index, gateway in enumerate(self.gateways)
+                    ),
                 )
                 if value
             ]
-        raise_validation_errors(faults)
+        raise_validation_errors(errors)
         return self
 
 
@@ -359,27 +367,29 @@ class ProbeSettings(SettingsPart):
         """Return the type of the probe."""
         if self.prometheus is not None:
             return "prometheus"
-        return "http" if self.http is not None else "grpc" if self.grpc is not None else "tcp"
+        if self.http is not None:
+            return "http"
+        return "grpc" if self.grpc is not None else "tcp"
 
     @model_validator(mode="before")
     @classmethod
-    def _unhurried(cls, given: object) -> object:
+    def _query_defaults(cls, fields: object) -> object:
         """Use slower defaults for a query, because Prometheus data changes only with each scrape."""
-        if isinstance(given, dict) and given.get("prometheus") is not None:
-            return {"interval": "15s", "timeout": "5s", **given}
-        return given
+        if isinstance(fields, dict) and fields.get("prometheus") is not None:
+            return {"interval": "15s", "timeout": "5s", **fields}
+        return fields
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         kinds = (self.http is not None, self.tcp, self.grpc is not None, self.prometheus is not None)
         if sum(kinds) != 1:
-            faults.append(
+            errors.append(
                 "needs exactly one of http: PATH, tcp: true, grpc: SERVICE and prometheus: {query: …}"
             )
         if self.timeout > self.interval:
-            faults.append("timeout: must not exceed interval")
-        raise_validation_errors(faults)
+            errors.append("timeout: must not exceed interval")
+        raise_validation_errors(errors)
         return self
 
 
@@ -448,22 +458,22 @@ class StaticService(SettingsPart):
 
     @model_validator(mode="after")
     def _unique(self) -> Self:
-        places = [(endpoint.address, endpoint.port) for endpoint in self.endpoints]
-        twice = sorted({place for place in places if places.count(place) > 1})
-        faults = [f"endpoints: {address} port {port} is listed twice" for address, port in twice]
+        sockets = [(endpoint.address, endpoint.port) for endpoint in self.endpoints]
+        duplicates = sorted({socket for socket in sockets if sockets.count(socket) > 1})
+        errors = [f"endpoints: {address} port {port} is listed twice" for address, port in duplicates]
         if self.probe and self.health_check:
-            faults.append("health_check: conflicts with probe; set only one of them")
-        names = {part.name for part in self.further}
+            errors.append("health_check: conflicts with probe; set only one of them")
+        names = {port.name for port in self.further}
         if len({self.port_name, *names}) <= len(self.further):
-            faults.append(f"further: two ports have the same name; the first port is named {self.port_name}")
-        if len({self.port, *(part.port for part in self.further)}) <= len(self.further):
-            faults.append("further: two ports have the same number")
+            errors.append(f"further: two ports have the same name; the first port is named {self.port_name}")
+        if len({self.port, *(port.port for port in self.further)}) <= len(self.further):
+            errors.append("further: two ports have the same number")
         for index, endpoint in enumerate(self.endpoints):
-            faults += [
+            errors += [
                 f"endpoints[{index}].further: {name} is not one of the service's further ports"
                 for name in sorted(endpoint.further.keys() - names)
             ]
-        raise_validation_errors(faults)
+        raise_validation_errors(errors)
         return self
 
 
@@ -476,6 +486,6 @@ class StaticServices(SettingsPart):
     @model_validator(mode="after")
     def _unique(self) -> Self:
         keys = [f"{service.namespace}/{service.name} port {service.port}" for service in self.services]
-        twice = sorted({key for key in keys if keys.count(key) > 1})
-        raise_validation_errors([f"services: {key} is listed twice" for key in twice])
+        duplicates = sorted({key for key in keys if keys.count(key) > 1})
+        raise_validation_errors([f"services: {key} is listed twice" for key in duplicates])
         return self

@@ -43,6 +43,6 @@ class SidecarSettings(SettingsPart):
 
     @model_validator(mode="after")
     def _unique(self) -> Self:
-        if len({each.token_sha256 for each in self.workloads}) < len(self.workloads):
+        if len({workload.token_sha256 for workload in self.workloads}) < len(self.workloads):
             raise ValueError("workloads: a token is listed twice; give each workload its own token")
         return self

@@ -32,7 +32,7 @@ class _GatewayAddresses:
 
 
 class GatewayAddressTracker:
-    """Tracks gateway addresses. `find` looks up a Service, and `on_change` signals new `gateways`."""
+    """Tracks gateway addresses. `find_service` looks up a Service; `on_change` signals a change."""
 
     def __init__(
         self,
@@ -41,32 +41,30 @@ class GatewayAddressTracker:
         on_change: Callable[[], None],
     ) -> None:
         self._settings = settings
-        self._find = find
+        self._find_service = find
         self._on_change = on_change
-        self._resolving = CachingResolver()
-        self._places = {
-            one.name: _GatewayAddresses((one.address,), GatewayPorts(ingress=one.ingress, public=one.public))
-            for one in settings
-            if one.address
+        self._resolver = CachingResolver()
+        self._addresses_by_gateway = {
+            gateway.name: _GatewayAddresses(
+                (gateway.address,), GatewayPorts(ingress=gateway.ingress, public=gateway.public)
+            )
+            for gateway in settings
+            if gateway.address
         }
 
     def gateways(self, region: str = "") -> tuple[Gateway, ...]:
         """Return the gateways whose address is known."""
         return tuple(
             Gateway(
-                name=one.name,
-                addresses=self._places[one.name].addresses,
-                ports=self._places[one.name].ports,
-                locality=Locality(region, one.zone),
-                limits=GatewayLimits(
-                    requests_per_second=one.requests_per_s, megabits_per_second=one.megabits_per_s
-                )
-                if one.requests_per_s or one.megabits_per_s
-                else msgspec.UNSET,
-                connect_only=one.connect_only or msgspec.UNSET,
+                name=gateway.name,
+                addresses=self._addresses_by_gateway[gateway.name].addresses,
+                ports=self._addresses_by_gateway[gateway.name].ports,
+                locality=Locality(region, gateway.zone),
+                limits=_limits(gateway),
+                connect_only=gateway.connect_only or msgspec.UNSET,
             )
-            for one in self._settings
-            if one.name in self._places
+            for gateway in self._settings
+            if gateway.name in self._addresses_by_gateway
         )
 
     async def run(self) -> None:
@@ -78,30 +76,33 @@ class GatewayAddressTracker:
     async def look(self) -> None:
         """Refresh the addresses of all load balancers once."""
         changed = False
-        for one in self._settings:
-            if one.service and (service := self._find(ServiceKey.parse(one.service))):
-                changed |= await self._look(one, service)
+        for gateway in self._settings:
+            if gateway.service and (service := self._find_service(ServiceKey.parse(gateway.service))):
+                changed |= await self._refresh_gateway(gateway, service)
         if changed:
             self._on_change()
 
-    async def _look(self, gateway: GatewaySettings, service: Service) -> bool:
+    async def _refresh_gateway(self, gateway: GatewaySettings, service: Service) -> bool:
         addresses: set[str] = set()
-        for point in service.status.load_balancer.ingress or ():
-            addresses |= {point.ip} if point.ip else set(await self._resolving.addresses(point.hostname))
+        for ingress_point in service.status.load_balancer.ingress or ():
+            if ingress_point.ip:
+                addresses.add(ingress_point.ip)
+            else:
+                addresses.update(await self._resolver.addresses(ingress_point.hostname))
         if not addresses:
             return False
-        ingress, public = (
-            _load_balancer_port(service, gateway.ingress),
-            _load_balancer_port(service, gateway.public),
-        )
-        place = _GatewayAddresses(
+        ingress_port = _load_balancer_port(service, gateway.ingress)
+        public_port = _load_balancer_port(service, gateway.public)
+        discovered = _GatewayAddresses(
             tuple(sorted(addresses, key=lambda text: (ip_address(text).version, text))),
-            GatewayPorts(ingress, public),
+            GatewayPorts(ingress_port, public_port),
         )
-        if self._places.get(gateway.name) == place:
+        if self._addresses_by_gateway.get(gateway.name) == discovered:
             return False
-        self._places[gateway.name] = place
-        _log.info("gateway_found", gateway=gateway.name, service=gateway.service, addresses=place.addresses)
+        self._addresses_by_gateway[gateway.name] = discovered
+        _log.info(
+            "gateway_found", gateway=gateway.name, service=gateway.service, addresses=discovered.addresses
+        )
         return True
 
 
@@ -111,12 +112,14 @@ def egress_addresses(
     """Return the addresses and ports of the egress listeners. `addresses` returns a Service's ready
     endpoints.
     """
-    found = set()
-    for one in settings:
-        behind = one.egress_service or one.service
-        places = addresses(ServiceKey.parse(behind)) if behind else (one.address or "",)
-        found |= {(place, one.egress) for place in places if place and one.egress}
-    return frozenset(found)
+    sockets = set()
+    for gateway in settings:
+        service_name = gateway.egress_service or gateway.service
+        gateway_addresses = (
+            addresses(ServiceKey.parse(service_name)) if service_name else (gateway.address or "",)
+        )
+        sockets |= {(address, gateway.egress) for address in gateway_addresses if address and gateway.egress}
+    return frozenset(sockets)
 
 
 def egress_endpoints(
@@ -126,15 +129,23 @@ def egress_endpoints(
 
     Loopback and link-local addresses are omitted, because Kubernetes rejects them as endpoints.
     """
-    if not any(one.egress for one in settings):
+    if not any(gateway.egress for gateway in settings):
         return None
-    found: dict[int, set[str]] = {}
+    addresses_by_port: dict[int, set[str]] = {}
     for address, port in egress_addresses(settings, addresses):
-        found.setdefault(port, set()).update((address,) if _is_endpoint(address) else ())
+        if _is_endpoint(address):
+            addresses_by_port.setdefault(port, set()).add(address)
     return tuple(
-        PublicGatewayPort(port=port, addresses=tuple(sorted(each)))
-        for port, each in sorted(found.items())
-        if each
+        PublicGatewayPort(port=port, addresses=tuple(sorted(port_addresses)))
+        for port, port_addresses in sorted(addresses_by_port.items())
+    )
+
+
+def _limits(gateway: GatewaySettings) -> GatewayLimits | msgspec.UnsetType:
+    if not (gateway.requests_per_s or gateway.megabits_per_s):
+        return msgspec.UNSET
+    return GatewayLimits(
+        requests_per_second=gateway.requests_per_s, megabits_per_second=gateway.megabits_per_s
     )
 
 
@@ -147,4 +158,7 @@ def _is_endpoint(text: str) -> bool:
 
 def _load_balancer_port(service: Service, port: int) -> int:
     """Return the load balancer port that targets `port`, or `port` if there is none."""
-    return next((one.port for one in service.spec.ports if port and one.target_port == port), port)
+    for service_port in service.spec.ports:
+        if port and service_port.target_port == port:
+            return service_port.port
+    return port

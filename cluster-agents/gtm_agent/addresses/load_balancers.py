@@ -32,19 +32,19 @@ class LoadBalancerTracker:
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
-        self._resolving = CachingResolver()
-        self._services: dict[ServiceKey, tuple[Balancer, ...]] = {}
+        self._resolver = CachingResolver()
+        self._declared: dict[ServiceKey, tuple[Balancer, ...]] = {}
         self._addresses: dict[Balancer, tuple[str, ...]] = {}
-        self._sent: dict[ServiceKey, tuple[Balancer, ...]] = {}
-        self._left: dict[Balancer, float] = {}
+        self._reported: dict[ServiceKey, tuple[Balancer, ...]] = {}
+        self._unused_since: dict[Balancer, float] = {}
 
     def names(self, key: ServiceKey) -> tuple[str, ...]:
         """Return a service's load balancers, sorted. The old ones apply until a new one has an address."""
-        return tuple(sorted(balancer.name for balancer in self._sent.get(key, ())))
+        return tuple(sorted(balancer.name for balancer in self._reported.get(key, ())))
 
     def gateways(self, region: str) -> tuple[Gateway, ...]:
         """Return the load balancers with known addresses as gateways, sorted by name."""
-        found = [
+        gateways = [
             Gateway(
                 name=balancer.name,
                 addresses=addresses,
@@ -55,33 +55,36 @@ class LoadBalancerTracker:
             for balancer, addresses in self._addresses.items()
             if addresses
         ]
-        return tuple(sorted(found, key=lambda gateway: gateway.name))
+        return tuple(sorted(gateways, key=lambda gateway: gateway.name))
 
     def follow(self, changed: Mapping[ServiceKey, tuple[Balancer, ...] | None]) -> None:
         """Set the load balancers of the changed services. None means none, and () means unknown."""
         for key, balancers in changed.items():
             if balancers is None:
-                self._services.pop(key, None)
-            elif balancers or key not in self._services:
-                self._services[key] = balancers
-        self._keep(asyncio.get_running_loop().time())
+                self._declared.pop(key, None)
+            elif balancers or key not in self._declared:
+                self._declared[key] = balancers
+        self._reconcile(asyncio.get_running_loop().time())
 
     def recall(self, served: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]) -> None:
         """Restore the previous run's load balancers for services that have none yet."""
-        stood = {one.name: one for one in gateways if one.is_foreign and _PORT.search(one.name)}
-        for one in stood.values():
-            self._resolving.recall(_parse(one.name).host, one.addresses)
+        previous_gateways = {
+            gateway.name: gateway for gateway in gateways if gateway.is_foreign and _PORT.search(gateway.name)
+        }
+        for gateway in previous_gateways.values():
+            self._resolver.recall(_parse_balancer(gateway.name).host, gateway.addresses)
         for key, names in served.items():
-            was = tuple(_parse(name) for name in sorted(names) if name in stood)
-            if self._services.get(key) == ():
-                self._services[key] = was
-            if key in self._services and not self._sent.get(key):
-                self._sent[key] = was
-        for balancer in {
-            each for found in (*self._services.values(), *self._sent.values()) for each in found
-        }:
-            if not self._addresses.get(balancer) and balancer.name in stood:
-                self._addresses[balancer] = stood[balancer.name].addresses
+            previous_balancers = tuple(
+                _parse_balancer(name) for name in sorted(names) if name in previous_gateways
+            )
+            if self._declared.get(key) == ():
+                self._declared[key] = previous_balancers
+            if key in self._declared and not self._reported.get(key):
+                self._reported[key] = previous_balancers
+        in_use = (*self._declared.values(), *self._reported.values())
+        for balancer in {balancer for balancers in in_use for balancer in balancers}:
+            if not self._addresses.get(balancer) and balancer.name in previous_gateways:
+                self._addresses[balancer] = previous_gateways[balancer.name].addresses
 
     async def run(self) -> None:
         """Resolve host names periodically until cancelled."""
@@ -91,43 +94,59 @@ class LoadBalancerTracker:
 
     async def look(self) -> None:
         """Resolve every name that is due."""
-        named = [balancer for balancer in self._addresses if _address(balancer) is None]
-        found = await asyncio.gather(*(self._resolving.addresses(balancer.host) for balancer in named))
-        news = {
+        with_host_name = [balancer for balancer in self._addresses if _literal_address(balancer) is None]
+        resolved = await asyncio.gather(
+            *(self._resolver.addresses(balancer.host) for balancer in with_host_name)
+        )
+        changed_addresses = {
             balancer: addresses
-            for balancer, addresses in zip(named, found, strict=True)
+            for balancer, addresses in zip(with_host_name, resolved, strict=True)
             if addresses and self._addresses.get(balancer, addresses) != addresses
         }
-        self._addresses |= news
-        if news:
-            _log.info("balancer_found", addresses={one.name: each for one, each in news.items()})
-        self._keep(asyncio.get_running_loop().time(), changed=bool(news))
+        self._addresses |= changed_addresses
+        if changed_addresses:
+            _log.info(
+                "balancer_found",
+                addresses={balancer.name: addresses for balancer, addresses in changed_addresses.items()},
+            )
+        self._reconcile(asyncio.get_running_loop().time(), changed=bool(changed_addresses))
 
-    def _keep(self, now: float, *, changed: bool = False) -> None:
+    def _reconcile(self, now: float, *, changed: bool = False) -> None:
         """Start tracking new load balancers and drop unused ones."""
-        wanted = {balancer for balancers in self._services.values() for balancer in balancers}
-        new = {one: _address(one) or () for one in sorted(wanted - self._addresses.keys())}
-        known, before = self._addresses | new, self._sent
-        self._sent = {
-            key: sent
-            for key, balancers in self._services.items()
-            if (sent := tuple(one for one in balancers if known.get(one)) or before.get(key, ()))
+        in_use = {balancer for balancers in self._declared.values() for balancer in balancers}
+        added = {
+            balancer: _literal_address(balancer) or () for balancer in sorted(in_use - self._addresses.keys())
         }
-        wanted |= {balancer for balancers in self._sent.values() for balancer in balancers}
-        self._left = {one: self._left.get(one, now) for one in known.keys() - wanted}
-        gone = {one for one, left in self._left.items() if now - left >= LINGER_S}
-        self._addresses = {one: each for one, each in known.items() if one not in gone}
-        if changed or gone or any(new.values()) or self._sent != before:
+        all_addresses = self._addresses | added
+        previously_reported = self._reported
+        self._reported = {}
+        for key, balancers in self._declared.items():
+            resolved = tuple(balancer for balancer in balancers if all_addresses.get(balancer))
+            if reported := resolved or previously_reported.get(key, ()):
+                self._reported[key] = reported
+        in_use |= {balancer for balancers in self._reported.values() for balancer in balancers}
+        self._unused_since = {
+            balancer: self._unused_since.get(balancer, now) for balancer in all_addresses.keys() - in_use
+        }
+        expired = {
+            balancer
+            for balancer, unused_since in self._unused_since.items()
+            if now - unused_since >= LINGER_S
+        }
+        self._addresses = {
+            balancer: addresses for balancer, addresses in all_addresses.items() if balancer not in expired
+        }
+        if changed or expired or any(added.values()) or self._reported != previously_reported:
             self._on_change()
 
 
-def _address(balancer: Balancer) -> tuple[str, ...] | None:
+def _literal_address(balancer: Balancer) -> tuple[str, ...] | None:
     """Return the load balancer's IP address, or None if its host is a name."""
     with suppress(ValueError):
         return (str(ip_address(balancer.host)),)
     return None
 
 
-def _parse(name: str) -> Balancer:
+def _parse_balancer(name: str) -> Balancer:
     host, _, port = name.rpartition(":")
     return Balancer(host.removeprefix("[").removesuffix("]"), int(port))

@@ -26,15 +26,15 @@ from gtm_agent.drills.verify import OrderRejected, read_fault, read_order
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 _log = structlog.get_logger()
-_ANSWER_S = 5.0
-_AT_MOST, _LONGEST = 100, 100
+_RESULT_WRITE_TIMEOUT_S = 5.0
+_MAX_ORDERS, _MAX_NAME_LENGTH = 100, 100
 """Maximum number of orders and length of a name. Managers stay within both; the excess is ignored."""
-_KEPT_S = 2 * ORDER_LIFETIME_S
-"""How long an answer is kept after its order ends. By then the order cannot be replayed."""
+_RESULT_RETENTION_S = 2 * ORDER_LIFETIME_S
+"""How long a result is kept after its order ends. By then the order cannot be replayed."""
 
 
 @dataclass(slots=True)
-class _Active:
+class _ActiveFault:
     """An active fault. `until` is event loop time, and `signed_s` is from the newest order seen."""
 
     signed_s: float
@@ -43,7 +43,7 @@ class _Active:
 
 
 class DrillOrderExecutor:
-    """Executes one cluster's drill orders. `allow` lists the permitted faults by their settings names."""
+    """Executes one cluster's drill orders. `allowed_faults` has the fault names from the settings."""
 
     def __init__(
         self,
@@ -56,15 +56,19 @@ class DrillOrderExecutor:
         hands: FaultInjector,
         registry: CollectorRegistry,
     ) -> None:
-        self._cluster, self._allow = cluster, allow
-        self._store, self._identity = store, identity
-        self._tenure, self._publisher, self._hands = tenure, publisher, hands
-        self._found: dict[str, bytes] = {}
-        self._stopped = False
-        self._active: dict[str, _Active] = {}
-        self._answers: dict[str, FaultOrderResult] = {}
+        self._cluster = cluster
+        self._allowed_faults = allow
+        self._store = store
+        self._identity = identity
+        self._heartbeat = tenure
+        self._publisher = publisher
+        self._injector = hands
+        self._stored_orders: dict[str, bytes] = {}
+        self._is_kill_switch_set = False
+        self._active: dict[str, _ActiveFault] = {}
+        self._results: dict[str, FaultOrderResult] = {}
         self._wake = asyncio.Event()
-        self._refused = Counter(
+        self._rejected_orders = Counter(
             "gtm_drill_orders_refused", "Drill orders that the agent rejected", registry=registry
         )
         Gauge(
@@ -72,88 +76,95 @@ class DrillOrderExecutor:
         ).set_function(lambda: len(self._active))
 
     def inherit(self) -> None:
-        """Restore the previous run's answers and publish the permitted faults."""
+        """Restore the previous run's results and publish the permitted faults."""
         value = self._publisher.stored().get(keys.drill_report(self._cluster))
         try:
-            self._answers = dict(msgspec.json.decode(value, type=DrillReport).answers) if value else {}
+            self._results = dict(msgspec.json.decode(value, type=DrillReport).answers) if value else {}
         except msgspec.MsgspecError:
-            self._answers = {}
+            self._results = {}
         # The active orders are not known yet.
-        soonest_s = time.time() + _KEPT_S
-        self._answers = {
-            name: replace(each, until_s=max(each.until_s, soonest_s)) for name, each in self._answers.items()
+        earliest_expiry_s = time.time() + _RESULT_RETENTION_S
+        self._results = {
+            name: replace(result, until_s=max(result.until_s, earliest_expiry_s))
+            for name, result in self._results.items()
         }
-        self._want()
+        self._queue_report()
 
     async def run(self) -> None:
         """Execute orders until cancelled, then end all faults."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._follow(keys.drill_orders(self._cluster), self._take_order))
-                group.create_task(self._follow(keys.DRILLS_STOPPED, self._take_lever))
+                group.create_task(self._follow(keys.drill_orders(self._cluster), self._on_order))
+                group.create_task(self._follow(keys.DRILLS_STOPPED, self._on_kill_switch))
                 while True:
-                    await self._settle()
+                    await self._reconcile()
         finally:
-            self._found, self._stopped = {}, False  # a restart lists them again
+            # A restart lists both again.
+            self._stored_orders = {}
+            self._is_kill_switch_set = False
             while self._active:
                 self._active.popitem()[1].end()
 
-    async def _follow(self, prefix: str, take: Callable[[str, bytes | None], None]) -> None:
-        seen: set[str] = set()
-        async for news in self._store.follow(prefix):
-            if isinstance(news, Listing):
-                now = {entry.key: entry.value for entry in news.entries}
+    async def _follow(self, prefix: str, on_change: Callable[[str, bytes | None], None]) -> None:
+        seen_keys: set[str] = set()
+        async for event in self._store.follow(prefix):
+            if isinstance(event, Listing):
+                listed = {entry.key: entry.value for entry in event.entries}
                 changes: list[tuple[str, bytes | None]] = [
-                    *now.items(),
-                    *((key, None) for key in seen - now.keys()),
+                    *listed.items(),
+                    *((key, None) for key in seen_keys - listed.keys()),
                 ]
             else:
-                changes = [(change.key, change.value) for change in news.changes]
+                changes = [(change.key, change.value) for change in event.changes]
             for key, value in changes:
-                take(key, value)
-                seen.add(key)
+                on_change(key, value)
+                seen_keys.add(key)
             if changes:
                 self._wake.set()
 
-    def _take_order(self, key: str, value: bytes | None) -> None:
+    def _on_order(self, key: str, value: bytes | None) -> None:
         if value is None:
-            self._found.pop(key, None)
+            self._stored_orders.pop(key, None)
         else:
-            self._found[key] = value
+            self._stored_orders[key] = value
 
-    def _take_lever(self, key: str, value: bytes | None) -> None:
+    def _on_kill_switch(self, key: str, value: bytes | None) -> None:
         if key == keys.DRILLS_STOPPED:
-            self._stopped = value is not None
+            self._is_kill_switch_set = value is not None
 
-    async def _settle(self) -> None:
+    async def _reconcile(self) -> None:
         """End expired faults, start new ones, and wait for the next change or expiry."""
         loop = asyncio.get_running_loop()
         self._wake.clear()
-        asked = {} if self._stopped else self._asked()
+        orders = {} if self._is_kill_switch_set else self._current_orders()
         for name in list(self._active):
-            if name not in asked or self._active[name].until <= loop.time():
+            if name not in orders or self._active[name].until <= loop.time():
                 await self._end(name)
-        begins = [begin for name, value in asked.items() if (begin := await self._consider(name, value))]
-        for begin in begins:  # answer all orders first, because a fault may silence the agent
+        fault_starters = [
+            begin for name, value in orders.items() if (begin := await self._process_order(name, value))
+        ]
+        for begin in fault_starters:  # report all results first, because a fault may silence the agent
             begin()
-        self._forget(asked)
-        ends = [active.until for active in self._active.values()]
+        self._delete_expired_results(orders)
+        deadlines = [active.until for active in self._active.values()]
         try:
-            async with asyncio.timeout_at(min(ends, default=None)):
+            async with asyncio.timeout_at(min(deadlines, default=None)):
                 await self._wake.wait()
         except TimeoutError:
             pass
 
-    def _asked(self) -> dict[str, bytes]:
-        names = {key.rpartition("/")[2]: value for key, value in sorted(self._found.items())}
-        return dict([item for item in names.items() if len(item[0]) <= _LONGEST][:_AT_MOST])
+    def _current_orders(self) -> dict[str, bytes]:
+        orders = {key.rpartition("/")[2]: value for key, value in sorted(self._stored_orders.items())}
+        valid = [(name, value) for name, value in orders.items() if len(name) <= _MAX_NAME_LENGTH]
+        return dict(valid[:_MAX_ORDERS])
 
-    async def _consider(self, name: str, value: bytes) -> Callable[[], None] | None:
+    async def _process_order(self, name: str, value: bytes) -> Callable[[], None] | None:
         """Process an order. Return the function that starts its fault, or None."""
-        answer = self._answers.get(name)
-        if answer is not None and (answer.ended or answer.refused):
+        result = self._results.get(name)
+        if result is not None and (result.ended or result.refused):
             return None
-        now_s, loop = time.time(), asyncio.get_running_loop()
+        now_s = time.time()
+        loop = asyncio.get_running_loop()
         try:
             order = read_order(value, self._identity.current().bundle, now_s)
             if order.id != name:
@@ -162,54 +173,61 @@ class DrillOrderExecutor:
             until = loop.time() + min(ORDER_LIFETIME_S, order.until_s - order.signed_s)
             active = self._active.get(name)
             if active is None:
-                return await self._begin(order, until, again=answer is not None)
+                return await self._begin(order, until, again=result is not None)
             if order.signed_s > active.signed_s:
                 active.signed_s, active.until = order.signed_s, until
-        except OrderRejected as refusal:
+        except OrderRejected as error:
             if name not in self._active:  # an active fault expires by itself
-                self._refused.inc()
-                _log.warning("drill_order_refused", order=name, reason=str(refusal))
-                await self._answer(name, FaultOrderResult(refused=str(refusal), until_s=now_s + _KEPT_S))
+                self._rejected_orders.inc()
+                _log.warning("drill_order_refused", order=name, reason=str(error))
+                await self._write_result(
+                    name, FaultOrderResult(refused=str(error), until_s=now_s + _RESULT_RETENTION_S)
+                )
         return None
 
-    async def _begin(self, order: FaultOrder, until: float, *, again: bool) -> Callable[[], None]:
-        fault = read_fault(order, self._cluster, self._allow)
-        deed = await self._hands.prepare(fault, order.callers, again=again)
-        _log.warning("drill_fault_begins", order=order.id, what=deed.what, again=again)
+    async def _begin(self, order: FaultOrder, deadline: float, *, again: bool) -> Callable[[], None]:
+        fault = read_fault(order, self._cluster, self._allowed_faults)
+        prepared = await self._injector.prepare(fault, order.callers, again=again)
+        _log.warning("drill_fault_begins", order=order.id, what=prepared.what, again=again)
         if not again:
-            await self._answer(order.id, FaultOrderResult(done=deed.what, until_s=time.time() + _KEPT_S))
-        self._active[order.id] = _Active(order.signed_s, until, deed.end)
-        return deed.begin
+            await self._write_result(
+                order.id, FaultOrderResult(done=prepared.what, until_s=time.time() + _RESULT_RETENTION_S)
+            )
+        self._active[order.id] = _ActiveFault(order.signed_s, deadline, prepared.end)
+        return prepared.begin
 
     async def _end(self, name: str) -> None:
         self._active.pop(name).end()
         _log.warning("drill_fault_ends", order=name)
-        ended = replace(self._answers[name], ended=True, until_s=time.time() + _KEPT_S)
-        await self._answer(name, ended)
+        ended = replace(self._results[name], ended=True, until_s=time.time() + _RESULT_RETENTION_S)
+        await self._write_result(name, ended)
 
-    async def _answer(self, name: str, answer: FaultOrderResult) -> None:
-        """Write an answer immediately if possible, because the fault may freeze reports."""
-        self._answers[name] = answer
-        put = self._want()
-        if self._tenure.silent:
+    async def _write_result(self, name: str, result: FaultOrderResult) -> None:
+        """Write a result immediately if possible, because the fault may freeze reports."""
+        self._results[name] = result
+        put = self._queue_report()
+        if self._heartbeat.silent:
             return
         try:
-            async with asyncio.timeout(_ANSWER_S):
-                await self._tenure.write([put])
+            async with asyncio.timeout(_RESULT_WRITE_TIMEOUT_S):
+                await self._heartbeat.write([put])
         except (StoreUnavailable, StaleWrite, TimeoutError):
             _log.info("drill_answer_waits", order=name)  # the publisher writes it when it can
 
-    def _want(self) -> Put:
-        record = DrillReport(allow=self._allow, answers=dict(sorted(self._answers.items())))
+    def _queue_report(self) -> Put:
+        record = DrillReport(allow=self._allowed_faults, answers=dict(sorted(self._results.items())))
         put = Put(keys.drill_report(self._cluster), msgspec.json.encode(record))
         self._publisher.want(put.key, put.value)
         return put
 
-    def _forget(self, asked: Collection[str]) -> None:
-        """Delete the expired answers of orders that are gone."""
-        now_s, needed = time.time(), {*asked, *self._active}
-        old = [name for name, each in self._answers.items() if name not in needed and each.until_s < now_s]
-        for name in old:
-            del self._answers[name]
-        if old:
-            self._want()
+    def _delete_expired_results(self, order_names: Collection[str]) -> None:
+        """Delete the expired results of orders that are gone."""
+        now_s = time.time()
+        needed = {*order_names, *self._active}
+        expired = [
+            name for name, result in self._results.items() if name not in needed and result.until_s < now_s
+        ]
+        for name in expired:
+            del self._results[name]
+        if expired:
+            self._queue_report()

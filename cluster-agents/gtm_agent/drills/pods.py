@@ -34,30 +34,33 @@ class _Slices(msgspec.Struct):
 async def kill_pods(api: KubernetesApi, services: Iterable[ServiceKey], *, only_one: bool) -> list[str]:
     """Delete the pods behind these Services, or only the first, and return each `namespace/name`.
 
-    Raises NotObeyed if there are no pods or a request fails. The error lists the pods already deleted.
+    Raises OrderRejected if there are no pods or a request fails. The error lists the pods already deleted.
     """
     killed: list[str] = []
     try:
-        found = sorted({pod for service in services for pod in await _pods(api, service)})
-        for namespace, name in found[:1] if only_one else found:
+        pods = sorted({pod for service in services for pod in await _pods(api, service)})
+        targets = pods[:1] if only_one else pods
+        for namespace, name in targets:
             await api.delete(f"/api/v1/namespaces/{namespace}/pods/{name}?gracePeriodSeconds={_GRACE_S}")
             killed.append(f"{namespace}/{name}")
     except ApiRefused as error:
-        remedy = "; give the agent the role gtm-agent-drills" if error.code == HTTPStatus.FORBIDDEN else ""
-        raise OrderRejected(f"{error}{remedy}{_before(killed)}") from error
+        advice = "; give the agent the role gtm-agent-drills" if error.code == HTTPStatus.FORBIDDEN else ""
+        raise OrderRejected(f"{error}{advice}{_describe_deleted(killed)}") from error
     except UNREACHABLE as error:
-        raise OrderRejected(f"the API server does not respond: {error}{_before(killed)}") from error
-    if not found:
+        raise OrderRejected(f"the API server does not respond: {error}{_describe_deleted(killed)}") from error
+    if not pods:
         raise OrderRejected("no pod is behind these services")
     return killed
 
 
-def _before(killed: list[str]) -> str:
+def _describe_deleted(killed: list[str]) -> str:
     return f"; already deleted: {', '.join(killed)}" if killed else ""
 
 
 async def _pods(api: KubernetesApi, service: ServiceKey) -> list[tuple[str, str]]:
     path = f"/apis/discovery.k8s.io/v1/namespaces/{service.namespace}/endpointslices"
     slices = await api.get(f"{path}?labelSelector=kubernetes.io/service-name%3D{service.name}", _Slices)
-    targets = [endpoint.target_ref for part in slices.items for endpoint in part.endpoints or ()]
+    targets = [
+        endpoint.target_ref for endpoint_slice in slices.items for endpoint in endpoint_slice.endpoints or ()
+    ]
     return [(service.namespace, target.name) for target in targets if target and target.kind == "Pod"]

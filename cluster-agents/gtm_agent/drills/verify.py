@@ -26,7 +26,7 @@ _FAULT: pydantic.TypeAdapter[FaultPart] = pydantic.TypeAdapter(
 
 
 def read_order(value: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
-    """Return the order if a manager of this control plane signed it and it is current. Raises NotObeyed."""
+    """Return the order if it is current and signed by this control plane's manager. Raises OrderRejected."""
     now = datetime.fromtimestamp(now_s, UTC)
     try:
         signed = msgspec.json.decode(value, type=SignedText)
@@ -40,20 +40,21 @@ def read_order(value: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
         not now_s - ORDER_LIFETIME_S <= order.signed_s <= now_s + ORDER_LIFETIME_S
         or not now_s < order.until_s
     ):
-        raise OrderRejected(f"it was signed {now_s - order.signed_s:.0f} s ago; is a clock wrong? Run NTP")
+        age_s = now_s - order.signed_s
+        raise OrderRejected(f"the order was signed {age_s:.0f} s ago; is a clock wrong? Run NTP")
     return order
 
 
 def read_fault(order: FaultOrder, cluster: str, allow: Collection[str]) -> FaultPart:
-    """Return the order's fault. Raises NotObeyed if it is for another cluster or is not allowed."""
+    """Return the order's fault. Raises OrderRejected if it is for another cluster or is not allowed."""
     try:
         fault = _FAULT.validate_python(order.fault)
     except pydantic.ValidationError as error:
-        raise OrderRejected(f"its fault can't be read: {error.errors()[0]['msg']}") from error
+        raise OrderRejected(f"the order's fault can't be read: {error.errors()[0]['msg']}") from error
     # Both ends cut a link, and the fault names at most one of them.
     is_ours = isinstance(fault, CutFault) or getattr(fault, "cluster", None) == cluster
     if order.cluster != cluster or not is_ours:
-        raise OrderRejected(f"it is for {order.cluster}")
+        raise OrderRejected(f"the order is for {order.cluster}")
     name = agent_fault_name(fault)
     if name is None:
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")

@@ -45,8 +45,8 @@ class AssignmentCache:
             region=region,
             resources=tuple(
                 _Item(resource.type_url, resource.name, resource.version, resource.body)
-                for named in assignment.resources.values()
-                for resource in named.values()
+                for resources_by_name in assignment.resources.values()
+                for resource in resources_by_name.values()
             ),
         )
         body = msgspec.msgpack.encode(content)

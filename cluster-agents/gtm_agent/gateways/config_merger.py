@@ -48,7 +48,7 @@ MAX_LOGGED_ERRORS = 5
 
 
 class ConfigMerger:
-    """Builds the configuration of the gateways in `desks`. Gateways keep their existing configuration until
+    """Builds the configuration of the gateways in `replicas`. Gateways keep their configuration until
     an assignment and the first endpoints are available.
     """
 
@@ -63,28 +63,28 @@ class ConfigMerger:
     ) -> None:
         self._modules = modules if gateways else None
         self._gateways = gateways
-        self._desks = desks
+        self._replicas = desks
         self._identity = gateway_identity
         self._cache = cache
         self._services: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
-        self._filled: LocalizedAssignment | None = None
+        self._localized: LocalizedAssignment | None = None
         self._changed: set[ServiceKey] = set()
-        self._sound: XdsSnapshot | None = None
-        self._given: dict[str, XdsSnapshot] = {}
-        self._faults: list[str] = []
-        self._dirty = False
+        self._last_valid: XdsSnapshot | None = None
+        self._sent_snapshots: dict[str, XdsSnapshot] = {}
+        self._validation_errors: list[str] = []
+        self._is_merge_scheduled = False
         self._unsaved = asyncio.Event()
         cached = cache.load()
         self.assignment: XdsSnapshot | None = cached[0] if cached else None
         self.region = cached[1] if cached else ""
-        self._merges = Histogram(
+        self._merge_duration = Histogram(
             "gtm_relay_merge_seconds", "Duration of a merge for all own gateways", registry=registry
         )
         self._errors = Counter("gtm_relay_errors", "Failed merges and cache writes", registry=registry)
         self.public_keys = PublicCertificateWatcher(gateways, self._errors.inc)
         Gauge(
             "gtm_relay_faults", "Validation errors that block the newest assignment", registry=registry
-        ).set_function(lambda: len(self._faults))
+        ).set_function(lambda: len(self._validation_errors))
         Gauge(
             "gtm_relay_assignment_revision", "Store revision of the assignment in force", registry=registry
         ).set_function(lambda: self.assignment.position.revision if self.assignment else 0)
@@ -119,41 +119,43 @@ class ConfigMerger:
         self._merge_soon()
 
     def _merge_soon(self) -> None:
-        if not self._dirty:
-            self._dirty = True
+        if not self._is_merge_scheduled:
+            self._is_merge_scheduled = True
             asyncio.get_running_loop().call_soon(self._merge)
 
     def _merge(self) -> None:
-        self._dirty = False
-        changed, self._changed = frozenset(self._changed), set()
+        self._is_merge_scheduled = False
+        changed = frozenset(self._changed)
+        self._changed = set()
         if self.assignment is None or self._services is None:
             self._changed |= changed
             return
-        with self._merges.time():
-            targets = self._targets(self.assignment, self._services, changed)
-            faults = self._check(targets)
-            if targets and not faults:
-                self._sound = self.assignment
-            elif faults and self._sound is not None:
+        with self._merge_duration.time():
+            targets = self._build_snapshots(self.assignment, self._services, changed)
+            errors = self._validate(targets)
+            if targets and not errors:
+                self._last_valid = self.assignment
+            elif errors and self._last_valid is not None:
                 # With no valid assignment to fall back on, Envoy gets the invalid one and may NACK it.
-                targets = self._targets(self._sound, self._services, changed)
-                targets = {} if self._check(targets) else targets
+                targets = self._build_snapshots(self._last_valid, self._services, changed)
+                if self._validate(targets):
+                    targets = {}
             if self._modules:
-                self._modules.take_assignment(self._sound or self.assignment)
-            self._say(faults)
+                self._modules.take_assignment(self._last_valid or self.assignment)
+            self._report_errors(errors)
             for name, target in targets.items():
-                self._given[name] = target
-                self._desks[name].set_target(self._modules.apply(target) if self._modules else target)
+                self._sent_snapshots[name] = target
+                self._replicas[name].set_target(self._modules.apply(target) if self._modules else target)
 
-    def _targets(
+    def _build_snapshots(
         self,
         assignment: XdsSnapshot,
         services: Mapping[ServiceKey, tuple[LocalEndpoint, ...]],
         changed: Collection[ServiceKey],
     ) -> dict[str, XdsSnapshot]:
         """Build the snapshot of each gateway that has usable keys."""
-        self._filled = add_local_endpoints(assignment, services, self._filled, changed)
-        found = {}
+        self._localized = add_local_endpoints(assignment, services, self._localized, changed)
+        snapshots = {}
         for gateway in self._gateways:
             try:
                 keys = read_keys(self._identity, self.public_keys.of(gateway.name))
@@ -161,34 +163,45 @@ class ConfigMerger:
                 self._errors.inc()
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
                 continue
-            found[gateway.name] = build_gateway_snapshot(self._filled, _local_gateway(gateway), keys)
-        return found
+            snapshots[gateway.name] = build_gateway_snapshot(self._localized, _local_gateway(gateway), keys)
+        return snapshots
 
-    def _check(self, targets: Mapping[str, XdsSnapshot]) -> list[str]:
+    def _validate(self, targets: Mapping[str, XdsSnapshot]) -> list[str]:
         """Return the snapshots' validation errors, skipping resources that were already sent."""
-        known = self._given if self._sound is not None else {}
+        already_sent = self._sent_snapshots if self._last_valid is not None else {}
         return [
-            fault for name, target in targets.items() for fault in check_snapshot(target, known.get(name))
+            error
+            for name, target in targets.items()
+            for error in check_snapshot(target, already_sent.get(name))
         ]
 
-    def _say(self, faults: list[str]) -> None:
+    def _report_errors(self, faults: list[str]) -> None:
         """Log new validation errors once. Show errors and port conflicts in each gateway's status."""
-        if faults and faults != self._faults:
-            kept = str(self._sound.position) if self._sound is not None else ""
-            _log.error("assignment_unsound", faults=faults[:MAX_LOGGED_ERRORS], count=len(faults), kept=kept)
-        self._faults = faults
+        if faults and faults != self._validation_errors:
+            last_valid_position = str(self._last_valid.position) if self._last_valid is not None else ""
+            _log.error(
+                "assignment_unsound",
+                faults=faults[:MAX_LOGGED_ERRORS],
+                count=len(faults),
+                kept=last_valid_position,
+            )
+        self._validation_errors = faults
         more = f" (and {len(faults) - 1} more)" if len(faults) > 1 else ""
-        unfetched = self._modules.errors[:MAX_LOGGED_ERRORS] if self._modules else []
+        module_errors = self._modules.errors[:MAX_LOGGED_ERRORS] if self._modules else []
         for gateway in self._gateways:
-            told = f"held back by the agent: {faults[0]}{more}" if faults else self._taken(gateway)
-            self._desks[gateway.name].hold_back(". ".join(filter(None, (told, *unfetched))))
+            reason = (
+                f"held back by the agent: {faults[0]}{more}"
+                if faults
+                else self._describe_port_conflicts(gateway)
+            )
+            self._replicas[gateway.name].hold_back(". ".join(filter(None, (reason, *module_errors))))
 
-    def _taken(self, gateway: GatewaySettings) -> str:
+    def _describe_port_conflicts(self, gateway: GatewaySettings) -> str:
         """Describe the service ports that conflict with the gateway's listeners, or return ''."""
         assert self.assignment is not None
-        lost = ports_taken(self.assignment, _local_gateway(gateway))
-        ports = ", ".join(str(port) for port in sorted(lost))
-        return f"port {ports} is reserved by this gateway; change gatewayPort" if lost else ""
+        conflicts = ports_taken(self.assignment, _local_gateway(gateway))
+        ports = ", ".join(str(port) for port in sorted(conflicts))
+        return f"port {ports} is reserved by this gateway; change gatewayPort" if conflicts else ""
 
     async def run_modules(self) -> None:
         """Fetch the modules of WasmPlugins until cancelled."""
@@ -212,13 +225,13 @@ class ConfigMerger:
         """Save the assignment and return the CPU seconds used."""
         if self.assignment is None:
             return 0.0
-        began_s = time.thread_time()
+        start_s = time.thread_time()
         try:
             self._cache.save(self.assignment, self.region)
         except OSError as error:
             self._errors.inc()
             _log.error("assignment_not_saved", reason=str(error))
-        return time.thread_time() - began_s
+        return time.thread_time() - start_s
 
 
 def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
@@ -237,10 +250,10 @@ def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
 
 def read_keys(identity: IdentityFiles, public: PemKeyPair | None = None) -> GatewayKeys:
     """Return a gateway's key pairs, with the identity currently on disk. Raises ConfigError."""
-    own = identity.current()
+    current = identity.current()
     return GatewayKeys(
-        certificate_chain=own.chain_pem,
-        private_key=own.key_pem,
+        certificate_chain=current.chain_pem,
+        private_key=current.key_pem,
         public_certificate_chain=public[0] if public else None,
         public_private_key=public[1] if public else None,
     )
@@ -287,7 +300,7 @@ class ManagerConnection:
         """Follow the assignment until cancelled."""
         latest = initial
 
-        def note(assignment: XdsSnapshot) -> None:
+        def receive(assignment: XdsSnapshot) -> None:
             nonlocal latest
             take(assignment)
             latest = assignment
@@ -304,6 +317,6 @@ class ManagerConnection:
                 initial=latest,
             )
             async with asyncio.TaskGroup() as group:
-                following = group.create_task(client.run(note, held))
+                stream_task = group.create_task(client.run(receive, held))
                 await self._renewed.wait()
-                following.cancel()
+                stream_task.cancel()

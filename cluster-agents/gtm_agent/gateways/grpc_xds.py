@@ -21,8 +21,8 @@ LOOK_EVERY_S = 1.0
 
 
 class GrpcClientXdsServer:
-    """The xDS server for gRPC clients. Every second it polls `places` for the egress addresses and `held` for
-    the hosts that they serve.
+    """The xDS server for gRPC clients. Every second it polls the gateways' egress addresses and the hosts
+    that they serve.
     """
 
     def __init__(
@@ -31,34 +31,36 @@ class GrpcClientXdsServer:
         held: Callable[[], Collection[str]],
         registry: CollectorRegistry,
     ) -> None:
-        self._places = places
-        self._held = held
-        self._board = SnapshotCache()
+        self._egress_addresses = places
+        self._egress_hosts = held
+        self._snapshots = SnapshotCache()
         self._assignment: XdsSnapshot | None = None
-        self._news = asyncio.Event()
+        self._assignment_changed = asyncio.Event()
         self._server = XdsServer(
-            self._board,
+            self._snapshots,
             identify=lambda _peer, _node: _VIEW,
             registry=CollectorRegistry(),  # its metric names clash with the gateway server's
         )
         Gauge(
             "gtm_agent_callers", "gRPC xDS clients connected to this agent", registry=registry
-        ).set_function(lambda: self._board.watching)
+        ).set_function(lambda: self._snapshots.watching)
 
     def take(self, assignment: XdsSnapshot) -> None:
         self._assignment = assignment
-        self._news.set()
+        self._assignment_changed.set()
 
     async def run(self, listen: str) -> None:
         """Serve until cancelled. Raises OSError where the address can't be bound."""
         await self._server.start(listen, None)
-        told = None
+        snapshot = None
         try:
             while True:
                 if self._assignment is not None:
-                    told = build_grpc_client_snapshot(self._assignment, self._places(), self._held(), told)
-                    self._board.publish(_VIEW, told)
-                self._news.clear()
-                await wait_for_event(self._news, LOOK_EVERY_S)
+                    snapshot = build_grpc_client_snapshot(
+                        self._assignment, self._egress_addresses(), self._egress_hosts(), snapshot
+                    )
+                    self._snapshots.publish(_VIEW, snapshot)
+                self._assignment_changed.clear()
+                await wait_for_event(self._assignment_changed, LOOK_EVERY_S)
         finally:
             await self._server.stop()

@@ -24,29 +24,30 @@ class LastAcceptedStore:
     """Saves last known good resources in `state_dir`, and restores them on construction."""
 
     def __init__(self, state_dir: Path, desks: Mapping[str, GatewayReplicas]) -> None:
-        self._desks = desks
+        self._replicas = desks
         self._files = {name: AssignmentCache(state_dir / "accepted" / name) for name in desks}
-        self._kept = {name: found[0] for name, file in self._files.items() if (found := file.load())}
-        for name, accepted in self._kept.items():
+        self._saved = {name: loaded[0] for name, file in self._files.items() if (loaded := file.load())}
+        for name, accepted in self._saved.items():
             desks[name].recall(accepted)
 
     async def run(self) -> None:
         """Keep the files up to date until cancelled."""
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
-            for name in self._desks:
+            for name in self._replicas:
                 try:
-                    await self._look(name)
+                    await self._update_file(name)
                 except OSError as error:
                     _log.error("stand_in_not_saved", gateway=name, reason=str(error))
 
-    async def _look(self, name: str) -> None:
-        status, file = self._desks[name].status, self._files[name]
+    async def _update_file(self, name: str) -> None:
+        status = self._replicas[name].status
+        file = self._files[name]
         if any(nack.documents for nack in status.nacks):
-            accepted = XdsSnapshot(resources=self._desks[name].memory.accepted)
-            if accepted != self._kept.get(name):
-                self._kept[name] = accepted
+            accepted = XdsSnapshot(resources=self._replicas[name].memory.accepted)
+            if accepted != self._saved.get(name):
+                self._saved[name] = accepted
                 await asyncio.to_thread(file.save, accepted, "")
-        elif name in self._kept and self._desks[name].holds_all:
-            del self._kept[name]
+        elif name in self._saved and self._replicas[name].holds_all:
+            del self._saved[name]
             file.remove()

@@ -26,13 +26,13 @@ from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 _log = structlog.get_logger()
 
 _Publish = Callable[[str, bytes], None]
-_POLLED_WITHIN_S = 10.0
+_POLL_TIMEOUT_S = 10.0
 _OLD_BOOTSTRAP = EnvoyLogLevels(
     error="its bootstrap has no log control; regenerate it with `gtm xds bootstrap`, or upgrade the Helm "
     "chart, and restart Envoy"
 )
 _SILENT = EnvoyLogLevels(
-    error=f"it did not report its log levels within {_POLLED_WITHIN_S:g} s; check Envoy's log and its CPU"
+    error=f"it did not report its log levels within {_POLL_TIMEOUT_S:g} s; check Envoy's log and its CPU"
 )
 
 
@@ -44,6 +44,7 @@ class _Gateway:
     override_revision: int = 0
     expires: float = 0.0
     request: int = 0
+    """The etcd revision of the open request, or 0 if there is none."""
     reported: dict[str, EnvoyLogLevels] = field(default_factory=dict)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -61,7 +62,9 @@ class LogLevelService:
         replicas: Mapping[str, GatewayReplicas],
         identify: Callable[[PeerIdentity, NodeInfo], str],
     ) -> None:
-        self._cluster, self._replicas, self._identify = cluster, replicas, identify
+        self._cluster = cluster
+        self._replicas = replicas
+        self._identify = identify
         self._gateways = {name: _Gateway() for name in replicas}
 
     def register(self, server: grpc.aio.Server) -> None:
@@ -74,24 +77,27 @@ class LogLevelService:
         async with asyncio.TaskGroup() as group:
             for name in self._gateways:
                 group.create_task(self._respond(name, publish))
-            async for news in store.follow(keys.log_requests(self._cluster)):
-                for change in news.entries if isinstance(news, Listing) else news.changes:
-                    self._take(change)
+            async for event in store.follow(keys.log_requests(self._cluster)):
+                changes = event.entries if isinstance(event, Listing) else event.changes
+                for change in changes:
+                    self._on_change(change)
 
-    def _take(self, change: Entry | Change) -> None:
+    def _on_change(self, change: Entry | Change) -> None:
         name = change.key.removeprefix(keys.log_requests(self._cluster)).partition("/")[0]
         gateway = self._gateways.get(name)
         if gateway is None:
             return
         is_override = change.key == keys.log_override(self._cluster, name)
         if is_override and change.mod_revision != gateway.override_revision:
-            gateway.override_revision, gateway.override = change.mod_revision, _read_override(change)
+            gateway.override_revision = change.mod_revision
+            gateway.override = _read_override(change)
             if override := gateway.override:
                 # The duration limits the override even if this machine's clock is behind the manager's.
-                left_s = min(override.for_s, override.until_s - time.time())
-                gateway.expires = asyncio.get_running_loop().time() + left_s
+                remaining_s = min(override.for_s, override.until_s - time.time())
+                gateway.expires = asyncio.get_running_loop().time() + remaining_s
         if change.mod_revision > gateway.request:
-            gateway.request, gateway.reported = change.mod_revision, {}
+            gateway.request = change.mod_revision
+            gateway.reported = {}
             gateway.changed.set()
 
     async def _respond(self, name: str, publish: _Publish) -> None:
@@ -103,7 +109,7 @@ class LogLevelService:
             if not request:
                 continue
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_POLLED_WITHIN_S):
+                async with asyncio.timeout(_POLL_TIMEOUT_S):
                     while gateway.request == request and _SILENT in self._levels(name).values():
                         await gateway.changed.wait()
                         gateway.changed.clear()

@@ -22,56 +22,57 @@ PemKeyPair = tuple[bytes, bytes]
 
 
 class PublicCertificateWatcher:
-    """Tracks each gateway's key pair. Calls `on_fault` when files are unusable for a new reason."""
+    """Tracks each gateway's key pair. Calls `on_error` when files are unusable for a new reason."""
 
     def __init__(self, gateways: Sequence[GatewaySettings], on_fault: Callable[[], None]) -> None:
         self._files = {
-            each.name: (each.public_certificate, each.public_key)
-            for each in gateways
-            if each.public and each.public_certificate and each.public_key
+            gateway.name: (gateway.public_certificate, gateway.public_key)
+            for gateway in gateways
+            if gateway.public and gateway.public_certificate and gateway.public_key
         }
-        self._on_fault = on_fault
-        self._good: dict[tuple[Path, Path], PemKeyPair] = {}
-        self._faults: dict[tuple[Path, Path], str] = {}
-        self._look()
+        self._on_error = on_fault
+        self._valid_pairs: dict[tuple[Path, Path], PemKeyPair] = {}
+        self._errors: dict[tuple[Path, Path], str] = {}
+        self._reload()
 
     def of(self, gateway: str) -> PemKeyPair | None:
         """Return the last valid pair, or None for plain HTTP. Raises ConfigError if none was ever valid."""
         files = self._files.get(gateway)
         if files is None:
             return None
-        if files not in self._good:
-            raise ConfigError([self._faults[files]])
-        return self._good[files]
+        if files not in self._valid_pairs:
+            raise ConfigError([self._errors[files]])
+        return self._valid_pairs[files]
 
     async def run(self, on_change: Callable[[], None]) -> None:
         """Call `on_change` after each renewal; runs until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
-            if self._look():
+            if self._reload():
                 on_change()
 
-    def _look(self) -> bool:
-        before = dict(self._good)
+    def _reload(self) -> bool:
+        before = dict(self._valid_pairs)
         for files in set(self._files.values()):
-            fault = self._take(*files)
-            if fault and fault != self._faults.get(files):
-                self._on_fault()
-                _log.error("public_keys_unusable", fault=fault)
-            self._faults[files] = fault
-        return self._good != before
+            error = self._load_pair(*files)
+            if error and error != self._errors.get(files):
+                self._on_error()
+                _log.error("public_keys_unusable", fault=error)
+            self._errors[files] = error
+        return self._valid_pairs != before
 
-    def _take(self, chain: Path, key: Path) -> str:
+    def _load_pair(self, chain_path: Path, key_path: Path) -> str:
         """Load a key pair. Return an error message, or '' on success."""
         try:
-            pair = chain.read_bytes(), key.read_bytes()
-            if pair != self._good.get((chain, key)):
-                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(chain, key, password="")
-                if pair != (chain.read_bytes(), key.read_bytes()):
-                    return f"{chain}: changed while it was read"
+            pair = chain_path.read_bytes(), key_path.read_bytes()
+            if pair != self._valid_pairs.get((chain_path, key_path)):
+                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(chain_path, key_path, password="")
+                if pair != (chain_path.read_bytes(), key_path.read_bytes()):
+                    return f"{chain_path}: changed while it was read"
         except ssl.SSLError:
-            return f"{chain}: is not a certificate for {key}; write both as PEM, the key without a password"
+            advice = "write both as PEM, the key without a password"
+            return f"{chain_path}: is not a certificate for {key_path}; {advice}"
         except OSError as error:
-            return f"{error.filename or chain}: {error.strerror}"
-        self._good[chain, key] = pair
+            return f"{error.filename or chain_path}: {error.strerror}"
+        self._valid_pairs[chain_path, key_path] = pair
         return ""

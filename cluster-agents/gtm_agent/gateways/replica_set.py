@@ -33,59 +33,63 @@ class GatewayReplicas:
 
     def __init__(self, name: str, board: SnapshotCache, on_change: Callable[[], None]) -> None:
         self.name = name
-        self._board = board
+        self._snapshots = board
         self._on_change = on_change
         self._target: XdsSnapshot | None = None
-        self._fault = ""
-        self._built_with: dict[str, frozenset[str]] = {}
-        self._faults: Settings = {}
-        self._given: dict[str, XdsSnapshot] = {}
-        self._deaf: set[str] = set()
-        self._desks = {name: self._open(name)}
+        self._withheld_reason = ""
+        self._pending_extensions: dict[str, frozenset[str]] = {}
+        self._injected_faults: Settings = {}
+        self._published: dict[str, XdsSnapshot] = {}
+        self._without_runtime: set[str] = set()
+        self._sessions = {name: self._open_session(name)}
 
     @property
     def serving(self) -> ServicesByListener:
         """Return the services that every replica serves, because a client can reach any replica."""
-        each = {desk.serving for desk in self._desks.values()}
-        if len(each) == 1:
-            return each.pop()
+        distinct = {session.serving for session in self._sessions.values()}
+        if len(distinct) == 1:
+            return distinct.pop()
         return ServicesByListener(
-            ingress=frozenset.intersection(*(one.ingress for one in each)),
-            public=frozenset.intersection(*(one.public for one in each)),
+            ingress=frozenset.intersection(*(served.ingress for served in distinct)),
+            public=frozenset.intersection(*(served.public for served in distinct)),
         )
 
     @property
     def extensions(self) -> dict[str, frozenset[str]]:
         """Return the extensions of each connected replica, by node ID."""
-        return {node_id: desk.extensions for node_id, desk in self._desks.items() if desk.status.connected}
+        return {
+            node_id: session.extensions
+            for node_id, session in self._sessions.items()
+            if session.status.connected
+        }
 
     @property
     def lacks_signals(self) -> bool:
         """Return whether a connected replica reports no signals."""
-        return any(desk.lacks_signals for desk in self._desks.values())
+        return any(session.lacks_signals for session in self._sessions.values())
 
     @property
     def egress_hosts(self) -> frozenset[str]:
         """Return the egress hosts that at least one replica serves."""
-        return frozenset().union(*(desk.egress_hosts for desk in self._desks.values()))
+        return frozenset().union(*(session.egress_hosts for session in self._sessions.values()))
 
     @property
     def status(self) -> GatewayStatus:
         """Return the status of the worst replica, with the remaining traffic of all replicas."""
-        found = [desk.status for desk in self._desks.values()]
-        worst = min(found, key=_worst_first_key)
-        ejected = reduce(operator.or_, (Counter(each.ejected) for each in found))
+        statuses = [session.status for session in self._sessions.values()]
+        worst = min(statuses, key=_worst_first_key)
+        ejected = reduce(operator.or_, (Counter(status.ejected) for status in statuses))
         return msgspec.structs.replace(
             worst,
-            remaining=_sum_traffic([each.remaining for each in found]),
+            remaining=_sum_traffic([status.remaining for status in statuses]),
             ejected=dict(sorted(ejected.items())),
-            old_bootstrap=any(each.old_bootstrap for each in found),
+            old_bootstrap=any(status.old_bootstrap for status in statuses),
         )
 
     @property
     def memory(self) -> NackRecoveryState:
         """Return the ACK and NACK history of the oldest replica."""
-        return next(iter(self._desks.values())).memory
+        return next(iter(self._sessions.values())).memory
 
     @property
     def holds_all(self) -> bool:
@@ -95,123 +99,123 @@ class GatewayReplicas:
 
     def recall(self, accepted: XdsSnapshot) -> None:
         """Restore the last known good resources from a previous run."""
-        for desk in self._desks.values():
-            desk.memory = NackRecoveryState(accepted=accepted.resources)
+        for session in self._sessions.values():
+            session.memory = NackRecoveryState(accepted=accepted.resources)
 
     def inherit(self, serving: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
-        for desk in self._desks.values():
-            desk.inherit(serving)
+        for session in self._sessions.values():
+            session.inherit(serving)
 
     def set_target(self, target: XdsSnapshot) -> None:
         self._target = target
-        for desk in self._desks.values():
-            desk.set_target(target)
+        for session in self._sessions.values():
+            session.set_target(target)
 
     def greet(self, node_id: str, extensions: frozenset[str]) -> None:
         """Record an Envoy's extensions before it receives any configuration."""
-        if node_id in self._desks:
-            self._desks[node_id].greet(extensions)
+        if node_id in self._sessions:
+            self._sessions[node_id].greet(extensions)
         else:
-            self._built_with[node_id] = extensions
+            self._pending_extensions[node_id] = extensions
 
     def hold_back(self, fault: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""
-        self._fault = fault
-        for desk in self._desks.values():
-            desk.hold_back(fault)
+        self._withheld_reason = fault
+        for session in self._sessions.values():
+            session.hold_back(fault)
 
     def set_faults(self, settings: Settings) -> None:
         """Set the faults that every replica injects for a drill. Empty settings clear them."""
-        if settings != self._faults:
-            self._faults = settings
-            for node_id, snapshot in self._given.items():
+        if settings != self._injected_faults:
+            self._injected_faults = settings
+            for node_id, snapshot in self._published.items():
                 self._publish(node_id, snapshot)
 
     @property
     def deaf(self) -> Collection[str]:
         """Return the Envoys whose bootstrap is too old to support fault injection."""
-        return self._deaf & self._desks.keys()
+        return self._without_runtime & self._sessions.keys()
 
     def take_status(self, node_id: str, client: ClientStatus) -> None:
         """Process an Envoy's ACK, NACK, connection or disconnection."""
         # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
         if client.connected and LISTENER in client.acknowledged and RUNTIME not in client.acknowledged:
-            self._deaf.add(node_id)
+            self._without_runtime.add(node_id)
         else:
-            self._deaf.discard(node_id)
-        if node_id not in self._desks:
+            self._without_runtime.discard(node_id)
+        if node_id not in self._sessions:
             if not client.connected:
                 return
-            self._admit(node_id)
-        self._desks[node_id].take_status(client)
-        there = [name for name, desk in self._desks.items() if desk.status.connected]
-        if there:
-            self._forget([name for name in self._desks if name not in there])
+            self._add_replica(node_id)
+        self._sessions[node_id].take_status(client)
+        connected = [name for name, session in self._sessions.items() if session.status.connected]
+        if connected:
+            self._forget([name for name in self._sessions if name not in connected])
 
     def take_traffic(self, node_id: str, sides: Mapping[str, SideTraffic]) -> None:
         """Record an Envoy's connections and requests by listener."""
-        if node_id in self._desks:
-            self._desks[node_id].take_traffic(sides)
+        if node_id in self._sessions:
+            self._sessions[node_id].take_traffic(sides)
 
     def take_ejected(self, node_id: str, ejected: Mapping[str, int]) -> None:
         """Record the number of endpoints that one Envoy has ejected, by service."""
-        if node_id in self._desks:
-            self._desks[node_id].take_ejected(ejected)
+        if node_id in self._sessions:
+            self._sessions[node_id].take_ejected(ejected)
 
     def refused(self, node_id: str) -> Mapping[tuple[str, str], str]:
         """Return the NACK message of each replaced resource of an Envoy, by type and name."""
-        return self._desks[node_id].refused if node_id in self._desks else {}
+        return self._sessions[node_id].refused if node_id in self._sessions else {}
 
     def knows(self, node_id: str) -> bool:
-        return node_id in self._desks
+        return node_id in self._sessions
 
     def close(self) -> None:
-        for desk in self._desks.values():
-            desk.close()
+        for session in self._sessions.values():
+            session.close()
 
-    def _open(self, node_id: str) -> GatewaySession:
+    def _open_session(self, node_id: str) -> GatewaySession:
         return GatewaySession(node_id, partial(self._publish, node_id), self._on_change)
 
     def _publish(self, node_id: str, snapshot: XdsSnapshot) -> None:
-        self._given[node_id] = snapshot
-        self._board.publish(node_id, with_faults(snapshot, self._faults))
+        self._published[node_id] = snapshot
+        self._snapshots.publish(node_id, with_faults(snapshot, self._injected_faults))
 
-    def _admit(self, node_id: str) -> None:
+    def _add_replica(self, node_id: str) -> None:
         """Add a replica. Until it reports, assume that it serves the same services as the others, because it
         gets clients as soon as its listeners open.
         """
-        desk = self._open(node_id)
+        session = self._open_session(node_id)
         # It may be a newer Envoy, so offer it the resources that the others rejected.
-        desk.memory = NackRecoveryState(accepted=self.memory.accepted)
-        desk.inherit(self.serving)
-        desk.greet(self._built_with.pop(node_id, frozenset()))
-        desk.hold_back(self._fault)
-        self._desks[node_id] = desk
+        session.memory = NackRecoveryState(accepted=self.memory.accepted)
+        session.inherit(self.serving)
+        session.greet(self._pending_extensions.pop(node_id, frozenset()))
+        session.hold_back(self._withheld_reason)
+        self._sessions[node_id] = session
         if self._target is not None:
-            desk.set_target(self._target)
+            session.set_target(self._target)
 
-    def _forget(self, gone: Iterable[str]) -> None:
-        for node_id in gone:
-            self._desks.pop(node_id).close()
-            self._given.pop(node_id, None)
-            self._board.withdraw(node_id)
+    def _forget(self, node_ids: Iterable[str]) -> None:
+        for node_id in node_ids:
+            self._sessions.pop(node_id).close()
+            self._published.pop(node_id, None)
+            self._snapshots.withdraw(node_id)
             self._on_change()
 
 
-def _sum_traffic(parts: Sequence[Mapping[str, SideTraffic]]) -> dict[str, SideTraffic]:
+def _sum_traffic(replica_traffic: Sequence[Mapping[str, SideTraffic]]) -> dict[str, SideTraffic]:
     """Sum the traffic by listener. The result is empty if a replica has not reported."""
-    if not all(parts):
+    if not all(replica_traffic):
         return {}
-    return {
-        side: SideTraffic(
-            connections=sum(each.connections for each in found),
-            streams=sum(each.streams for each in found),
-            requests_per_second=round(sum(each.requests_per_second for each in found), 2),
+    totals = {}
+    for listener in sorted({listener for by_listener in replica_traffic for listener in by_listener}):
+        samples = [by_listener[listener] for by_listener in replica_traffic if listener in by_listener]
+        totals[listener] = SideTraffic(
+            connections=sum(traffic.connections for traffic in samples),
+            streams=sum(traffic.streams for traffic in samples),
+            requests_per_second=round(sum(traffic.requests_per_second for traffic in samples), 2),
         )
-        for side in sorted({side for part in parts for side in part})
-        if (found := [part[side] for part in parts if side in part])
-    }
+    return totals
 
 
 def _worst_first_key(status: GatewayStatus) -> tuple[bool, bool, float]:

@@ -42,7 +42,7 @@ class SelfProbe:
     ) -> None:
         self._cluster = cluster
         self._gateways = gateways
-        self._own = own
+        self._cluster_identity = own
         self._on_change = on_change
         self._prober = Prober(control, TIMEOUT_S)
         self._tally = ClusterProbeTally()
@@ -61,12 +61,12 @@ class SelfProbe:
     async def run(self) -> None:
         try:
             while True:
-                await self._round()
+                await self._probe_once()
                 await asyncio.sleep(INTERVAL_S)
         finally:
             self._prober.close()
 
-    async def _round(self) -> None:
+    async def _probe_once(self) -> None:
         targets = self._targets()
         outcomes = await self._prober.probe(targets)
         results: dict[tuple[str, Side], WitnessProbeResult] = {
@@ -74,29 +74,30 @@ class SelfProbe:
             for target, outcome in outcomes.items()
             if isinstance(target, ListenerTarget)
         }
-        offered = {(target.gateway, target.side) for target in targets}
-        before, after = self._tally, apply_probe_round(self._tally, offered, results, 0, THRESHOLDS)
+        listeners = {(target.gateway, target.side) for target in targets}
+        before = self._tally
+        after = apply_probe_round(before, listeners, results, 0, THRESHOLDS)
         self._tally = replace(after, changed_round={})
-        turned = [key for key, state in after.states.items() if _up(before, key) != state.up]
-        for gateway, side in turned:
-            up = _up(after, (gateway, side))
-            self._up.labels(gateway, side.value).set(bool(up))
-            reason = results[gateway, side].reason
-            _log.info("own_gateway", gateway=gateway, side=side.value, answers=up, reason=reason)
-        if turned:
+        changed = [key for key, state in after.states.items() if _up(before, key) != state.up]
+        for gateway, listener in changed:
+            up = _up(after, (gateway, listener))
+            self._up.labels(gateway, listener.value).set(bool(up))
+            reason = results[gateway, listener].reason
+            _log.info("own_gateway", gateway=gateway, side=listener.value, answers=up, reason=reason)
+        if changed:
             self._on_change()
 
     def _targets(self) -> list[ListenerTarget]:
         try:
-            own = self._own.current()
+            identity = self._cluster_identity.current()
         except ConfigError:
             return []
-        bundle = render_bundle(own.bundle)
-        domain = own.spiffe_id.trust_domain
+        bundle = render_bundle(identity.bundle)
+        domain = identity.spiffe_id.trust_domain
         return [
-            side
-            for one in self._gateways()
-            for side in gateway_listener_targets(self._cluster, one, domain, bundle)
+            target
+            for gateway in self._gateways()
+            for target in gateway_listener_targets(self._cluster, gateway, domain, bundle)
         ]
 
 

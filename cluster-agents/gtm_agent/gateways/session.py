@@ -34,7 +34,7 @@ from gtm.xds.rollout.phases import Acknowledged, PhaseState, Waiting, advance_ro
 
 _log = structlog.get_logger()
 
-_MOST_NACKS, _MOST_EJECTED = 32, 100
+_MAX_NACKS, _MAX_EJECTED = 32, 100
 """These limits keep the status within one etcd record."""
 
 
@@ -63,7 +63,7 @@ class GatewaySession:
         self._state = PhaseState()
         self.memory = NackRecoveryState()
         """The ACK and NACK history. It can be seeded from another replica."""
-        self._wish: XdsSnapshot | None = None
+        self._unadapted_target: XdsSnapshot | None = None
         self._target: XdsSnapshot | None = None
         self.extensions: frozenset[str] = frozenset()
         self._hops = InternalHops()
@@ -71,11 +71,11 @@ class GatewaySession:
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
         """The services that the gateway is known to serve."""
-        self._heard: set[Side] = set()
-        self._late: tuple[Waiting, ...] = ()
+        self._confirmed_listeners: set[Side] = set()
+        self._overdue: tuple[Waiting, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
-        self._unsound = ""
-        self._sides: Mapping[str, SideTraffic] = {}
+        self._withheld_reason = ""
+        self._traffic_by_listener: Mapping[str, SideTraffic] = {}
         self._ejected: dict[str, int] = {}
         self.status = GatewayStatus(connected=False, since_s=round(time.time(), 3))
 
@@ -88,8 +88,8 @@ class GatewaySession:
     def egress_hosts(self) -> frozenset[str]:
         """Return the egress hosts that the gateway has acknowledged."""
         routes = self._state.routes.get(ListenerName.EGRESS)
-        held = routes.held.hosts.values() if routes is not None and routes.held is not None else ()
-        return frozenset().union(*(host.domains for host in held))
+        hosts = routes.held.hosts.values() if routes is not None and routes.held is not None else ()
+        return frozenset().union(*(host.domains for host in hosts))
 
     @property
     def refused(self) -> Mapping[tuple[str, str], str]:
@@ -98,51 +98,52 @@ class GatewaySession:
 
     def inherit(self, serving: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
-        for side in Side:
-            if side not in self._heard:
-                self.serving = replace(self.serving, **{side.value: serving.of(side)})
+        for listener in Side:
+            if listener not in self._confirmed_listeners:
+                self.serving = replace(self.serving, **{listener.value: serving.of(listener)})
         self._on_change()
 
     def set_target(self, target: XdsSnapshot) -> None:
         """Set the desired configuration, adapted to this Envoy's extensions."""
-        self._wish, self._target = target, adapt_to_extensions(target, self.extensions, self._hops)
-        self._step()
-        self._tell()
+        self._target = adapt_to_extensions(target, self.extensions, self._hops)
+        self._unadapted_target = target
+        self._advance_rollout()
+        self._update_status()
 
     def greet(self, extensions: frozenset[str]) -> None:
         """Record the Envoy's extensions before it receives any configuration."""
         self.memory = mark_blame_unconfirmed(self.memory)
         if extensions != self.extensions:
             self.extensions = extensions
-            if self._wish is not None:
-                self.set_target(self._wish)
+            if self._unadapted_target is not None:
+                self.set_target(self._unadapted_target)
 
     def hold_back(self, fault: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""
-        if fault != self._unsound:
-            self._unsound = fault
-            self._tell()
+        if fault != self._withheld_reason:
+            self._withheld_reason = fault
+            self._update_status()
 
     def take_status(self, client: ClientStatus) -> None:
         """Process an ACK, NACK, connection or disconnection."""
         self._client = client
         if self._published is not None:
             self.memory = record_acks_and_nacks(self.memory, self._published, client)
-        self._step()
-        self._tell()
+        self._advance_rollout()
+        self._update_status()
 
     def take_traffic(self, sides: Mapping[str, SideTraffic]) -> None:
         """Record connections and requests by listener. They are published only during a drain."""
-        self._sides = sides
+        self._traffic_by_listener = sides
         if self._is_drained():
-            self._tell()
+            self._update_status()
 
     def take_ejected(self, ejected: Mapping[str, int]) -> None:
         """Record the number of ejected endpoints by service."""
-        kept = dict(sorted(ejected.items())[:_MOST_EJECTED])
-        if kept != self._ejected:
-            self._ejected = kept
-            self._tell()
+        truncated = dict(sorted(ejected.items())[:_MAX_EJECTED])
+        if truncated != self._ejected:
+            self._ejected = truncated
+            self._update_status()
 
     def _is_drained(self) -> bool:
         return self._target is not None and any(map(is_drained_listener, self._target.of(LISTENER).values()))
@@ -152,49 +153,53 @@ class GatewaySession:
             self._timer.cancel()
             self._timer = None
 
-    def _step(self) -> None:
+    def _advance_rollout(self) -> None:
         if self._target is None:
             return
         self.close()
         loop = asyncio.get_running_loop()
         acknowledged: Acknowledged = self._client.acknowledged
         target, self.memory = revert_rejected(self._target, self.memory)
-        done = advance_rollout(
+        step = advance_rollout(
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.memory)
         )
-        self._state = done.state
-        if done.publish is not self._published:
-            self._published = done.publish
-            self._publish(done.publish)
-        if done.late != self._late:
-            self._late = done.late
-            if done.late:
-                _log.warning("gateway_late", gateway=self.name, waiting=[f"{r}/{h}" for r, h in done.late])
-        if done.next_at is not None:
-            self._timer = loop.call_at(done.next_at, self._on_timer)
+        self._state = step.state
+        if step.publish is not self._published:
+            self._published = step.publish
+            self._publish(step.publish)
+        if step.late != self._overdue:
+            self._overdue = step.late
+            if step.late:
+                _log.warning(
+                    "gateway_late",
+                    gateway=self.name,
+                    waiting=[f"{route_config}/{host}" for route_config, host in step.late],
+                )
+        if step.next_at is not None:
+            self._timer = loop.call_at(step.next_at, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._step()
-        self._tell()
+        self._advance_rollout()
+        self._update_status()
 
-    def _hear(self) -> None:
+    def _update_serving(self) -> None:
         """Update `serving` for each listener that has acknowledged routes from this run."""
         served = services_served(self._state, self._client.acknowledged)
-        for side, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
-            routes = self._state.routes.get(side.value)
-            withdrawn = self._target is not None and side.value not in self._target.of(ROUTE)
+        for listener, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
+            routes = self._state.routes.get(listener.value)
+            withdrawn = self._target is not None and listener.value not in self._target.of(ROUTE)
             acknowledged = routes is not None and routes.held is not None
             if withdrawn or (acknowledged and self._client.acknowledged.get(ROUTE)):
-                self._heard.add(side)
-                self.serving = replace(self.serving, **{side.value: services})
+                self._confirmed_listeners.add(listener)
+                self.serving = replace(self.serving, **{listener.value: services})
 
-    def _tell(self) -> None:
-        self._hear()
+    def _update_status(self) -> None:
+        self._update_serving()
         self.status = self._describe()
         self._on_change()
 
-    def _wanted(self) -> str:
+    def _wanted_digest(self) -> str:
         """Return the target's digest, or the published digest if the only difference is withdrawn services
         that linger on the ingress listener.
         """
@@ -203,41 +208,43 @@ class GatewaySession:
 
     def _nacks(self, now: float) -> tuple[Nack, ...]:
         """Return one NACK per reason. A resource that was replaced still counts as rejected."""
-        found: dict[tuple[str, str], tuple[str, ...]] = (
-            {(ASSIGNMENT, self._unsound): ()} if self._unsound else {}
-        )
-        blamed = self.refused
-        for type_url, refusal in self._client.nacks.items():
-            if not any((type_url, name) in blamed for name in refusal.resources):
-                found[type_url, refusal.message] = ()
-        found |= documents_by_nack(self.memory)
+        resources_by_nack: dict[tuple[str, str], tuple[str, ...]] = {}
+        if self._withheld_reason:
+            resources_by_nack[ASSIGNMENT, self._withheld_reason] = ()
+        reverted = self.refused
+        for type_url, nack in self._client.nacks.items():
+            if not any((type_url, name) in reverted for name in nack.resources):
+                resources_by_nack[type_url, nack.message] = ()
+        resources_by_nack |= documents_by_nack(self.memory)
         since = {(nack.type_url, nack.message): nack.since_s for nack in self.status.nacks}
         return tuple(
-            Nack(type_url=key[0], message=key[1], since_s=since.get(key, now), documents=found[key])
-            for key in sorted(list(found)[:_MOST_NACKS])
+            Nack(
+                type_url=key[0], message=key[1], since_s=since.get(key, now), documents=resources_by_nack[key]
+            )
+            for key in sorted(list(resources_by_nack)[:_MAX_NACKS])
         )
 
     def _describe(self) -> GatewayStatus:
         now = round(time.time(), 3)
-        settled = bool(self._client.versions) and all(
+        all_types_acknowledged = bool(self._client.versions) and all(
             type_url in self._client.versions for type_url in self._client.acknowledged
         )
-        described = GatewayStatus(
+        status = GatewayStatus(
             connected=self._client.connected,
-            applied_digest=self._published.digest() if settled and self._published else "",
-            wanted_digest=self._wanted(),
+            applied_digest=self._published.digest() if all_types_acknowledged and self._published else "",
+            wanted_digest=self._wanted_digest(),
             versions={
                 url.rpartition(".")[2]: version for url, version in sorted(self._client.versions.items())
             },
             nacks=self._nacks(now),
             since_s=self.status.since_s,
-            remaining=dict(self._sides) if self._is_drained() else {},
+            remaining=dict(self._traffic_by_listener) if self._is_drained() else {},
             ejected=self._ejected if self._client.connected else {},
             old_bootstrap=bool(self.extensions) and INTERNAL_LISTENERS not in self.extensions,
         )
-        if _sync_state(described) == _sync_state(self.status):
-            return described
-        return msgspec.structs.replace(described, since_s=now)
+        if _sync_state(status) == _sync_state(self.status):
+            return status
+        return msgspec.structs.replace(status, since_s=now)
 
 
 def _sync_state(status: GatewayStatus) -> tuple[bool, bool, bool]:

@@ -45,7 +45,7 @@ class ObservedService:
 
 class HealthObserver:
     """Calls `on_change` with the services whose health changed, once per event loop iteration. A changed
-    service that is missing from `judgements` has been withdrawn.
+    service that is missing from `observed_services` has been withdrawn.
     """
 
     def __init__(
@@ -58,25 +58,25 @@ class HealthObserver:
     ) -> None:
         self._source = source
         self._on_change = on_change
-        self._board = ProbeScheduler(self._touch, registry, prometheus, checks)
+        self._scheduler = ProbeScheduler(self._touch, registry, prometheus, checks)
         self._services: Services = {}
-        self._judgements: dict[ServiceKey, ObservedService] = {}
+        self._observed: dict[ServiceKey, ObservedService] = {}
         self._touched: set[ServiceKey] = set()
         self._unreported: set[ServiceKey] = set()
         """The changed services for which `on_change` has not returned yet."""
         self._is_probing = self._has_results = False
-        self._spoken = asyncio.Event()
+        self._services_received = asyncio.Event()
         self._probed = asyncio.Event()
         self.settled = asyncio.Event()
 
     @property
     def judgements(self) -> Mapping[ServiceKey, ObservedService]:
         """Return all known services. The result is empty until `settled` is set."""
-        return self._judgements
+        return self._observed
 
     def alerts(self) -> list[str]:
         """Return an alert while Prometheus probes get no usable response."""
-        return self._board.alerts()
+        return self._scheduler.alerts()
 
     async def run(self) -> None:
         """Run `run_source` and `run_probes` until cancelled, or until one of them raises."""
@@ -86,15 +86,15 @@ class HealthObserver:
 
     async def run_source(self) -> None:
         """Follow the declared services until cancelled. While this is down, the last ones stay in effect."""
-        await self._source.run(self._take_services)
+        await self._source.run(self._on_services)
 
     async def run_probes(self) -> None:
         """Probe until cancelled. After a restart, the last results apply until there are new ones."""
-        self._board.update({})
-        async with self._board:
+        self._scheduler.update({})
+        async with self._scheduler:
             try:
                 self._is_probing = True
-                self._board.update(self._services)
+                self._scheduler.update(self._services)
                 await self._settle()
                 while True:
                     await self._probed.wait()
@@ -104,23 +104,23 @@ class HealthObserver:
                 self._is_probing = self._has_results = False
 
     async def _settle(self) -> None:
-        await self._spoken.wait()  # no timeout: previous reports stay in effect
+        await self._services_received.wait()  # no timeout: previous reports stay in effect
         timeouts = [service.probe.timeout_s for service in self._services.values() if service.probe]
-        longest = min(SETTLE_AT_MOST_S, FIRST_WITHIN_S + max(timeouts, default=0.0) + 1.0)
+        timeout_s = min(SETTLE_AT_MOST_S, FIRST_WITHIN_S + max(timeouts, default=0.0) + 1.0)
         try:
-            async with asyncio.timeout(longest):
-                while self._board.undecided:
+            async with asyncio.timeout(timeout_s):
+                while self._scheduler.undecided:
                     self._probed.clear()
                     await self._probed.wait()
         except TimeoutError:
-            _log.warning("started_half_known", undecided=self._board.undecided)
+            _log.warning("started_half_known", undecided=self._scheduler.undecided)
         self.settled.set()
         self._has_results = True
         # Notify even if there are no services, because that is also a result.
         self._touched.update(self._services)
         self._flush(always=True)
 
-    def _take_services(self, services: Services) -> None:
+    def _on_services(self, services: Services) -> None:
         before = self._services
         # Sources reuse unchanged objects, so an identity check skips most comparisons.
         changed = {
@@ -130,9 +130,9 @@ class HealthObserver:
         }
         changed |= before.keys() - services.keys()
         if self._is_probing:
-            self._board.update(services)
+            self._scheduler.update(services)
         self._services = services
-        self._spoken.set()
+        self._services_received.set()
         self._touched |= changed
         if self._has_results:
             self._flush()
@@ -143,21 +143,21 @@ class HealthObserver:
 
     def _flush(self, *, always: bool = False) -> None:
         """Report the touched services that changed. After an error, the next call reports them."""
-        self._unreported.update(key for key in self._touched if self._rejudge(key))
+        self._unreported.update(key for key in self._touched if self._reevaluate(key))
         self._touched.clear()
         if self._unreported or always:
             self._on_change(frozenset(self._unreported))
             self._unreported.clear()
 
-    def _rejudge(self, key: ServiceKey) -> bool:
-        before = self._judgements.get(key)
+    def _reevaluate(self, key: ServiceKey) -> bool:
+        before = self._observed.get(key)
         service = self._services.get(key)
         if service is None:
-            self._judgements.pop(key, None)
+            self._observed.pop(key, None)
             return before is not None
-        judged = evaluate_endpoints(service, self._board.verdict)
-        if judged is None:
+        evaluated = evaluate_endpoints(service, self._scheduler.verdict)
+        if evaluated is None:
             return False
-        after = ObservedService(service, judged)
-        self._judgements[key] = after
+        after = ObservedService(service, evaluated)
+        self._observed[key] = after
         return after != before

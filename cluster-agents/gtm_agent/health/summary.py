@@ -8,7 +8,7 @@ Gateways and reports use the same result, so they always agree. This module does
 | not ready | anything           | unhealthy: not ready           |
 | ready     | down               | unhealthy: the probe's reason  |
 | ready     | no result yet      | omitted until known            |
-| ready     | never conclusive   | healthy, with `doubt` set      |
+| ready     | never conclusive   | healthy, marked inconclusive   |
 | draining  | up, or no probe    | draining                       |
 | ready     | up, or no probe    | healthy                        |
 
@@ -51,7 +51,7 @@ class EndpointCondition(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class EvaluatedEndpoint:
-    """An endpoint, its health and the reason. `doubt` explains why its probe is inconclusive."""
+    """An endpoint, its health and the reason for it, and why its probe is inconclusive, if it is."""
 
     endpoint: DesiredEndpoint
     condition: EndpointCondition
@@ -61,8 +61,8 @@ class EvaluatedEndpoint:
 
 def endpoint_locality(endpoint: DesiredEndpoint, region: str) -> Locality:
     """Return the endpoint's locality. The region defaults to the cluster's region."""
-    where = endpoint.locality
-    return where if where.region else Locality(region, where.zone, where.sub_zone)
+    locality = endpoint.locality
+    return locality if locality.region else Locality(region, locality.zone, locality.sub_zone)
 
 
 def labels_of(endpoint: DesiredEndpoint, region: str, cluster: str) -> Mapping[str, str]:
@@ -81,31 +81,31 @@ def evaluate_endpoints(
     """Return the endpoints whose health is known, in declared order. Return None if all endpoints of the
     service, or of one backing Service, are unknown.
     """
-    judged = [
-        found
-        for endpoint in service.endpoints
-        if (
-            found := _evaluate_endpoint(
-                endpoint, verdict_of(EndpointKey(service.key, endpoint.address, endpoint.port))
-            )
-        )
-    ]
-    known = {one.endpoint.behind for one in judged}
-    return tuple(judged) if all(one.behind in known for one in service.endpoints) else None
+    evaluated_endpoints = []
+    for endpoint in service.endpoints:
+        probe = verdict_of(EndpointKey(service.key, endpoint.address, endpoint.port))
+        if evaluated := _evaluate_endpoint(endpoint, probe):
+            evaluated_endpoints.append(evaluated)
+    known_backing_services = {evaluated.endpoint.behind for evaluated in evaluated_endpoints}
+    if any(endpoint.behind not in known_backing_services for endpoint in service.endpoints):
+        return None
+    return tuple(evaluated_endpoints)
 
 
 def _evaluate_endpoint(
-    endpoint: DesiredEndpoint, verdict: EndpointProbeStatus | None
+    endpoint: DesiredEndpoint, probe: EndpointProbeStatus | None
 ) -> EvaluatedEndpoint | None:
     if not endpoint.ready:
         return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, "not ready")
-    doubt = verdict.doubt if verdict else ""
-    if verdict and verdict.up is None and not doubt:
+    inconclusive_reason = probe.doubt if probe else ""
+    if probe and probe.up is None and not inconclusive_reason:
         return None
-    if verdict and verdict.up is False:
-        return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, verdict.reason, doubt)
+    if probe and probe.up is False:
+        return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, probe.reason, inconclusive_reason)
     return EvaluatedEndpoint(
-        endpoint, EndpointCondition.DRAINING if endpoint.draining else EndpointCondition.HEALTHY, doubt=doubt
+        endpoint,
+        EndpointCondition.DRAINING if endpoint.draining else EndpointCondition.HEALTHY,
+        doubt=inconclusive_reason,
     )
 
 
@@ -121,16 +121,23 @@ def summarize(
 
     `region` is the default for endpoints. Each of the `subsets` is also counted, even if it is empty.
     """
-    localities = list(_count(judged, region)) if not service.behind else [*_weakest(service, judged, region)]
+    if service.behind:
+        localities = list(_least_healthy_backing_service(service, judged, region))
+    else:
+        localities = _count_by_locality(judged, region)
     for name, labels in sorted(subsets.items()):
-        members = [one for one in judged if has_labels(labels_of(one.endpoint, region, cluster), labels)]
-        localities += _count(members, region, name) or [
+        members = [
+            evaluated
+            for evaluated in judged
+            if has_labels(labels_of(evaluated.endpoint, region, cluster), labels)
+        ]
+        localities += _count_by_locality(members, region, name) or [
             LocalityHealth(locality=Locality(region), subset=name, total=0, healthy=0)
         ]
     failing = sorted(
-        (one.endpoint.address, one.endpoint.port, one.reason[:_MAX_REASON])
-        for one in judged
-        if one.condition is EndpointCondition.UNHEALTHY
+        (evaluated.endpoint.address, evaluated.endpoint.port, evaluated.reason[:_MAX_REASON])
+        for evaluated in judged
+        if evaluated.condition is EndpointCondition.UNHEALTHY
     )
     return ServiceReport(
         localities=tuple(localities),
@@ -143,61 +150,65 @@ def summarize(
         generation=service.generation,
         export=service.export or msgspec.UNSET,
         exposure=service.exposure or msgspec.UNSET,
-        doubt=next((one.doubt[:_MAX_REASON] for one in judged if one.doubt), msgspec.UNSET),
+        doubt=next((evaluated.doubt[:_MAX_REASON] for evaluated in judged if evaluated.doubt), msgspec.UNSET),
     )
 
 
-def _weakest(
-    service: DesiredService, judged: Sequence[EvaluatedEndpoint], region: str
+def _least_healthy_backing_service(
+    service: DesiredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], region: str
 ) -> Sequence[LocalityHealth]:
     """Return the counts of the backing Service with the lowest healthy fraction. An empty Service counts as
     one unhealthy endpoint, so that the cluster remains usable as a last resort.
     """
     counts = [
-        _count([one for one in judged if one.endpoint.behind == name], region)
+        _count_by_locality(
+            [evaluated for evaluated in evaluated_endpoints if evaluated.endpoint.behind == name], region
+        )
         or [LocalityHealth(locality=Locality(region), total=1, healthy=0)]
         for name in service.behind
     ]
-    return min(counts, key=_fitness)
+    return min(counts, key=_health_sort_key)
 
 
-def _fitness(counts: Sequence[LocalityHealth]) -> tuple[float, int]:
-    healthy = sum(part.healthy for part in counts)
-    return healthy / sum(part.total for part in counts), healthy
+def _health_sort_key(counts: Sequence[LocalityHealth]) -> tuple[float, int]:
+    healthy = sum(count.healthy for count in counts)
+    return healthy / sum(count.total for count in counts), healthy
 
 
-def _count(judged: Sequence[EvaluatedEndpoint], region: str, subset: str = "") -> list[LocalityHealth]:
+def _count_by_locality(
+    evaluated_endpoints: Sequence[EvaluatedEndpoint], region: str, subset: str = ""
+) -> list[LocalityHealth]:
     """Count endpoints by locality, in sorted order."""
     counts: dict[Locality, Counter[EndpointCondition]] = {}
-    for one in judged:
-        counts.setdefault(endpoint_locality(one.endpoint, region), Counter())[one.condition] += 1
+    for evaluated in evaluated_endpoints:
+        counts.setdefault(endpoint_locality(evaluated.endpoint, region), Counter())[evaluated.condition] += 1
     return [
         LocalityHealth(
-            locality=place,
+            locality=locality,
             subset=subset,
             total=count.total(),
             healthy=count[EndpointCondition.HEALTHY],
             draining=count[EndpointCondition.DRAINING],
         )
-        for place, count in sorted(counts.items())
+        for locality, count in sorted(counts.items())
     ]
 
 
 def ready_endpoints(judged: Sequence[EvaluatedEndpoint]) -> tuple[EndpointShard, ...]:
     """Return the healthy endpoints of a headless service, sorted by name and split into shards."""
     ready = sorted(
-        (_hostname(one.endpoint), one.endpoint.address)
-        for one in judged
-        if one.condition is EndpointCondition.HEALTHY
+        (_hostname(evaluated.endpoint), evaluated.endpoint.address)
+        for evaluated in judged
+        if evaluated.condition is EndpointCondition.HEALTHY
     )
-    found = [EndpointAddress(address=address, hostname=name) for name, address in dict.fromkeys(ready)]
+    addresses = [EndpointAddress(address=address, hostname=name) for name, address in dict.fromkeys(ready)]
     return tuple(
-        EndpointShard(endpoints=tuple(found[start : start + MAX_ENDPOINTS_PER_SHARD]))
-        for start in range(0, len(found), MAX_ENDPOINTS_PER_SHARD)
+        EndpointShard(endpoints=tuple(addresses[start : start + MAX_ENDPOINTS_PER_SHARD]))
+        for start in range(0, len(addresses), MAX_ENDPOINTS_PER_SHARD)
     )
 
 
 def _hostname(endpoint: DesiredEndpoint) -> str:
     """Return the host name, or the expanded address as a label, which never starts or ends with a dash."""
-    whole = ip_address(endpoint.address).exploded
-    return endpoint.hostname or whole.replace(".", "-").replace(":", "-")
+    expanded = ip_address(endpoint.address).exploded
+    return endpoint.hostname or expanded.replace(".", "-").replace(":", "-")

@@ -14,8 +14,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.kubernetes.client import CONFLICT, MERGE, UNREACHABLE, ApiRefused, KubernetesApi, retry_after
-from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState
-from gtm.kubernetes.informer import WatchedResource as Followed
+from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
@@ -52,13 +51,15 @@ _PATHS = {
     ImportObjectKind.SERVICE: ("/api/v1/services",),
     ImportObjectKind.SLICE: ("/apis/discovery.k8s.io/v1/endpointslices",),
 }
-_NAMESPACES = Followed("namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, always_some=True)
+_NAMESPACES = WatchedResource(
+    "namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, always_some=True
+)
 Conflicts = Mapping[ServiceKey, Sequence[Conflict]]
 
 
 class Importer:
-    """The ServiceImport controller. `doors` returns the local gateways' egress endpoints, and `on_conflicts`
-    receives the export conflicts by service.
+    """The ServiceImport controller. `egress_endpoints` returns those of the local gateways, and
+    `on_conflicts` receives the export conflicts by service.
     """
 
     def __init__(
@@ -70,61 +71,63 @@ class Importer:
         registry: CollectorRegistry,
     ) -> None:
         self._api = api
-        self._doors = doors
+        self._egress_endpoints = doors
         self._on_conflicts = on_conflicts
-        self._told: dict[ServiceKey, tuple[Resource, Import]] | None = None
-        self._taken: Mapping[str, Resource] | None = None
-        self._held: dict[ServiceKey, dict[ImportObjectKind, dict[str, ImportedObject]]] = {}
-        self._spaces: set[str] = set()
+        self._imports: dict[ServiceKey, tuple[Resource, Import]] | None = None
+        self._import_resources: Mapping[str, Resource] | None = None
+        self._existing: dict[ServiceKey, dict[ImportObjectKind, dict[str, ImportedObject]]] = {}
+        self._namespace_names: set[str] = set()
         self._dirty: set[ServiceKey] = set()
         self._wake = asyncio.Event()
-        self._later: dict[ServiceKey, float] = {}
-        self._complaint = ""
+        self._retry_at: dict[ServiceKey, float] = {}
+        self._last_error = ""
         self._informers = {
             kind: Informer(
                 api,
-                Followed(
+                WatchedResource(
                     f"imported {kind}",
                     paths,
                     ImportedObject,
                     may_be_absent=True,
                     labelled=f"{IMPORTED_LABEL}=true",
                 ),
-                partial(self._take_objects, kind),
+                partial(self._on_objects, kind),
                 metrics,
             )
             for kind, paths in _PATHS.items()
         }
-        self._namespaces = Informer(api, _NAMESPACES, self._take_spaces, metrics)
+        self._namespaces = Informer(api, _NAMESPACES, self._on_namespaces, metrics)
         self._writes = Counter(
             "gtm_import_writes", "Objects written for imported services", ["result"], registry=registry
         )
         Gauge("gtm_imports", "Services that clusters export", registry=registry).set_function(
-            lambda: len(self._told or ())
+            lambda: len(self._imports or ())
         )
 
     def take(self, assignment: XdsSnapshot) -> None:
         """Apply a complete assignment. An unreadable assignment changes nothing."""
-        imports = assignment.of(IMPORT)
-        if imports is self._taken:
+        resources = assignment.of(IMPORT)
+        if resources is self._import_resources:
             return
-        before, told = self._told or {}, {}
+        before = self._imports or {}
+        imports: dict[ServiceKey, tuple[Resource, Import]] = {}
         try:
             if not includes_imports(assignment):
                 return
-            for name, resource in imports.items():
+            for name, resource in resources.items():
                 key = ServiceKey.parse(name)
                 known = before.get(key)
-                told[key] = known if known and known[0] == resource else (resource, read_import(resource))
+                imports[key] = known if known and known[0] == resource else (resource, read_import(resource))
         except (WireError, ValueError) as error:
-            self._complain(str(error))
+            self._log_error(str(error))
             return
-        changed = {key for key in {*before, *told} if before.get(key) is not told.get(key)}
-        if changed or self._told is None:
-            self._on_conflicts({key: one.conflicts for key, (_, one) in told.items()})
+        changed = {key for key in {*before, *imports} if before.get(key) is not imports.get(key)}
+        if changed or self._imports is None:
+            self._on_conflicts({key: imported.conflicts for key, (_, imported) in imports.items()})
             # A previous run may have left objects for services that are not exported any more.
-            self._touch({*changed, *self._held} if self._told is None else changed)
-        self._told, self._taken = told, imports
+            self._touch({*changed, *self._existing} if self._imports is None else changed)
+        self._imports = imports
+        self._import_resources = resources
 
     async def run(self) -> None:
         """Reconcile the cluster's objects until cancelled."""
@@ -135,99 +138,105 @@ class Importer:
             await self._namespaces.listed.wait()
             for informer in self._informers.values():
                 await informer.listed.wait()
-            await self._keep()
+            await self._reconcile_forever()
 
-    async def _keep(self) -> None:
-        loop, backoff = asyncio.get_running_loop(), Backoff(0.2, AGAIN_S)
-        doors: EgressEndpoints = ()
+    async def _reconcile_forever(self) -> None:
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(0.2, AGAIN_S)
+        egress: EgressEndpoints = ()
         while True:
             await wait_for_event(self._wake, LOOK_EVERY_S)
             self._wake.clear()
-            if doors != (now := self._doors()):
-                doors = now
-                self._touch(self._told or ())
-            self._touch([key for key, due in self._later.items() if due <= loop.time()])
-            if self._told is None or self._informers[ImportObjectKind.ROOT].state is InformerState.ABSENT:
+            if egress != (current_egress := self._egress_endpoints()):
+                egress = current_egress
+                self._touch(self._imports or ())
+            self._touch([key for key, due in self._retry_at.items() if due <= loop.time()])
+            if self._imports is None or self._informers[ImportObjectKind.ROOT].state is InformerState.ABSENT:
                 continue
             try:
-                await self._write_dirty(doors)
+                await self._write_dirty(egress)
                 backoff.reset()
             except (ApiRefused, *UNREACHABLE) as error:
-                self._complain(str(error) or type(error).__name__)
+                self._log_error(str(error) or type(error).__name__)
                 await backoff.wait(retry_after(error))
 
-    async def _write_dirty(self, doors: EgressEndpoints) -> None:
+    async def _write_dirty(self, egress: EgressEndpoints) -> None:
         """Reconcile several services concurrently, and the objects of each in order."""
         while self._dirty:
             keys = [self._dirty.pop() for _ in range(min(AT_ONCE, len(self._dirty)))]
             results = await asyncio.gather(
-                *(self._write_service(key, doors) for key in keys), return_exceptions=True
+                *(self._write_service(key, egress) for key in keys), return_exceptions=True
             )
-            failed = [(key, one) for key, one in zip(keys, results, strict=True) if one is not None]
+            failed = [(key, result) for key, result in zip(keys, results, strict=True) if result is not None]
             self._touch([key for key, _ in failed])
             for _, error in failed:
                 raise error
 
-    async def _write_service(self, key: ServiceKey, doors: EgressEndpoints) -> None:
+    async def _write_service(self, key: ServiceKey, egress: EgressEndpoints) -> None:
         """Write one object at a time, because a write may depend on the previous response."""
-        self._later.pop(key, None)
+        self._retry_at.pop(key, None)
         version = self._informers[ImportObjectKind.ROOT].path.split("/")[3]
         tried: set[tuple[ImportObjectKind, str, str]] = set()
         while True:
-            told = (self._told or {}).get(key)
-            wanted = told[1] if told is not None and key.namespace in self._spaces else None
-            found = plan_import_writes(key, wanted, self._objects(key), doors, version)
-            step = next((one for one in found if one.mark not in tried), None)
-            if step is None:
-                if told is None and not any(self._objects(key).values()):
-                    del self._held[key]
+            entry = (self._imports or {}).get(key)
+            wanted = entry[1] if entry is not None and key.namespace in self._namespace_names else None
+            writes = plan_import_writes(key, wanted, self._objects(key), egress, version)
+            write = next((planned for planned in writes if planned.mark not in tried), None)
+            if write is None:
+                if entry is None and not any(self._objects(key).values()):
+                    del self._existing[key]
                 return
-            tried.add(step.mark)
+            tried.add(write.mark)
             try:
-                await self._write(key, step)
+                await self._write(key, write)
                 self._writes.labels("done").inc()
             except ApiRefused as error:
                 self._writes.labels("refused").inc()
                 if error.retry_after_s:  # pause the writes for all services
                     raise
-                self._later[key] = asyncio.get_running_loop().time() + AGAIN_S
-                taken = error.code == CONFLICT and step.held is None
-                why = (
+                self._retry_at[key] = asyncio.get_running_loop().time() + AGAIN_S
+                is_name_taken = error.code == CONFLICT and write.held is None
+                reason = (
                     f"an object with this name exists and is not managed by gtm; delete it ({error})"
-                    if taken
+                    if is_name_taken
                     else str(error)
                 )
-                self._complain(f"{step.kind} {key.namespace}/{step.name}: {why}")
+                self._log_error(f"{write.kind} {key.namespace}/{write.name}: {reason}")
                 return
 
-    async def _write(self, key: ServiceKey, step: ImportWrite) -> None:
-        group = self._informers[step.kind].path.rpartition("/")[0]
-        folder = f"{group}/namespaces/{key.namespace}/{step.kind}"
-        objects = self._objects(key)[step.kind]
-        if step.tree is None:
-            await self._api.delete(f"{folder}/{step.name}")
-            objects.pop(step.name, None)
+    async def _write(self, key: ServiceKey, write: ImportWrite) -> None:
+        group = self._informers[write.kind].path.rpartition("/")[0]
+        collection = f"{group}/namespaces/{key.namespace}/{write.kind}"
+        objects = self._objects(key)[write.kind]
+        if write.tree is None:
+            await self._api.delete(f"{collection}/{write.name}")
+            objects.pop(write.name, None)
             return
-        tree = with_transition_times(step.tree, step.held, datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
-        if step.held is None:
-            made = await self._api.send("POST", folder, ImportedObject, tree)
+        manifest = with_transition_times(
+            write.tree, write.held, datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        )
+        if write.held is None:
+            written = await self._api.send("POST", collection, ImportedObject, manifest)
         else:
-            metadata = {**_dict(tree["metadata"]), "resourceVersion": step.held.metadata.resource_version}
-            made = await self._api.send(
-                "PUT", f"{folder}/{step.name}", ImportedObject, {**tree, "metadata": metadata}
+            metadata = {
+                **_dict(manifest["metadata"]),
+                "resourceVersion": write.held.metadata.resource_version,
+            }
+            written = await self._api.send(
+                "PUT", f"{collection}/{write.name}", ImportedObject, {**manifest, "metadata": metadata}
             )
-        if "status" in tree and not covers(made.status, tree["status"]):
+        if "status" in manifest and not covers(written.status, manifest["status"]):
             # Only some versions of the CRD have a status subresource.
-            status = {"status": tree["status"]}
-            made = await self._api.send(
-                "PATCH", f"{folder}/{step.name}/status", ImportedObject, status, form=MERGE
+            status = {"status": manifest["status"]}
+            written = await self._api.send(
+                "PATCH", f"{collection}/{write.name}/status", ImportedObject, status, form=MERGE
             )
-        objects[step.name] = made
+        objects[write.name] = written
 
     def _objects(self, key: ServiceKey) -> dict[ImportObjectKind, dict[str, ImportedObject]]:
-        return self._held.setdefault(key, {kind: {} for kind in ImportObjectKind})
+        return self._existing.setdefault(key, {kind: {} for kind in ImportObjectKind})
 
-    def _take_objects(self, kind: ImportObjectKind, changes: list[ObjectChange[ImportedObject]]) -> None:
+    def _on_objects(self, kind: ImportObjectKind, changes: list[ObjectChange[ImportedObject]]) -> None:
         for change in changes:
             owner = self._owner(kind, change)
             objects = self._objects(owner)[kind]
@@ -245,25 +254,29 @@ class Importer:
             labels = change.object.metadata.labels or {}
             return ServiceKey(change.key.namespace, labels.get(SERVICE_NAME, ""))
         return next(
-            (key for key, held in self._held.items() if _is_in(change.key, key, held[kind])), change.key
+            (key for key, objects in self._existing.items() if _belongs_to(change.key, key, objects[kind])),
+            change.key,
         )
 
-    def _take_spaces(self, changes: list[ObjectChange[Object]]) -> None:
+    def _on_namespaces(self, changes: list[ObjectChange[Object]]) -> None:
         for change in changes:
             name = change.key.name
-            (self._spaces.discard if change.object is None else self._spaces.add)(name)
-            self._touch([key for key in self._told or () if key.namespace == name])
+            if change.object is None:
+                self._namespace_names.discard(name)
+            else:
+                self._namespace_names.add(name)
+            self._touch([key for key in self._imports or () if key.namespace == name])
 
     def _touch(self, keys: Iterable[ServiceKey]) -> None:
-        if found := set(keys):
-            self._dirty |= found
+        if touched := set(keys):
+            self._dirty |= touched
             self._wake.set()
 
-    def _complain(self, reason: str) -> None:
+    def _log_error(self, reason: str) -> None:
         """Log an error unless it repeats the previous one."""
-        if reason != self._complaint:
+        if reason != self._last_error:
             _log.warning("import_not_written", reason=reason)
-        self._complaint = reason
+        self._last_error = reason
 
 
 def _dict(value: object) -> Tree:
@@ -271,5 +284,5 @@ def _dict(value: object) -> Tree:
     return value
 
 
-def _is_in(place: ServiceKey, owner: ServiceKey, objects: Mapping[str, ImportedObject]) -> bool:
-    return place.namespace == owner.namespace and place.name in objects
+def _belongs_to(object_key: ServiceKey, owner: ServiceKey, objects: Mapping[str, ImportedObject]) -> bool:
+    return object_key.namespace == owner.namespace and object_key.name in objects

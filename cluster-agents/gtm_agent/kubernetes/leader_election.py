@@ -31,7 +31,7 @@ RENEW_EVERY_S = 1.5
 LOOK_EVERY_S = 0.5
 _WRITE_PROBE = "gtm.internal/write-probe"
 _OUTAGE_S = 2.0
-"""A longer gap between two reads is an outage. A shorter outage cannot make a renewal LASTS_S late."""
+"""A longer gap between two reads is an outage. A shorter outage cannot make the Lease expire."""
 _PROBE_AFTER_S = LEASE_DURATION_S / 2
 _TIMEOUT_S = 10.0
 _FAILURES = (ApiRefused, *UNREACHABLE)
@@ -60,17 +60,23 @@ class _Expiry:
 
     def read(self, spec: LeaseSpec | None, now: float) -> bool:
         """Record a successful read and return whether the Lease has expired."""
-        gap_s, failed = now - self._read_at, self._failed
-        self._read_at, self._failed = now, False
+        gap_s = now - self._read_at
+        failed = self._failed
+        self._read_at = now
+        self._failed = False
         if spec != self._spec:
             # The holder of a deleted Lease gets the usual time to create it again.
-            self._spec, self.holder = spec, spec.holder_identity if spec else self.holder
+            self._spec = spec
+            if spec:
+                self.holder = spec.holder_identity
             self._unrenewed_s = self._grace_s = 0.0
             self._was_slow = self._probed = self._write_failed = False
         elif gap_s <= _OUTAGE_S:
             self._unrenewed_s += gap_s
         elif failed or not self._was_slow:
-            self._unrenewed_s, self._was_slow, self._probed = 0.0, not failed, False
+            self._unrenewed_s = 0.0
+            self._was_slow = not failed
+            self._probed = False
         else:  # a server that is always slow must not keep a dead holder forever
             self._unrenewed_s += RENEW_EVERY_S
         return self._unrenewed_s > LEASE_DURATION_S + self._grace_s
@@ -88,62 +94,66 @@ class _Expiry:
     @contextmanager
     def writing(self) -> Iterator[None]:
         """Record the outcome of a write. After a failure, the holder's time starts when writes work again."""
-        failed_before, self._write_failed, self._probed = self._write_failed, True, False
+        failed_before = self._write_failed
+        self._write_failed = True  # stays set if the write raises
+        self._probed = False
         yield
-        self._write_failed, self._probed = False, True
+        self._write_failed = False
+        self._probed = True
         if failed_before:
             self._unrenewed_s = 0.0
 
 
 class LeaseElection:
-    """One agent's part in the election. `name` names the Lease; `pod` is the pod to label, if any."""
+    """One agent's part in the election. `pod_name` is the pod to label, or empty if there is none."""
 
     def __init__(
         self, api: KubernetesApi, name: ServiceKey, identity: str, pod: str, registry: CollectorRegistry
     ) -> None:
         self._api = api
-        self._folder = f"/apis/coordination.k8s.io/v1/namespaces/{name.namespace}/leases"
-        self._name = name
+        self._leases_path = f"/apis/coordination.k8s.io/v1/namespaces/{name.namespace}/leases"
+        self._lease_key = name
         self._identity = identity
-        self._pod = f"/api/v1/namespaces/{name.namespace}/pods/{pod}" if pod else ""
-        self._version = ""
+        self._pod_path = f"/api/v1/namespaces/{name.namespace}/pods/{pod}" if pod else ""
+        self._resource_version = ""
         self._labelled = False
-        self._complaint = ""
-        self._speaks = Gauge(
+        self._last_error = ""
+        self._is_leader = Gauge(
             "gtm_agent_speaks", "1 on the agent that reports and votes for its cluster", registry=registry
         )
 
     async def wait(self) -> None:
         """Stand by, and return once this agent holds the Lease."""
-        loop, backoff = asyncio.get_running_loop(), Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S)
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S)
         expiry = _Expiry(loop.time())
         # A restarted container inherits the label of its pod.
         unlabelling = asyncio.create_task(self._label(None))
-        _log.info("standing_by", lease=str(self._name), identity=self._identity)
+        _log.info("standing_by", lease=str(self._lease_key), identity=self._identity)
         try:
             while True:
                 try:
                     if await self._try_acquire(expiry):
                         break
                 except _FAILURES as error:
-                    self._complain(error)
+                    self._log_error(error)
                     expiry.failed(retry_after(error))
                     await backoff.wait(retry_after(error))
                 else:
-                    self._complaint = ""
+                    self._last_error = ""
                     backoff.reset()
                     await asyncio.sleep(LOOK_EVERY_S)
         finally:
             await cancel_and_wait(unlabelling)
-        self._speaks.set(1)
-        _log.info("speaking", lease=str(self._name), identity=self._identity)
-        with suppress(TimeoutError):  # `keep` goes on trying
+        self._is_leader.set(1)
+        _log.info("speaking", lease=str(self._lease_key), identity=self._identity)
+        with suppress(TimeoutError):  # the renewal task keeps trying
             async with asyncio.timeout(RENEW_EVERY_S):
                 await self._label("true")
 
     async def keep(self) -> None:
         """Renew the Lease until cancelled, then release it. Raises TakenOver if another agent holds it."""
-        self._speaks.set(1)
+        self._is_leader.set(1)
         labelling = asyncio.create_task(self._label("true"))
         try:
             while True:
@@ -155,7 +165,7 @@ class LeaseElection:
                     await self._write("")
             raise
         finally:
-            self._speaks.set(0)
+            self._is_leader.set(0)
             await cancel_and_wait(labelling)
 
     async def _try_acquire(self, expiry: _Expiry) -> bool:
@@ -163,24 +173,25 @@ class LeaseElection:
             lease = await self._read()
             expired = expiry.read(lease.spec if lease else None, asyncio.get_running_loop().time())
             if expiry.holder in {None, "", self._identity}:
-                return await self._take(lease)
+                return await self._acquire(lease)
             if lease and expiry.needs_probe:
                 with expiry.writing():
                     await self._probe_write()
             elif expired:
                 with expiry.writing():
-                    return await self._take(lease)
+                    return await self._acquire(lease)
         return False
 
     async def _renew_until_done(self) -> None:
-        backoff, throttled = Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S), False
+        backoff = Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S)
+        throttled = False
         while True:
             try:
                 await self._renew_hedged()
-                self._complaint = ""
+                self._last_error = ""
                 return
             except _FAILURES as error:
-                self._complain(error)
+                self._log_error(error)
                 wait_s = retry_after(error)
                 # One throttled request must not cost the Lease: a standby may not have seen the throttling.
                 await backoff.wait(wait_s if throttled or not wait_s else min(wait_s, _OUTAGE_S))
@@ -205,46 +216,46 @@ class LeaseElection:
         if not await self._write(self._identity):
             lease = await self._read()
             if lease and lease.spec.holder_identity != self._identity:
-                raise TakenOver(f"lease {self._name}: held by {lease.spec.holder_identity}")
-            await self._take(lease)  # creates the Lease again if it was deleted
+                raise TakenOver(f"lease {self._lease_key}: held by {lease.spec.holder_identity}")
+            await self._acquire(lease)  # creates the Lease again if it was deleted
 
     async def _probe_write(self) -> None:
         """Make a real write that leaves the Lease with its holder."""
-        tree = {"metadata": {"annotations": {_WRITE_PROBE: datetime.now(UTC).isoformat()}}}
-        await self._api.patch(f"{self._folder}/{self._name.name}", Lease, tree)
+        patch = {"metadata": {"annotations": {_WRITE_PROBE: datetime.now(UTC).isoformat()}}}
+        await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
 
     async def _read(self) -> Lease | None:
         try:
-            return await self._api.get(f"{self._folder}/{self._name.name}", Lease)
+            return await self._api.get(f"{self._leases_path}/{self._lease_key.name}", Lease)
         except ApiRefused as error:
             if error.code == NOT_FOUND:
                 return None
             raise
 
-    async def _take(self, lease: Lease | None) -> bool:
+    async def _acquire(self, lease: Lease | None) -> bool:
         if lease is not None:
-            self._version = lease.metadata.resource_version
+            self._resource_version = lease.metadata.resource_version
             return await self._write(self._identity)
-        tree = {"metadata": {"name": self._name.name}, "spec": self._spec(self._identity)}
+        manifest = {"metadata": {"name": self._lease_key.name}, "spec": self._spec(self._identity)}
         try:
-            made = await self._api.create(self._folder, Lease, tree)
+            created = await self._api.create(self._leases_path, Lease, manifest)
         except ApiRefused as error:
             if error.code == CONFLICT:
                 return False
             raise
-        self._version = made.metadata.resource_version
+        self._resource_version = created.metadata.resource_version
         return True
 
     async def _write(self, identity: str) -> bool:
         """Return False if the Lease was changed or deleted since the last read or write."""
-        tree = {"metadata": {"resourceVersion": self._version}, "spec": self._spec(identity)}
+        patch = {"metadata": {"resourceVersion": self._resource_version}, "spec": self._spec(identity)}
         try:
-            made = await self._api.patch(f"{self._folder}/{self._name.name}", Lease, tree)
+            patched = await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
         except ApiRefused as error:
             if error.code in {CONFLICT, NOT_FOUND}:
                 return False
             raise
-        self._version = made.metadata.resource_version
+        self._resource_version = patched.metadata.resource_version
         return True
 
     def _spec(self, identity: str) -> dict[str, object]:
@@ -253,22 +264,24 @@ class LeaseElection:
 
     async def _label(self, value: str | None) -> None:
         """Set or remove the pod's label, and retry until that succeeds."""
-        if not self._pod or (value and self._labelled):
+        if not self._pod_path or (value and self._labelled):
             return
         backoff = Backoff(LOOK_EVERY_S, 5.0)
         while True:
             try:
-                await self._api.patch(self._pod, Object, {"metadata": {"labels": {LEADER_LABEL: value}}})
+                await self._api.patch(self._pod_path, Object, {"metadata": {"labels": {LEADER_LABEL: value}}})
                 self._labelled = value is not None
                 return
             except _FAILURES as error:
                 if not backoff.failures:
-                    _log.error("pod_not_labelled", pod=self._pod, reason=str(error) or type(error).__name__)
+                    _log.error(
+                        "pod_not_labelled", pod=self._pod_path, reason=str(error) or type(error).__name__
+                    )
                 await backoff.wait(retry_after(error))
 
-    def _complain(self, error: Exception) -> None:
+    def _log_error(self, error: Exception) -> None:
         """Log each reason once."""
         reason = str(error) or type(error).__name__
-        if reason != self._complaint:
-            self._complaint = reason
-            _log.error("lease_unusable", lease=str(self._name), reason=reason)
+        if reason != self._last_error:
+            self._last_error = reason
+            _log.error("lease_unusable", lease=str(self._lease_key), reason=reason)

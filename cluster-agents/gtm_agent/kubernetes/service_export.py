@@ -18,7 +18,7 @@ _MAX_MESSAGE = 32768
 MOST_BYTES = 100_000
 """Size limit for exported labels and annotations. Kubernetes allows 262,144 bytes of annotations."""
 _WORD = re.compile("[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?")
-_LONGEST_PREFIX, _MOST_NAMED = 253, 3
+_MAX_PREFIX_LENGTH, _MAX_NAMES_SHOWN = 253, 3
 
 
 class Condition(msgspec.Struct, frozen=True, rename="camel"):
@@ -62,34 +62,35 @@ def exported_metadata(export: ServiceExport | None) -> ExportedMetadata:
     """
     spec = export.spec if export else ExportSpec()
     labels, annotations = spec.exported_labels or {}, spec.exported_annotations or {}
-    size = sum(len(f"{name}{text}".encode()) for each in (labels, annotations) for name, text in each.items())
+    entries = (*labels.items(), *annotations.items())
+    size = sum(len(f"{name}{text}".encode()) for name, text in entries)
     if size > MOST_BYTES:
-        fault = f"exportedLabels and exportedAnnotations have {size} bytes, more than {MOST_BYTES}"
-        return ExportedMetadata(faults=(f"{fault}; none of them are applied to imports",))
-    good = {name: text for name, text in labels.items() if _is_name(name) and _is_value(text)}
-    noted = {name: text for name, text in annotations.items() if _is_name(name.lower())}
-    faults = (
-        *_left_out("exportedLabels", labels, good),
-        *_left_out("exportedAnnotations", annotations, noted),
+        error = f"exportedLabels and exportedAnnotations have {size} bytes, more than {MOST_BYTES}"
+        return ExportedMetadata(faults=(f"{error}; none of them are applied to imports",))
+    valid_labels = {name: text for name, text in labels.items() if _is_name(name) and _is_value(text)}
+    valid_annotations = {name: text for name, text in annotations.items() if _is_name(name.lower())}
+    errors = (
+        *_describe_invalid("exportedLabels", labels, valid_labels),
+        *_describe_invalid("exportedAnnotations", annotations, valid_annotations),
     )
-    return ExportedMetadata(good, noted, faults)
+    return ExportedMetadata(valid_labels, valid_annotations, errors)
 
 
 def _is_name(text: str) -> bool:
     prefix, slash, name = text.rpartition("/")
-    fits = len(prefix) <= _LONGEST_PREFIX and re.fullmatch(OBJECT, prefix) is not None
-    return _WORD.fullmatch(name) is not None and (fits or not slash)
+    is_valid_prefix = len(prefix) <= _MAX_PREFIX_LENGTH and re.fullmatch(OBJECT, prefix) is not None
+    return _WORD.fullmatch(name) is not None and (is_valid_prefix or not slash)
 
 
 def _is_value(text: str) -> bool:
     return not text or _WORD.fullmatch(text) is not None
 
 
-def _left_out(field: str, asked: Mapping[str, str], good: Mapping[str, str]) -> Iterator[str]:
-    if bad := sorted(asked.keys() - good.keys()):
-        named = ", ".join(repr(name[:70]) for name in bad[:_MOST_NAMED])
-        more = f" and {len(bad) - _MOST_NAMED} more" if len(bad) > _MOST_NAMED else ""
-        yield f"{field}: Kubernetes does not accept {named}{more}; omitted from imports"
+def _describe_invalid(field: str, requested: Mapping[str, str], valid: Mapping[str, str]) -> Iterator[str]:
+    if invalid := sorted(requested.keys() - valid.keys()):
+        names = ", ".join(repr(name[:70]) for name in invalid[:_MAX_NAMES_SHOWN])
+        more = f" and {len(invalid) - _MAX_NAMES_SHOWN} more" if len(invalid) > _MAX_NAMES_SHOWN else ""
+        yield f"{field}: Kubernetes does not accept {names}{more}; omitted from imports"
 
 
 def export_conditions(
@@ -108,24 +109,29 @@ def export_conditions(
     message = "; ".join(faults)
     if not exists:
         message = f"there is no Service {export.metadata.key}; create it, or delete this ServiceExport"
-    reason = "Valid" if exported else "InvalidServiceType" if exists else "NoService"
+    if exported:
+        reason = "Valid"
+    elif exists:
+        reason = "InvalidServiceType"
+    else:
+        reason = "NoService"
     ready = Condition("Ready", str(exported), "Exported" if exported else "Pending", "")
-    before = {one.type: one for one in export.status.conditions or ()}
-    found = [Condition("Valid", str(exported), reason, message), ready]
+    before = {condition.type: condition for condition in export.status.conditions or ()}
+    computed = [Condition("Valid", str(exported), reason, message), ready]
     if exported and conflicts is not None:
-        reasons = ",".join(one.reason for one in conflicts) or "NoConflicts"
-        why = "; ".join(one.message for one in conflicts)[:_MAX_MESSAGE]
-        found.append(Condition("Conflict", str(bool(conflicts)), reasons, why))
-    wanted = tuple(with_transition_time(one, before.get(one.type), now) for one in found)
+        reasons = ",".join(conflict.reason for conflict in conflicts) or "NoConflicts"
+        details = "; ".join(conflict.message for conflict in conflicts)[:_MAX_MESSAGE]
+        computed.append(Condition("Conflict", str(bool(conflicts)), reasons, details))
+    wanted = tuple(with_transition_time(condition, before.get(condition.type), now) for condition in computed)
     # A service that is not exported has no conflicts.
-    gone = {one.type for one in found} | (set() if exported else {"Conflict"})
-    told = (*wanted, *(one for kind, one in before.items() if kind not in gone))
-    return None if {one.type: one for one in told} == before else told
+    replaced_types = {condition.type for condition in computed} | (set() if exported else {"Conflict"})
+    conditions = (*wanted, *(condition for kind, condition in before.items() if kind not in replaced_types))
+    return None if {condition.type: condition for condition in conditions} == before else conditions
 
 
 def with_transition_time(one: Condition, before: Condition | None, now: str) -> Condition:
     """Set a condition's transition time to `now`, unless its status is the same as `before`."""
-    same = before is not None and before.status == one.status
+    is_unchanged = before is not None and before.status == one.status
     return msgspec.structs.replace(
-        one, last_transition_time=before.last_transition_time if same and before else now
+        one, last_transition_time=before.last_transition_time if is_unchanged and before else now
     )

@@ -48,21 +48,21 @@ class ImportedObject(Object, frozen=True, rename="camel"):
     @property
     def addresses(self) -> Tree:
         """Return the Service's addresses as ServiceImport fields. The result is empty until it has one."""
-        found = {"ips": self._spec.get("clusterIPs"), "ipFamilies": self._spec.get("ipFamilies")}
-        return {name: value for name, value in found.items() if value and not self.is_headless}
+        fields = {"ips": self._spec.get("clusterIPs"), "ipFamilies": self._spec.get("ipFamilies")}
+        return {name: value for name, value in fields.items() if value and not self.is_headless}
 
     @property
     def families(self) -> list[str]:
         """Return the Service's IP families: `IPv4`, `IPv6` or both."""
-        found = self._spec.get("ipFamilies")
-        return found if isinstance(found, list) else []
+        families = self._spec.get("ipFamilies")
+        return families if isinstance(families, list) else []
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
         """Return the status conditions, or none if they are unreadable."""
-        told = self.status.get("conditions") if isinstance(self.status, dict) else None
+        conditions = self.status.get("conditions") if isinstance(self.status, dict) else None
         try:
-            return msgspec.convert(told or (), tuple[Condition, ...])
+            return msgspec.convert(conditions or (), tuple[Condition, ...])
         except msgspec.ValidationError:
             return ()
 
@@ -87,7 +87,7 @@ Objects = Mapping[ImportObjectKind, Mapping[str, ImportedObject]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportWrite:
-    """One write. It deletes `held` if `tree` is None, and creates an object if `held` is None."""
+    """One write. It deletes the object if `manifest` is None, and creates it if `existing` is None."""
 
     kind: ImportObjectKind
     name: str
@@ -108,69 +108,82 @@ def plan_import_writes(
 
     While no local gateway is ready, the slices are left unchanged.
     """
-    wanted = _wanted(key, told, held, doors, version) if told else {}
-    waits = told is not None and _waits(told, doors)
+    wanted = _wanted_manifests(key, told, held, doors, version) if told else {}
+    is_waiting = told is not None and _waits_for_gateway(told, doors)
     for kind in ImportObjectKind:
-        there, trees = held[kind], wanted.get(kind, {})
-        for name in there.keys() - trees.keys() if not (waits and kind is ImportObjectKind.SLICE) else ():
-            yield ImportWrite(kind=kind, name=name, held=there[name])
-        for name, tree in trees.items():
-            known = there.get(name)
-            if known is None or not is_up_to_date(known, tree):
-                gone = (
-                    known is not None and kind is ImportObjectKind.SERVICE and _needs_recreation(known, tree)
+        objects = held[kind]
+        manifests = wanted.get(kind, {})
+        if not (is_waiting and kind is ImportObjectKind.SLICE):
+            for name in objects.keys() - manifests.keys():
+                yield ImportWrite(kind=kind, name=name, held=objects[name])
+        for name, manifest in manifests.items():
+            current = objects.get(name)
+            if current is None or not is_up_to_date(current, manifest):
+                must_recreate = (
+                    current is not None
+                    and kind is ImportObjectKind.SERVICE
+                    and _needs_recreation(current, manifest)
                 )
-                yield ImportWrite(kind=kind, name=name, tree=None if gone else tree, held=known)
+                yield ImportWrite(
+                    kind=kind, name=name, tree=None if must_recreate else manifest, held=current
+                )
 
 
-def _waits(told: Import, doors: EgressEndpoints) -> bool:
+def _waits_for_gateway(imported: Import, egress: EgressEndpoints) -> bool:
     """Return whether the import needs a local gateway and none is ready."""
-    return not told.headless and doors == ()
+    return not imported.headless and egress == ()
 
 
-def _needs_recreation(held: ImportedObject, wanted: Tree) -> bool:
+def _needs_recreation(existing: ImportedObject, wanted: Tree) -> bool:
     """Return whether the Service must be recreated, because being headless is immutable."""
     spec = wanted["spec"]
-    return isinstance(spec, dict) and held.is_headless is not (spec.get("clusterIP") == _NO_IP)
+    return isinstance(spec, dict) and existing.is_headless is not (spec.get("clusterIP") == _NO_IP)
 
 
-def _wanted(
-    key: ServiceKey, told: Import, held: Objects, doors: EgressEndpoints, version: str
+def _wanted_manifests(
+    key: ServiceKey, imported: Import, existing: Objects, egress: EgressEndpoints, api_version: str
 ) -> dict[ImportObjectKind, dict[str, Tree]]:
-    root, derived = (
-        held[ImportObjectKind.ROOT].get(key.name),
-        held[ImportObjectKind.SERVICE].get(derived_name(key.name)),
-    )
+    root = existing[ImportObjectKind.ROOT].get(key.name)
+    derived = existing[ImportObjectKind.SERVICE].get(derived_name(key.name))
     wanted: dict[ImportObjectKind, dict[str, Tree]] = {}
     if root is not None:
-        owner = owner_of(root, version)
-        wanted[ImportObjectKind.SERVICE] = {derived_name(key.name): service(key, told, owner)}
-        wanted[ImportObjectKind.SLICE] = slices(key, told, owner, doors)
+        owner = owner_of(root, api_version)
+        wanted[ImportObjectKind.SERVICE] = {derived_name(key.name): service(key, imported, owner)}
+        wanted[ImportObjectKind.SLICE] = slices(key, imported, owner, egress)
     has_slices = bool(
-        wanted.get(ImportObjectKind.SLICE) or (_waits(told, doors) and held[ImportObjectKind.SLICE])
+        wanted.get(ImportObjectKind.SLICE)
+        or (_waits_for_gateway(imported, egress) and existing[ImportObjectKind.SLICE])
     )
-    addresses = derived.addresses if derived is not None and not told.headless else {}
+    addresses = derived.addresses if derived is not None and not imported.headless else {}
     status: Tree = {
-        "clusters": [{"cluster": name} for name in told.clusters],
+        "clusters": [{"cluster": name} for name in imported.clusters],
         "endpointSliceObjects": "Present" if has_slices else "Absent",
-        "conditions": [_ready(told, derived, held[ImportObjectKind.SLICE].values() if has_slices else None)],
+        "conditions": [
+            _ready_condition(
+                imported, derived, existing[ImportObjectKind.SLICE].values() if has_slices else None
+            )
+        ],
     }
-    return wanted | {ImportObjectKind.ROOT: {key.name: service_import(key, told, version, addresses, status)}}
+    return wanted | {
+        ImportObjectKind.ROOT: {key.name: service_import(key, imported, api_version, addresses, status)}
+    }
 
 
-def _ready(told: Import, derived: ImportedObject | None, there: Iterable[ImportedObject] | None) -> Tree:
+def _ready_condition(
+    imported: Import, derived: ImportedObject | None, existing_slices: Iterable[ImportedObject] | None
+) -> Tree:
     """Return the `Ready` condition: whether the objects that route to the service exist.
 
-    `there` holds the slices, or None if there will be none. The condition ignores the service's health, slice
+    `existing_slices` is None if there will be no slices. The condition ignores the service's health, slice
     updates, and the endpoints of a headless service.
     """
-    families = {one.address_type for one in there or ()}
+    families = {endpoint_slice.address_type for endpoint_slice in existing_slices or ()}
     reason, message = "Ready", ""
-    if derived is None or derived.is_headless is not told.headless:
+    if derived is None or derived.is_headless is not imported.headless:
         reason, message = "Pending", "its Service has not been created yet"
-    elif told.headless:
+    elif imported.headless:
         pass
-    elif there is None:
+    elif existing_slices is None:
         reason, message = "NoGateway", "no ready gateway routes to any of its ports"
     elif not families:
         reason, message = "Pending", "its EndpointSlices have not been created yet"
@@ -188,17 +201,17 @@ def with_transition_times(tree: Tree, held: ImportedObject | None, now: str) -> 
     status = tree.get("status")
     if not isinstance(status, dict):
         return tree
-    before = {one.type: one for one in (held.conditions if held else ())}
-    told = msgspec.convert(status["conditions"], tuple[Condition, ...])
-    conditions = [with_transition_time(one, before.get(one.type), now) for one in told]
+    before = {condition.type: condition for condition in (held.conditions if held else ())}
+    desired = msgspec.convert(status["conditions"], tuple[Condition, ...])
+    conditions = [with_transition_time(condition, before.get(condition.type), now) for condition in desired]
     return {**tree, "status": {**status, "conditions": msgspec.to_builtins(conditions)}}
 
 
 def derived_name(name: str) -> str:
     """Return the name of an import's Service: gtm-NAME, truncated and hashed if it is too long."""
-    whole = f"gtm-{name}"
+    full_name = f"gtm-{name}"
     digest = hashlib.sha256(name.encode()).hexdigest()[:8]
-    return whole if len(whole) <= _MAX_NAME else f"{whole[: _MAX_NAME - 9].rstrip('-')}-{digest}"
+    return full_name if len(full_name) <= _MAX_NAME else f"{full_name[: _MAX_NAME - 9].rstrip('-')}-{digest}"
 
 
 def service_import(key: ServiceKey, told: Import, version: str, addresses: Tree, status: Tree) -> Tree:
@@ -233,7 +246,7 @@ def service_import(key: ServiceKey, told: Import, version: str, addresses: Tree,
 
 def service(key: ServiceKey, told: Import, owner: Tree) -> Tree:
     """Build the Service through which callers reach the import."""
-    spec: Tree = {"ports": [_port(port, _name(port, told)) for port in told.ports], **_affinity(told)}
+    spec: Tree = {"ports": [_port(port, _port_name(port, told)) for port in told.ports], **_affinity(told)}
     if told.headless:
         spec["clusterIP"] = _NO_IP
     name = derived_name(key.name)
@@ -251,11 +264,15 @@ def service(key: ServiceKey, told: Import, owner: Tree) -> Tree:
 
 def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -> dict[str, Tree]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
-    found = {}
+    manifests = {}
     for cluster in told.clusters:
-        open_doors = told.public.get(cluster, ()) if doors is None else doors
-        parts = _direct(told, told.direct.get(cluster)) if told.headless else _doors(told, open_doors)
-        for family, number, ports, endpoints in parts:
+        gateway_ports = told.public.get(cluster, ()) if doors is None else doors
+        contents = (
+            _direct_slices(told, told.direct.get(cluster))
+            if told.headless
+            else _gateway_slices(told, gateway_ports)
+        )
+        for family, number, ports, endpoints in contents:
             name = f"{derived_name(key.name)}-{cluster}-{family.lower()}-{number}"
             labels = {
                 IMPORTED_LABEL: "true",
@@ -264,7 +281,7 @@ def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -
                 "multicluster.kubernetes.io/source-cluster": cluster,
                 "endpointslice.kubernetes.io/managed-by": MANAGED_BY,
             }
-            found[name] = _with_content_hash(
+            manifests[name] = _with_content_hash(
                 {
                     "apiVersion": "discovery.k8s.io/v1",
                     "kind": "EndpointSlice",
@@ -274,7 +291,7 @@ def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -
                     "endpoints": endpoints,
                 }
             )
-    return found
+    return manifests
 
 
 def owner_of(held: ImportedObject, version: str) -> Tree:
@@ -295,7 +312,10 @@ def covers(held: object, wanted: object) -> bool:
         return (
             isinstance(held, list)
             and len(held) == len(wanted)
-            and all(covers(one, other) for one, other in zip(held, wanted, strict=True))
+            and all(
+                covers(actual_item, wanted_item)
+                for actual_item, wanted_item in zip(held, wanted, strict=True)
+            )
         )
     return held == wanted
 
@@ -305,21 +325,21 @@ def is_up_to_date(held: ImportedObject, wanted: Tree) -> bool:
     annotations = (held.metadata.annotations or {}) if held.metadata else {}
     if annotations.get(CONTENT_HASH_ANNOTATION) != _annotations(wanted)[CONTENT_HASH_ANNOTATION]:
         return False
-    parts = {"spec": held.spec, "status": held.status, "ports": held.ports, "endpoints": held.endpoints}
-    return all(covers(part, wanted[name]) for name, part in parts.items() if wanted.get(name))
+    fields = {"spec": held.spec, "status": held.status, "ports": held.ports, "endpoints": held.endpoints}
+    return all(covers(value, wanted[name]) for name, value in fields.items() if wanted.get(name))
 
 
-def _annotations(tree: Tree) -> dict[str, str]:
-    metadata = tree["metadata"]
+def _annotations(manifest: Tree) -> dict[str, str]:
+    metadata = manifest["metadata"]
     assert isinstance(metadata, dict)
-    found: dict[str, str] = metadata["annotations"]
-    return found
+    annotations: dict[str, str] = metadata["annotations"]
+    return annotations
 
 
-def _with_content_hash(tree: Tree) -> Tree:
-    digest = hashlib.sha256(msgspec.json.encode(tree, order="deterministic")).hexdigest()[:16]
-    _annotations(tree)[CONTENT_HASH_ANNOTATION] = digest
-    return tree
+def _with_content_hash(manifest: Tree) -> Tree:
+    digest = hashlib.sha256(msgspec.json.encode(manifest, order="deterministic")).hexdigest()[:16]
+    _annotations(manifest)[CONTENT_HASH_ANNOTATION] = digest
+    return manifest
 
 
 def _metadata(namespace: str, name: str, owner: Tree, labels: Mapping[str, str]) -> Tree:
@@ -333,58 +353,64 @@ def _metadata(namespace: str, name: str, owner: Tree, labels: Mapping[str, str])
 
 
 def _port(port: ImportedPort, name: str) -> Tree:
-    found: Tree = {"port": port.port, "protocol": port.transport}
+    fields: Tree = {"port": port.port, "protocol": port.transport}
     if name:
-        found["name"] = name
+        fields["name"] = name
     if port.app_protocol:
-        found["appProtocol"] = port.app_protocol
-    return found
+        fields["appProtocol"] = port.app_protocol
+    return fields
 
 
-def _name(port: ImportedPort, told: Import) -> str:
+def _port_name(port: ImportedPort, imported: Import) -> str:
     """Return the port name, or generate one if the Service has several ports and it is unnamed."""
-    return port.name or (f"port-{port.port}" if len(told.ports) > 1 else "")
+    return port.name or (f"port-{port.port}" if len(imported.ports) > 1 else "")
 
 
-def _affinity(told: Import) -> Tree:
-    if not told.affinity_s or told.headless:
+def _affinity(imported: Import) -> Tree:
+    if not imported.affinity_s or imported.headless:
         return {"sessionAffinity": "None"}
-    config = {"clientIP": {"timeoutSeconds": told.affinity_s}}
+    config = {"clientIP": {"timeoutSeconds": imported.affinity_s}}
     return {"sessionAffinity": "ClientIP", "sessionAffinityConfig": config}
 
 
-_Part = tuple[str, int, list[Tree], list[Tree]]
+_SliceContent = tuple[str, int, list[Tree], list[Tree]]
 """IP family, slice number within the family, ports and endpoints."""
 
 
-def _doors(told: Import, doors: Sequence[PublicGatewayPort]) -> Iterator[_Part]:
+def _gateway_slices(imported: Import, gateway_ports: Sequence[PublicGatewayPort]) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
-    for turn, door in enumerate(doors):
+    for number, gateway_port in enumerate(gateway_ports):
         ports: list[Tree] = [
-            {"name": _name(port, told), "protocol": port.transport, "port": port.at or door.port}
-            for port in told.ports
+            {
+                "name": _port_name(port, imported),
+                "protocol": port.transport,
+                "port": port.at or gateway_port.port,
+            }
+            for port in imported.ports
             if port.at is not None
         ]
         if ports:
-            yield from _by_family(ports, (("", address) for address in door.addresses), turn)
+            yield from _by_family(ports, (("", address) for address in gateway_port.addresses), number)
 
 
-def _direct(told: Import, direct: DirectEndpoints | None) -> Iterator[_Part]:
+def _direct_slices(imported: Import, direct: DirectEndpoints | None) -> Iterator[_SliceContent]:
     if direct is not None:
         ports: list[Tree] = [
-            {"name": _name(port, told), "protocol": port.transport, "port": direct.ports[port.name]}
-            for port in told.ports
+            {"name": _port_name(port, imported), "protocol": port.transport, "port": direct.ports[port.name]}
+            for port in imported.ports
             if port.name in direct.ports
         ]
         yield from _by_family(ports, direct.endpoints)
 
 
-def _by_family(ports: list[Tree], places: Iterable[tuple[str, str]], first: int = 0) -> Iterator[_Part]:
+def _by_family(
+    ports: list[Tree], named_addresses: Iterable[tuple[str, str]], first_number: int = 0
+) -> Iterator[_SliceContent]:
     families: dict[str, list[Tree]] = {}
-    for name, address in places:
+    for name, address in named_addresses:
         family = f"IPv{ip_address(address).version}"
         endpoint: Tree = {"addresses": [address], "conditions": {"ready": True}}
         families.setdefault(family, []).append({**endpoint, "hostname": name} if name else endpoint)
     for family, endpoints in sorted(families.items()):
-        for number, start in enumerate(range(0, len(endpoints), MAX_ENDPOINTS_PER_SLICE), first):
+        for number, start in enumerate(range(0, len(endpoints), MAX_ENDPOINTS_PER_SLICE), first_number):
             yield family, number, ports, endpoints[start : start + MAX_ENDPOINTS_PER_SLICE]

@@ -27,7 +27,7 @@ class Prometheus:
     def __init__(self, settings: PrometheusSettings | None) -> None:
         self._settings = settings
         self._session: aiohttp.ClientSession | None = None
-        self._trust: tuple[Stamp, ssl.SSLContext] | None = None
+        self._cached_context: tuple[Stamp, ssl.SSLContext] | None = None
 
     async def close(self) -> None:
         if self._session:
@@ -41,13 +41,13 @@ class Prometheus:
         url = f"{self._settings.url.rstrip('/')}/api/v1/query"
         try:
             headers = self._headers(self._settings.token_file)
-            trust = self._context(self._settings.ca_file)
+            tls_context = self._context(self._settings.ca_file)
             if self._session is None:
                 self._session = aiohttp.ClientSession()
             async with (
                 asyncio.timeout(timeout_s),
                 self._session.post(
-                    url, data={"query": query}, headers=headers, ssl=trust, allow_redirects=False
+                    url, data={"query": query}, headers=headers, ssl=tls_context, allow_redirects=False
                 ) as response,
             ):
                 body = await response.content.read(MAX_ANSWER)
@@ -59,27 +59,27 @@ class Prometheus:
         except (aiohttp.ClientError, OSError) as error:
             raise ProbeInconclusive(f"Prometheus: {_reason(error)}") from error
 
-    def _headers(self, token: Path | None) -> dict[str, str]:
+    def _headers(self, token_file: Path | None) -> dict[str, str]:
         """Read the token for each query, because service account tokens rotate hourly."""
-        if token is None:
+        if token_file is None:
             return {}
         try:
-            text = require_header_value(read_secret(Path(os.path.realpath(token)), _MAX_TOKEN_BYTES))
+            text = require_header_value(read_secret(Path(os.path.realpath(token_file)), _MAX_TOKEN_BYTES))
         except (OSError, ValueError) as error:
-            raise ProbeInconclusive(f"prometheus.token_file {token}: {_reason(error)}") from None
+            raise ProbeInconclusive(f"prometheus.token_file {token_file}: {_reason(error)}") from None
         return {"Authorization": f"Bearer {text}"}
 
-    def _context(self, ca: Path | None) -> ssl.SSLContext | bool:
-        if ca is None:
+    def _context(self, ca_file: Path | None) -> ssl.SSLContext | bool:
+        if ca_file is None:
             return True
         try:
-            changed = file_stamp(ca)
-            if self._trust is None or self._trust[0] != changed:
-                self._trust = changed, ssl.create_default_context(cafile=ca)
+            stamp = file_stamp(ca_file)
+            if self._cached_context is None or self._cached_context[0] != stamp:
+                self._cached_context = stamp, ssl.create_default_context(cafile=ca_file)
         except OSError as error:
             reason = "is not a PEM file in UTF-8" if isinstance(error, ssl.SSLError) else _reason(error)
-            raise ProbeInconclusive(f"prometheus.ca_file {ca}: {reason}") from None
-        return self._trust[1]
+            raise ProbeInconclusive(f"prometheus.ca_file {ca_file}: {reason}") from None
+        return self._cached_context[1]
 
 
 def _reason(error: Exception) -> str:

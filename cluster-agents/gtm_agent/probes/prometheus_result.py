@@ -40,7 +40,7 @@ class _Data(msgspec.Struct, rename="camel"):
     result: msgspec.Raw
 
 
-class _Answer(msgspec.Struct, rename="camel"):
+class _Response(msgspec.Struct, rename="camel"):
     status: str
     data: _Data | None = None
     error: str = ""
@@ -50,30 +50,34 @@ class _Answer(msgspec.Struct, rename="camel"):
 def evaluate_query_response(status: int, body: bytes, bounds: Bounds) -> str | None:
     """Return None if all values are within bounds, or else the reason. Raises ProbeInconclusive."""
     samples = read_series(status, body)
-    broken = [(value, _shown(labels), why) for value, labels in samples if (why := bounds.breach(value))]
-    if not broken:
+    breaches = [
+        (value, _format_labels(labels), breach)
+        for value, labels in samples
+        if (breach := bounds.breach(value))
+    ]
+    if not breaches:
         return None
-    value, series, why = max(broken, key=lambda each: (abs(each[0]), each[1]))
-    of = f" of {series}" if series else ""
-    return f"query: {value:g}{of} is {why}"
+    value, series, breach = max(breaches, key=lambda entry: (abs(entry[0]), entry[1]))
+    series_suffix = f" of {series}" if series else ""
+    return f"query: {value:g}{series_suffix} is {breach}"
 
 
 def read_series(status: int, body: bytes) -> list[tuple[float, dict[str, str]]]:
     """Return each value with its labels. Raises ProbeInconclusive unless at least one is a number."""
     try:
-        answer = msgspec.json.decode(body, type=_Answer)
-        if status != 200 or answer.status != "success" or answer.data is None:
-            raise ProbeInconclusive(f"Prometheus: HTTP {status}: {answer.error[:_MAX_SHOWN] or 'no data'}")
-        for warning in answer.warnings or ():
+        response = msgspec.json.decode(body, type=_Response)
+        if status != 200 or response.status != "success" or response.data is None:
+            raise ProbeInconclusive(f"Prometheus: HTTP {status}: {response.error[:_MAX_SHOWN] or 'no data'}")
+        for warning in response.warnings or ():
             if not warning.startswith(_INFO_PREFIX):
                 raise ProbeInconclusive(f"Prometheus: the result may be partial: {warning[:_MAX_SHOWN]!r}")
-        samples = _samples(answer.data)
+        samples = _samples(response.data)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         reason = "access denied; check prometheus.token_file" if status in {401, 403} else "unreadable"
         raise ProbeInconclusive(f"Prometheus: HTTP {status}, {reason}") from error
     if all(math.isnan(value) for value, _ in samples):
-        what = "only NaN" if samples else "no series; `or vector(0)` gives one"
-        raise NoData(f"Prometheus: the query has {what}")
+        problem = "only NaN" if samples else "no series; `or vector(0)` gives one"
+        raise NoData(f"Prometheus: the query has {problem}")
     return samples
 
 
@@ -86,10 +90,10 @@ def _samples(data: _Data) -> list[tuple[float, dict[str, str]]]:
             f"Prometheus: the query gives a {data.result_type[:_MAX_SHOWN]}, "
             "not a scalar or an instant vector"
         )
-    found = msgspec.json.decode(data.result, type=list[_Sample])
-    return [(float(one.value[1]), one.metric) for one in found if one.value]
+    samples = msgspec.json.decode(data.result, type=list[_Sample])
+    return [(float(sample.value[1]), sample.metric) for sample in samples if sample.value]
 
 
-def _shown(labels: dict[str, str]) -> str:
+def _format_labels(labels: dict[str, str]) -> str:
     text = ", ".join(f"{name}={value}" for name, value in sorted(labels.items()) if name != "__name__")
     return f"{{{text[:_MAX_SHOWN]}}}" if text else ""

@@ -44,18 +44,18 @@ ProbeInconclusive or LocalCheckError if the check is inconclusive.
 
 
 @dataclass(slots=True)
-class _Probed:
+class _QueryProbe:
     spec: ProbeSpec
     task: "asyncio.Task[None]"
     state: ProbeState = UNKNOWN
     reason: str = ""
-    doubt: str = ""
+    inconclusive_reason: str = ""
     has_error: bool = False
     """Whether the last query got no usable response."""
 
     @property
     def status(self) -> EndpointProbeStatus:
-        return EndpointProbeStatus(self.state.up, self.reason, self.doubt)
+        return EndpointProbeStatus(self.state.up, self.reason, self.inconclusive_reason)
 
 
 class ProbeScheduler:
@@ -76,11 +76,11 @@ class ProbeScheduler:
         self._prometheus = prometheus
         self._group = asyncio.TaskGroup()
         self._stack = AsyncExitStack()
-        self._probed: dict[EndpointKey, _Probed] = {}
+        self._queries: dict[EndpointKey, _QueryProbe] = {}
         self._endpoints: dict[EndpointKey, EndpointProbeStatus] = {}
         self._checks = CheckScheduler[EndpointKey](
             checks or CheckSettings(),
-            self._take_health,
+            self._on_health_changed,
             on_outcome=self._count,
             first_within_s=FIRST_WITHIN_S,
             user_agent=USER_AGENT,
@@ -89,7 +89,7 @@ class ProbeScheduler:
             "gtm_probe_results", "Finished probes of local endpoints", ["result"], registry=registry
         )
         Gauge("gtm_probe_endpoints", "Endpoints being probed", registry=registry).set_function(
-            lambda: len(self._probed) + len(self._endpoints)
+            lambda: len(self._queries) + len(self._endpoints)
         )
         Gauge(
             "gtm_probe_unanswered",
@@ -106,38 +106,41 @@ class ProbeScheduler:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for probed in self._probed.values():
-            probed.task.cancel()
-        self._probed.clear()
+        for query in self._queries.values():
+            query.task.cancel()
+        self._queries.clear()
         self._endpoints.clear()
         await self._stack.__aexit__(kind, error, trace)
 
     def update(self, services: Services) -> None:
         """Start and stop probes to match `services`. An endpoint keeps its state if its probe changes."""
-        wanted: dict[EndpointKey, ProbeSpec] = {}
+        query_specs: dict[EndpointKey, ProbeSpec] = {}
         targets: dict[EndpointKey, CheckTarget] = {}
         for service in services.values():
             if service.probe and service.probe.kind is ProbeKind.PROMETHEUS:
-                wanted[EndpointKey(service.key, WHOLE_SERVICE, 0)] = service.probe
+                query_specs[EndpointKey(service.key, WHOLE_SERVICE, 0)] = service.probe
             elif service.probe:
-                keys = (EndpointKey(service.key, one.address, one.port) for one in service.endpoints)
+                keys = (
+                    EndpointKey(service.key, endpoint.address, endpoint.port)
+                    for endpoint in service.endpoints
+                )
                 targets.update((key, check_target(service.probe, key)) for key in keys)
         self._checks.update(targets)
         self._endpoints = {key: self._endpoints.get(key, _UNDECIDED) for key in targets}
-        for key in self._probed.keys() - wanted.keys():
-            self._probed.pop(key).task.cancel()
-        for key, spec in wanted.items():
-            probed = self._probed.get(key)
-            if probed is None:
-                self._probed[key] = _Probed(spec, self._start(key, spec))
-            elif probed.spec != spec:
-                probed.task.cancel()
-                probed.spec, probed.task = spec, self._start(key, spec)
+        for key in self._queries.keys() - query_specs.keys():
+            self._queries.pop(key).task.cancel()
+        for key, spec in query_specs.items():
+            query = self._queries.get(key)
+            if query is None:
+                self._queries[key] = _QueryProbe(spec, self._start(key, spec))
+            elif query.spec != spec:
+                query.task.cancel()
+                query.spec, query.task = spec, self._start(key, spec)
 
     def verdict(self, key: EndpointKey) -> EndpointProbeStatus | None:
         """Return the result for an endpoint or its whole service, or None if it is not probed."""
-        probed = self._probed.get(EndpointKey(key.service, WHOLE_SERVICE, 0))
-        return probed.status if probed else self._endpoints.get(key)
+        query = self._queries.get(EndpointKey(key.service, WHOLE_SERVICE, 0))
+        return query.status if query else self._endpoints.get(key)
 
     @property
     def undecided(self) -> int:
@@ -146,7 +149,7 @@ class ProbeScheduler:
 
     def alerts(self) -> list[str]:
         """Return one alert for all queries that fail. It omits the reasons, which may quote a response."""
-        services = sorted(str(key.service) for key, probed in self._probed.items() if probed.has_error)
+        services = sorted(str(key.service) for key, query in self._queries.items() if query.has_error)
         if not services:
             return []
         others = f" and {len(services) - 1} more" if len(services) > 1 else ""
@@ -154,18 +157,18 @@ class ProbeScheduler:
         return [f"cannot query Prometheus for the health of {names}; the last result stays in effect"]
 
     def _statuses(self) -> list[EndpointProbeStatus]:
-        return [*self._endpoints.values(), *(probed.status for probed in self._probed.values())]
+        return [*self._endpoints.values(), *(query.status for query in self._queries.values())]
 
     def _count(self, outcome: Outcome) -> None:
         self._results.labels("unanswered" if outcome == "local_error" else outcome).inc()
 
-    def _take_health(self, key: EndpointKey) -> None:
+    def _on_health_changed(self, key: EndpointKey) -> None:
         before = self._endpoints.get(key)
         if before is None:
             return
-        up, reason, doubt = self._checks.results(key).get(key.address, AddressHealth())
-        self._endpoints[key] = status = EndpointProbeStatus(up, "" if up else reason, doubt)
-        _log_turn(key, before.up, status)
+        up, reason, inconclusive_reason = self._checks.results(key).get(key.address, AddressHealth())
+        self._endpoints[key] = status = EndpointProbeStatus(up, "" if up else reason, inconclusive_reason)
+        _log_transition(key, before.up, status)
         self._on_change(key.service)
 
     def _start(self, key: EndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
@@ -182,48 +185,48 @@ class ProbeScheduler:
                 with unexpected_errors_are_local(ProbeInconclusive):
                     failure = await check_query(self._prometheus, spec)
             except (ProbeInconclusive, LocalCheckError) as error:
-                self._doubt(key, spec, str(error), is_error=not isinstance(error, NoData))
+                self._record_inconclusive(key, spec, str(error), is_error=not isinstance(error, NoData))
             else:
-                self._take(key, spec, failure)
+                self._record_result(key, spec, failure)
             # Keep the phase so that probes stay spread out. An overrun skips the missed intervals.
             due = max(due + spec.interval_s, loop.time())
 
-    def _doubt(self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_error: bool) -> None:
+    def _record_inconclusive(self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_error: bool) -> None:
         """Record an inconclusive probe and keep the previous result."""
         self._results.labels("unanswered").inc()
-        probed = self._probed.get(key)
-        if probed is None or probed.spec is not spec or probed.doubt == reason:
+        query = self._queries.get(key)
+        if query is None or query.spec is not spec or query.inconclusive_reason == reason:
             return
-        if not probed.doubt or (is_error and not probed.has_error):
-            _log.warning("probe_unanswered", service=str(key.service), held=probed.state.up, reason=reason)
-        probed.doubt, probed.has_error = reason, is_error
+        if not query.inconclusive_reason or (is_error and not query.has_error):
+            _log.warning("probe_unanswered", service=str(key.service), held=query.state.up, reason=reason)
+        query.inconclusive_reason, query.has_error = reason, is_error
         self._on_change(key.service)
 
-    def _take(self, key: EndpointKey, spec: ProbeSpec, failure: str | None) -> None:
+    def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure: str | None) -> None:
         self._results.labels("failed" if failure else "passed").inc()
-        probed = self._probed.get(key)
-        if probed is None or probed.spec is not spec:
+        query = self._queries.get(key)
+        if query is None or query.spec is not spec:
             return
-        before, doubt = probed.state.up, probed.doubt
-        if before is None:
+        was_up, inconclusive_reason = query.state.up, query.inconclusive_reason
+        if was_up is None:
             # A first network failure may be a lost packet, but a first query result is conclusive.
-            probed.state = ProbeState(up=failure is None)
+            query.state = ProbeState(up=failure is None)
         else:
-            probed.state = next_probe_state(probed.state, failure is None, spec.thresholds)
-        if doubt:
-            probed.doubt, probed.has_error = "", False
+            query.state = next_probe_state(query.state, failure is None, spec.thresholds)
+        if inconclusive_reason:
+            query.inconclusive_reason, query.has_error = "", False
             _log.info("probe_answered_again", service=str(key.service))
-        if probed.state.up == before:
-            if doubt:
+        if query.state.up == was_up:
+            if inconclusive_reason:
                 self._on_change(key.service)
             return
-        probed.reason = failure or ""
-        _log_turn(key, before, probed.status)
+        query.reason = failure or ""
+        _log_transition(key, was_up, query.status)
         self._on_change(key.service)
 
 
-def _log_turn(key: EndpointKey, before: bool | None, status: EndpointProbeStatus) -> None:
-    if status.up != before and (before is not None or not status.up):
+def _log_transition(key: EndpointKey, was_up: bool | None, status: EndpointProbeStatus) -> None:
+    if status.up != was_up and (was_up is not None or not status.up):
         endpoint = f"{key.address}:{key.port}" if key.address else "all"
         _log.info(
             "endpoint_turned", service=str(key.service), endpoint=endpoint, up=status.up, reason=status.reason

@@ -21,9 +21,9 @@ _log = structlog.get_logger()
 COALESCE_S = 0.02
 DEFERRED_WRITE_DELAY_S, DEFERRED_WRITE_INTERVAL_S = 0.1, 1.0
 """The delay of non-urgent writes, and the minimum interval between them."""
-_OPERATIONS_AT_MOST, _BYTES_AT_MOST = 100, 1_000_000
+_MAX_OPERATIONS, _MAX_BYTES = 100, 1_000_000
 """Limits per transaction. etcd's defaults are 128 operations and 1,572,864 bytes."""
-_RETRY_AT_MOST_S = 5.0
+_MAX_RETRY_DELAY_S = 5.0
 
 
 class ReportPublisher:
@@ -38,19 +38,19 @@ class ReportPublisher:
     ) -> None:
         self._prefix = f"clusters/{cluster}/"
         self._store = store
-        self._tenure = tenure
+        self._heartbeat = tenure
         self._wanted: dict[str, bytes] = {}
         self._stored: dict[str, tuple[bytes, int]] | None = None
-        self._refused: dict[str, Put | Delete] = {}
-        self._open = False
-        self._frozen = False
+        self._rejected: dict[str, Put | Delete] = {}
+        self._is_open = False
+        self._is_frozen = False
         self._wake = asyncio.Event()
-        self._unhurried: asyncio.TimerHandle | None = None
-        self._unhurried_at_s = 0.0
+        self._deferred_timer: asyncio.TimerHandle | None = None
+        self._last_deferred_at_s = 0.0
         self._listed = asyncio.Event()
         self._writes = Counter("gtm_publish_writes", "Keys put or deleted", registry=registry)
         self._errors = Counter("gtm_publish_errors", "Transactions that failed", registry=registry)
-        self._took = Histogram(
+        self._commit_duration = Histogram(
             "gtm_publish_commit_seconds", "Duration of a successful transaction", registry=registry
         )
         Gauge("gtm_publish_pending", "Keys waiting to be written to etcd", registry=registry).set_function(
@@ -68,16 +68,16 @@ class ReportPublisher:
 
     def open(self) -> None:
         """Start writing. Call this once the desired state is complete."""
-        self._open = True
+        self._is_open = True
         self._wake.set()
 
     def freeze(self) -> None:
         """Suspend writes until `thaw`, for a drill."""
-        self._frozen = True
+        self._is_frozen = True
 
     def thaw(self) -> None:
         """Resume writes, including pending changes."""
-        self._frozen = False
+        self._is_frozen = False
         self._wake.set()
 
     def want(self, key: str, value: bytes, *, hurry: bool = True) -> None:
@@ -96,13 +96,16 @@ class ReportPublisher:
                 self._wake_later()
 
     def _wake_later(self) -> None:
-        if self._unhurried is None:
+        if self._deferred_timer is None:
             loop = asyncio.get_running_loop()
-            at_s = max(loop.time() + DEFERRED_WRITE_DELAY_S, self._unhurried_at_s + DEFERRED_WRITE_INTERVAL_S)
-            self._unhurried = loop.call_at(at_s, self._wake_unhurried, at_s)
+            at_s = max(
+                loop.time() + DEFERRED_WRITE_DELAY_S, self._last_deferred_at_s + DEFERRED_WRITE_INTERVAL_S
+            )
+            self._deferred_timer = loop.call_at(at_s, self._wake_deferred, at_s)
 
-    def _wake_unhurried(self, now_s: float) -> None:
-        self._unhurried, self._unhurried_at_s = None, now_s
+    def _wake_deferred(self, now_s: float) -> None:
+        self._deferred_timer = None
+        self._last_deferred_at_s = now_s
         self._wake.set()
 
     def drop(self, key: str) -> None:
@@ -116,26 +119,26 @@ class ReportPublisher:
                 group.create_task(self._follow())
                 group.create_task(self._write())
         finally:
-            if self._unhurried:
-                self._unhurried.cancel()
-                self._unhurried = None
+            if self._deferred_timer:
+                self._deferred_timer.cancel()
+                self._deferred_timer = None
 
     async def _follow(self) -> None:
-        async for news in self._store.follow(self._prefix):
-            if isinstance(news, Listing):
-                self._stored = {entry.key: (entry.value, entry.mod_revision) for entry in news.entries}
+        async for event in self._store.follow(self._prefix):
+            if isinstance(event, Listing):
+                self._stored = {entry.key: (entry.value, entry.mod_revision) for entry in event.entries}
                 self._listed.set()
                 self._wake.set()
             elif self._stored is not None:
-                for change in news.changes:
+                for change in event.changes:
                     # The watch event for a write can arrive after a later write.
                     if change.mod_revision > self._stored.get(change.key, (b"", 0))[1]:
-                        self._note(change.key, change.value, change.mod_revision)
+                        self._record_stored(change.key, change.value, change.mod_revision)
                         # Another writer's change, or an abandoned write that committed late.
                         if change.value != self._wanted.get(change.key):
                             self._wake.set()
 
-    def _note(self, key: str, value: bytes | None, revision: int) -> None:
+    def _record_stored(self, key: str, value: bytes | None, revision: int) -> None:
         if self._stored is None:
             return
         if value is None:
@@ -144,7 +147,7 @@ class ReportPublisher:
             self._stored[key] = (value, revision)
 
     def _operations(self) -> list[Put | Delete]:
-        if self._stored is None or not self._open or self._frozen:
+        if self._stored is None or not self._is_open or self._is_frozen:
             return []
         stored = self._stored
         puts: list[Put | Delete] = [
@@ -155,21 +158,26 @@ class ReportPublisher:
         return puts + [Delete(key) for key in sorted(stored.keys() - self._wanted.keys())]
 
     async def _write(self) -> None:
-        backoff, at_once = Backoff(0.2, _RETRY_AT_MOST_S), _OPERATIONS_AT_MOST
+        backoff = Backoff(0.2, _MAX_RETRY_DELAY_S)
+        batch_size = _MAX_OPERATIONS
         while True:
             await self._wake.wait()
-            await self._tenure.wait_until_writable()
+            await self._heartbeat.wait_until_writable()
             self._wake.clear()
-            waiting = [each for each in self._operations() if self._refused.get(each.key) != each]
-            operations = _first_batch(waiting[:at_once])
+            waiting = [
+                operation
+                for operation in self._operations()
+                if self._rejected.get(operation.key) != operation
+            ]
+            operations = _first_batch(waiting[:batch_size])
             if not operations:
                 continue
             try:
                 await self._commit(operations)
             except RecordError as error:
-                at_once = max(1, len(operations) // 2)
+                batch_size = max(1, len(operations) // 2)
                 if len(operations) == 1:
-                    self._set_aside(operations[0], error)
+                    self._skip_rejected(operations[0], error)
                 self._wake.set()
                 continue
             except (StoreUnavailable, StaleWrite) as error:
@@ -178,7 +186,7 @@ class ReportPublisher:
             if backoff.failures:
                 _log.info("reports_written_again", failures=backoff.failures)
             backoff.reset()
-            at_once = min(_OPERATIONS_AT_MOST, 2 * at_once)
+            batch_size = min(_MAX_OPERATIONS, 2 * batch_size)
             if len(operations) < len(waiting):
                 self._wake.set()
             # Write the first change immediately and batch those in the next 20 ms.
@@ -192,27 +200,29 @@ class ReportPublisher:
         await backoff.wait()
         self._wake.set()
 
-    def _set_aside(self, operation: Put | Delete, error: RecordError) -> None:
+    def _skip_rejected(self, operation: Put | Delete, error: RecordError) -> None:
         """Skip a rejected operation until its value changes. The stored value stays in effect."""
         self._errors.inc()
-        self._refused[operation.key] = operation
+        self._rejected[operation.key] = operation
         _log.error("report_refused", key=operation.key, reason=str(error))
 
     async def _commit(self, operations: list[Put | Delete]) -> None:
         loop = asyncio.get_running_loop()
-        began = loop.time()
-        committed = await self._tenure.write(operations)
-        self._took.observe(loop.time() - began)
+        start_s = loop.time()
+        committed = await self._heartbeat.write(operations)
+        self._commit_duration.observe(loop.time() - start_s)
         self._writes.inc(len(operations))
-        for each in operations:
-            self._note(each.key, each.value if isinstance(each, Put) else None, committed.revision)
+        for operation in operations:
+            self._record_stored(
+                operation.key, operation.value if isinstance(operation, Put) else None, committed.revision
+            )
 
 
 def _first_batch(waiting: list[Put | Delete]) -> list[Put | Delete]:
     """Return the leading operations that fit in one transaction, and at least one."""
     size = 0
-    for count, each in enumerate(waiting):
-        size += len(each.value) if isinstance(each, Put) else 0
-        if count and size > _BYTES_AT_MOST:
+    for count, operation in enumerate(waiting):
+        size += len(operation.value) if isinstance(operation, Put) else 0
+        if count and size > _MAX_BYTES:
             return waiting[:count]
     return waiting

@@ -46,16 +46,16 @@ def smoothed(before: float | None, sample: float, elapsed_s: float) -> float:
 
 def rates_by_source(load: GatewayLoad, own: str) -> Rates:
     """Split a report into rates by client locality, and attribute the rest to the source `own`."""
-    found = {
+    rates = {
         (service, str(Source(SourceKind.CLIENTS, locality))): rate
         for (service, locality), rate in load.clients_per_second.items()
     }
     public: dict[ServiceKey, float] = {}
-    for (service, _), rate in found.items():
+    for (service, _), rate in rates.items():
         public[service] = public.get(service, 0.0) + rate
     for service, rate in load.requests_per_second.items():
-        found[service, own] = max(0.0, rate - public.get(service, 0.0))
-    return found
+        rates[service, own] = max(0.0, rate - public.get(service, 0.0))
+    return rates
 
 
 def update_rates(before: Rates | None, sample: Rates, interval_s: float) -> Rates:
@@ -91,20 +91,21 @@ def rates_changed(said: Rates, now: Rates) -> bool:
 
 def with_changed_shards(said: Rates, now: Rates) -> Rates:
     """Update the shards of `said` that have a changed rate. The others need not be written again."""
-    found, rows = dict(said), list(said)
-    for at in range(0, len(rows), SHARD_SIZE):
-        old = {row: said[row] for row in rows[at : at + SHARD_SIZE]}
+    updated = dict(said)
+    rows = list(said)
+    for start in range(0, len(rows), SHARD_SIZE):
+        old = {row: said[row] for row in rows[start : start + SHARD_SIZE]}
         new = {row: now.get(row, rate) for row, rate in old.items()}
         if rates_changed(old, new):
-            found |= new
-    return found
+            updated |= new
+    return updated
 
 
-def _unshared(said: Rates, now: Rates) -> tuple[Rates, Rates]:
+def _removed_and_added(reported: Rates, current: Rates) -> tuple[Rates, Rates]:
     """Return the rows that have left and those that are new. Either shifts the rows of all later shards."""
-    return {row: said[row] for row in said.keys() - now.keys()}, {
-        row: now[row] for row in now.keys() - said.keys()
-    }
+    removed = {row: reported[row] for row in reported.keys() - current.keys()}
+    added = {row: current[row] for row in current.keys() - reported.keys()}
+    return removed, added
 
 
 def shard_load_reports(rates: Rates) -> dict[str, LoadReport]:
@@ -114,7 +115,10 @@ def shard_load_reports(rates: Rates) -> dict[str, LoadReport]:
         for (service, source), rate in rates.items()
     ]
     starts = range(0, len(loads), SHARD_SIZE)
-    return {str(n): LoadReport(loads=tuple(loads[at : at + SHARD_SIZE])) for n, at in enumerate(starts)}
+    return {
+        str(shard): LoadReport(loads=tuple(loads[start : start + SHARD_SIZE]))
+        for shard, start in enumerate(starts)
+    }
 
 
 class LoadTracker:
@@ -127,21 +131,21 @@ class LoadTracker:
     def __init__(self, cluster: str, gateways: Sequence[str]) -> None:
         self._cluster = cluster
         self._gateways = frozenset(gateways)
-        self._own = str(Source(SourceKind.CLUSTER, cluster))
+        self._cluster_source = str(Source(SourceKind.CLUSTER, cluster))
         self._rates: dict[str, Rates] = {}
         self._inherited: Rates = {}
-        self._said: Rates = {}
-        self._said_at_s = -math.inf
+        self._reported: Rates = {}
+        self._reported_at_s = -math.inf
         self._publisher: ReportPublisher | None = None
 
     def take(self, gateway: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's load report at the monotonic time `now_s`."""
         self._rates[gateway] = update_rates(
-            self._rates.get(gateway), rates_by_source(load, self._own), load.interval_s
+            self._rates.get(gateway), rates_by_source(load, self._cluster_source), load.interval_s
         )
-        if self._all_heard():
+        if self._all_gateways_reported():
             self._inherited = {}
-        self._say(now_s)
+        self._publish(now_s)
 
     def forget(self, gateway: str) -> None:
         """Forget a removed Envoy, whose callers have moved to other replicas."""
@@ -150,52 +154,52 @@ class LoadTracker:
     def open(self, publisher: ReportPublisher, now_s: float) -> None:
         """Start publishing. The previous run's rates apply until every gateway has reported."""
         self._publisher = publisher
-        self._said = self._read(publisher.stored())
-        if not self._all_heard():
-            self._inherited = self._said
-        self._said_at_s = -math.inf
-        self._say(now_s)
+        self._reported = self._read(publisher.stored())
+        if not self._all_gateways_reported():
+            self._inherited = self._reported
+        self._reported_at_s = -math.inf
+        self._publish(now_s)
 
     def rates(self) -> Rates:
         """Return the offered requests per second by service and source."""
         return sum_rates(self._rates.values(), self._inherited)
 
-    def _all_heard(self) -> bool:
+    def _all_gateways_reported(self) -> bool:
         return self._gateways <= {gateway_of(name) for name in self._rates}
 
-    def _say(self, now_s: float) -> None:
+    def _publish(self, now_s: float) -> None:
         rates = self.rates()
         if self._publisher is None:
             return
-        is_due = now_s - self._said_at_s >= EVERY_S
-        if not is_due and not rates_changed(self._said, rates):
+        is_due = now_s - self._reported_at_s >= EVERY_S
+        if not is_due and not rates_changed(self._reported, rates):
             return
-        if is_due or rates_changed(*_unshared(self._said, rates)):
-            self._said_at_s = now_s
+        if is_due or rates_changed(*_removed_and_added(self._reported, rates)):
+            self._reported_at_s = now_s
         else:
-            rates = with_changed_shards(self._said, rates)
+            rates = with_changed_shards(self._reported, rates)
         self._write(self._publisher, rates)
-        self._said = rates
+        self._reported = rates
 
     def _write(self, publisher: ReportPublisher, rates: Rates) -> None:
         wanted = shard_load_reports(rates)
         for shard, report in wanted.items():
             publisher.want(keys.load(self._cluster, shard), encode(report))
-        for shard in shard_load_reports(self._said).keys() - wanted.keys():
+        for shard in shard_load_reports(self._reported).keys() - wanted.keys():
             publisher.drop(keys.load(self._cluster, shard))
 
     def _read(self, stored: Mapping[str, bytes]) -> Rates:
-        found: dict[DemandKey, float] = {}
+        rates: dict[DemandKey, float] = {}
         for key, value in stored.items():
             if not key.startswith(keys.load(self._cluster, "")):
                 continue
             try:
                 report = decode(key, value)
                 if isinstance(report, LoadReport):
-                    found |= {
+                    rates |= {
                         (ServiceKey.parse(row.service), row.source): row.requests_per_second
                         for row in report.loads
                     }
             except (RecordError, ValueError):
                 continue  # invalid record; the load is measured again
-        return dict(sorted(found.items()))
+        return dict(sorted(rates.items()))

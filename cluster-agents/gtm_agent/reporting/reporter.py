@@ -23,8 +23,8 @@ from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 
 class Reporter:
-    """Passes the desired records to the publisher. `edge` returns the gateways with their addresses,
-    `answers` returns whether a listener is healthy, and `balancers` tracks external load balancers.
+    """Passes the desired records to the publisher. `gateways_in_region` returns the gateways with their
+    addresses, and `balancers` tracks external load balancers.
     """
 
     def __init__(
@@ -39,87 +39,96 @@ class Reporter:
     ) -> None:
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
-        self._edge = edge
-        self._stood: tuple[Gateway, ...] = ()
-        self._desks = desks
-        self._answers = answers
-        self._judgements = judgements
+        self._gateways_in_region = edge
+        self._previous_gateways: tuple[Gateway, ...] = ()
+        self._replicas = desks
+        self._is_listener_up = answers
+        self._observed_services = judgements
         self._balancers = balancers
         self._publisher = publisher
         self._region = ""
         self._subsets: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]] = {}
         self._served: dict[ServiceKey, Served] = {}
-        self._fronts: _GatewaysByListener = {}
+        self._last_healthy_gateways: _GatewaysByListener = {}
         self._statuses: dict[str, GatewayStatus] = {}
-        self._shards: dict[ServiceKey, int] = {}
+        self._shard_counts: dict[ServiceKey, int] = {}
 
     def set_region(self, region: str) -> None:
         """Set the cluster's region and republish the records that contain it."""
         if region != self._region:
             self._region = region
             self.publish_profile()
-            self.publish_services(self._judgements())
+            self.publish_services(self._observed_services())
 
     def set_subsets(self, subsets: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]]) -> None:
         """Set the subset labels of each service and republish the services whose subsets changed."""
         before, self._subsets = self._subsets, subsets
         changed = {key for key in {*before, *subsets} if before.get(key) != subsets.get(key)}
-        self.publish_services(sorted(changed & self._judgements().keys()))
+        self.publish_services(sorted(changed & self._observed_services().keys()))
 
     def publish_profile(self) -> None:
         """Publish the cluster's gateways. A gateway without a known address keeps its previous one."""
-        found = self._edge(self._region)
-        names = {gateway.name for gateway in found}
-        held = tuple(one for one in self._stood if one.name in self._desks and one.name not in names)
-        gateways = found + held + self._balancers.gateways(self._region)
+        discovered = self._gateways_in_region(self._region)
+        names = {gateway.name for gateway in discovered}
+        last_known = tuple(
+            gateway
+            for gateway in self._previous_gateways
+            if gateway.name in self._replicas and gateway.name not in names
+        )
+        gateways = discovered + last_known + self._balancers.gateways(self._region)
         self._publisher.want(keys.profile(self._cluster), encode(ClusterProfile(gateways=gateways)))
 
     def publish_bundle(self, bundle: Bundle) -> None:
         self._publisher.want(keys.bundle(self._cluster), render_bundle(bundle).encode())
 
     def publish_services(self, changed: Iterable[ServiceKey]) -> None:
-        judgements, fronts = self._judgements(), self._look_at_fronts()
+        observed_services = self._observed_services()
+        healthy_gateways = self._healthy_gateways()
         for key in changed:
-            judgement = judgements.get(key)
-            place = keys.service_report(self._cluster, key)
-            self._say_endpoints(key, judgement)
-            if judgement is None:
+            observed = observed_services.get(key)
+            report_key = keys.service_report(self._cluster, key)
+            self._publish_endpoints(key, observed)
+            if observed is None:
                 self._served.pop(key, None)
-                self._publisher.drop(place)
+                self._publisher.drop(report_key)
                 continue
-            served = self._served[key] = self._served_by(key, judgement, fronts)
+            served = self._served[key] = self._served_by(key, observed, healthy_gateways)
             subsets = self._subsets.get(key, {})
             report = summarize(
-                judgement.service, judgement.judged, served, self._region, subsets, self._cluster
+                observed.service, observed.judged, served, self._region, subsets, self._cluster
             )
-            self._publisher.want(place, encode(report))
+            self._publisher.want(report_key, encode(report))
 
-    def _say_endpoints(self, key: ServiceKey, judgement: ObservedService | None) -> None:
+    def _publish_endpoints(self, key: ServiceKey, observed: ObservedService | None) -> None:
         """Publish a headless service's ready endpoints and delete surplus shards."""
-        headless = judgement is not None and judgement.service.headless
-        shards = ready_endpoints(judgement.judged) if judgement is not None and headless else ()
+        headless = observed is not None and observed.service.headless
+        shards = ready_endpoints(observed.judged) if observed is not None and headless else ()
         for number, shard in enumerate(shards):
             self._publisher.want(keys.endpoints(self._cluster, key, str(number)), encode(shard))
-        for number in range(len(shards), self._shards.get(key, 0)):
+        for number in range(len(shards), self._shard_counts.get(key, 0)):
             self._publisher.drop(keys.endpoints(self._cluster, key, str(number)))
-        self._shards[key] = len(shards)
+        self._shard_counts[key] = len(shards)
 
     def publish_gateways(self, assignment: str = "") -> None:
         """Publish the gateway statuses, and the reports of services whose gateways changed."""
-        for name, desk in self._desks.items():
-            status, told = replace(desk.status, assignment=assignment), self._statuses.get(name)
+        for name, replicas in self._replicas.items():
+            status = replace(replicas.status, assignment=assignment)
+            previous = self._statuses.get(name)
             # Digest changes are informational, so they are not urgent.
-            hurry = told is None or (status.connected, status.nacks) != (told.connected, told.nacks)
+            is_urgent = previous is None or (status.connected, status.nacks) != (
+                previous.connected,
+                previous.nacks,
+            )
             self._statuses[name] = status
-            self._publisher.want(keys.gateway_status(self._cluster, name), encode(status), hurry=hurry)
-        fronts = self._look_at_fronts()
-        if fronts != self._fronts:
-            self._fronts = fronts
+            self._publisher.want(keys.gateway_status(self._cluster, name), encode(status), hurry=is_urgent)
+        healthy_gateways = self._healthy_gateways()
+        if healthy_gateways != self._last_healthy_gateways:
+            self._last_healthy_gateways = healthy_gateways
             self.publish_services(
                 [
                     key
-                    for key, judgement in self._judgements().items()
-                    if self._served_by(key, judgement, fronts) != self._served.get(key)
+                    for key, observed in self._observed_services().items()
+                    if self._served_by(key, observed, healthy_gateways) != self._served.get(key)
                 ]
             )
 
@@ -129,58 +138,64 @@ class Reporter:
 
     def inherit(self) -> None:
         """Restore the previous run's gateway addresses and served services from etcd."""
-        found: dict[str, dict[Side, set[ServiceKey]]] = {
-            name: {side: set() for side in Side} for name in self._desks
+        served_by_gateway: dict[str, dict[Side, set[ServiceKey]]] = {
+            name: {listener: set() for listener in Side} for name in self._replicas
         }
-        sent: dict[ServiceKey, tuple[str, ...]] = {}
+        public_gateways: dict[ServiceKey, tuple[str, ...]] = {}
         prefix = self._services_prefix
-        for place, value in self._publisher.stored().items():
-            if place != keys.profile(self._cluster) and not place.startswith(prefix):
+        for etcd_key, value in self._publisher.stored().items():
+            if etcd_key != keys.profile(self._cluster) and not etcd_key.startswith(prefix):
                 continue
             try:
-                report = decode(place, value)
+                report = decode(etcd_key, value)
             except RecordError:
                 continue
             if isinstance(report, ClusterProfile):
-                self._stood = report.gateways
+                self._previous_gateways = report.gateways
             if isinstance(report, ServiceReport):
-                key = ServiceKey.parse(place.removeprefix(prefix))
-                sent[key] = report.served.public
-                for side, names in (
+                key = ServiceKey.parse(etcd_key.removeprefix(prefix))
+                public_gateways[key] = report.served.public
+                for listener, names in (
                     (Side.INGRESS, report.served.ingress),
                     (Side.PUBLIC, report.served.public),
                 ):
                     for name in names:
-                        if name in found:
-                            found[name][side].add(key)
-        self._balancers.recall(sent, self._stood)
-        for name, sides in found.items():
-            ingress, public = frozenset(sides[Side.INGRESS]), frozenset(sides[Side.PUBLIC])
-            self._desks[name].inherit(ServicesByListener(ingress=ingress, public=public))
+                        if name in served_by_gateway:
+                            served_by_gateway[name][listener].add(key)
+        self._balancers.recall(public_gateways, self._previous_gateways)
+        for name, by_listener in served_by_gateway.items():
+            ingress, public = frozenset(by_listener[Side.INGRESS]), frozenset(by_listener[Side.PUBLIC])
+            self._replicas[name].inherit(ServicesByListener(ingress=ingress, public=public))
 
     def _served_by(
-        self, key: ServiceKey, judgement: ObservedService, fronts: "_GatewaysByListener"
+        self, key: ServiceKey, observed: ObservedService, healthy_gateways: "_GatewaysByListener"
     ) -> Served:
         ingress, public = (
-            tuple(name for name, services in fronts[side].items() if services is None or key in services)
-            for side in (Side.INGRESS, Side.PUBLIC)
+            tuple(
+                name
+                for name, services in healthy_gateways[listener].items()
+                if services is None or key in services
+            )
+            for listener in (Side.INGRESS, Side.PUBLIC)
         )
-        if judgement.service.balancers is not None:
+        if observed.service.balancers is not None:
             # An Ingress without an address does not displace the local gateways.
-            public = self._balancers.names(key) or (() if judgement.service.behind else public)
-        return Served(ingress=() if judgement.service.behind else ingress, public=public)
+            public = self._balancers.names(key) or (() if observed.service.behind else public)
+        return Served(ingress=() if observed.service.behind else ingress, public=public)
 
-    def _look_at_fronts(self) -> "_GatewaysByListener":
+    def _healthy_gateways(self) -> "_GatewaysByListener":
         # External gateways report nothing. By contract they serve every exported service.
-        others = [one for one in self._edge("") if one.name not in self._desks]
-        found: _GatewaysByListener = {}
-        for side in Side:
+        external = [gateway for gateway in self._gateways_in_region("") if gateway.name not in self._replicas]
+        by_listener: _GatewaysByListener = {}
+        for listener in Side:
             serving: dict[str, frozenset[ServiceKey] | None] = {
-                name: desk.serving.of(side) for name, desk in self._desks.items()
+                name: replicas.serving.of(listener) for name, replicas in self._replicas.items()
             }
-            serving |= {one.name: None for one in others if getattr(one.ports, side.value)}
-            found[side] = {name: serving[name] for name in sorted(serving) if self._answers(name, side)}
-        return found
+            serving |= {gateway.name: None for gateway in external if getattr(gateway.ports, listener.value)}
+            by_listener[listener] = {
+                name: serving[name] for name in sorted(serving) if self._is_listener_up(name, listener)
+            }
+        return by_listener
 
 
 _GatewaysByListener = dict[Side, dict[str, frozenset[ServiceKey] | None]]

@@ -58,7 +58,7 @@ class _View:
 
 
 class SidecarXdsServer:
-    """The xDS server for sidecars. It polls `gateways` for the egress addresses.
+    """The xDS server for sidecars. It polls the gateways' egress addresses.
 
     Raises ConfigError if the CA is unusable.
     """
@@ -75,18 +75,20 @@ class SidecarXdsServer:
         self._settings = settings
         self._cluster = cluster
         self._identities = identities
-        self._gateways = gateways
+        self._egress_addresses = gateways
         self._tokens = TokenVerifier(settings.workloads, kubernetes)
-        own = [each.current() for each in identities.used]
-        trial = issue_workload(settings.ca, Workload("default", "default"), settings.certificate_ttl, own)
+        agent_identities = [files.current() for files in identities.used]
+        trial = issue_workload(
+            settings.ca, Workload("default", "default"), settings.certificate_ttl, agent_identities
+        )
         self._trust_domain = trial.spiffe_id.trust_domain
-        self._board = SnapshotCache()
+        self._snapshots = SnapshotCache()
         self._views: dict[str, _View] = {}
         self._certificates: dict[Workload, _Certificate] = {}
         self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
         self._server = XdsServer(
-            self._board,
+            self._snapshots,
             authenticate=self._authenticate,
             identify=self._identify,
             on_status=self._on_status,
@@ -101,13 +103,13 @@ class SidecarXdsServer:
             registry=registry,
         )
         Gauge("gtm_agent_sidecars", "Sidecars connected to this agent", registry=registry).set_function(
-            lambda: self._board.watching
+            lambda: self._snapshots.watching
         )
 
     async def run(self, assignment: Callable[[], XdsSnapshot | None], discovered: asyncio.Event) -> None:
-        """Serve the current `assignment` until cancelled. Raises ListenError if the address is in use.
+        """Serve the current assignment until cancelled. Raises ListenError if the address is in use.
 
-        It first waits until endpoints are `discovered`, so that a restart takes no gateway from a sidecar.
+        It first waits until endpoints are discovered, so that a restart takes no gateway from a sidecar.
         """
         await discovered.wait()
         credentials = grpc_server_credentials(self._identities.cluster, mutual=False)
@@ -129,7 +131,8 @@ class SidecarXdsServer:
         return PeerIdentity(spiffe_ids=(str(SpiffeId(self._trust_domain, f"/ns/{namespace}/sa/{account}")),))
 
     def _identify(self, peer: PeerIdentity, node: NodeInfo) -> str:
-        (spiffe_id,), options = peer.spiffe_ids, SidecarOptions.from_metadata(node.metadata)
+        (spiffe_id,) = peer.spiffe_ids
+        options = SidecarOptions.from_metadata(node.metadata)
         *_, namespace, _, account = spiffe_id.split("/")
         return json.dumps([namespace, account, asdict(options)])
 
@@ -140,11 +143,13 @@ class SidecarXdsServer:
             self._changed.set()
 
     def _forget_disconnected(self) -> None:
-        for name in [name for name in self._views if not self._board.is_watched(name)]:
+        for name in [name for name in self._views if not self._snapshots.is_watched(name)]:
             del self._views[name]
-            self._board.withdraw(name)
-        used = {view.workload for view in self._views.values()}
-        self._certificates = {each: self._certificates.get(each) or _Certificate() for each in used}
+            self._snapshots.withdraw(name)
+        workloads = {view.workload for view in self._views.values()}
+        self._certificates = {
+            workload: self._certificates.get(workload) or _Certificate() for workload in workloads
+        }
 
     async def _publish(self, assignment: XdsSnapshot) -> None:
         for workload, certificate in self._certificates.items():
@@ -155,22 +160,23 @@ class SidecarXdsServer:
             name=self._cluster,
             trust_domain=identity.spiffe_id.trust_domain,
             bundle_pem=identity.bundle_pem.decode(),
-            gateways=tuple(sorted(self._gateways())),
+            gateways=tuple(sorted(self._egress_addresses())),
         )
         for name, view in self._views.items():
             secret = self._certificates.get(view.workload, _Certificate()).secret
             inbound = inbound_resources(assignment, view.workload.namespace, view.options.service)
             if secret is not None and view.inputs != (local, secret, inbound):
                 snapshot = build_sidecar_snapshot(local, view.options, secret, inbound)
-                self._board.publish(name, snapshot, wake_others=False)
+                self._snapshots.publish(name, snapshot, wake_others=False)
                 view.inputs = (local, secret, inbound)
 
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""
-        settings, own = self._settings, [each.current() for each in self._identities.used]
+        settings = self._settings
+        agent_identities = [files.current() for files in self._identities.used]
         try:
             issued = await asyncio.to_thread(
-                issue_workload, settings.ca, workload, settings.certificate_ttl, own
+                issue_workload, settings.ca, workload, settings.certificate_ttl, agent_identities
             )
         except ConfigError as error:
             self._issued.labels("failed").inc()

@@ -44,7 +44,9 @@ class TokenVerifier:
     """Verifies static tokens by their hashes, and service account tokens with a Kubernetes TokenReview."""
 
     def __init__(self, static: Iterable[WorkloadTokenSettings], kubernetes: KubernetesApi | None) -> None:
-        self._static = {each.token_sha256: Workload(each.namespace, each.service_account) for each in static}
+        self._static = {
+            entry.token_sha256: Workload(entry.namespace, entry.service_account) for entry in static
+        }
         self._kubernetes = kubernetes
         self._reviews = asyncio.Semaphore(_CONCURRENT_REVIEWS)
 
@@ -55,8 +57,8 @@ class TokenVerifier:
         """
         if not token:
             raise PermissionError("the sidecar sent no token; check its token file")
-        if known := self._static.get(hashlib.sha256(token.encode()).hexdigest()):
-            return known
+        if workload := self._static.get(hashlib.sha256(token.encode()).hexdigest()):
+            return workload
         if self._kubernetes is None or not _JWT.fullmatch(token):
             raise PermissionError("unknown token; add its hash to sidecars.workloads in agent.yaml")
         status = await self._review(self._kubernetes, token)

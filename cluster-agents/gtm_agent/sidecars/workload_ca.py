@@ -37,7 +37,7 @@ from gtm_agent.sidecars.tokens import Workload
 def issue_workload(folder: Path, workload: Workload, ttl_s: float, own: Iterable[Identity]) -> IssuedSvid:
     """Issue a workload's key and certificate from the CA in `folder`, which is read again each time.
 
-    Raises ConfigError if the CA is unusable, or if it could issue one of the agent's `own` identities.
+    Raises ConfigError if the CA is unusable, or if it could issue one of the agent's own identities.
     """
     path = f"/ns/{workload.namespace}/sa/{workload.service_account}"
     try:
@@ -54,18 +54,23 @@ def issue_workload(folder: Path, workload: Workload, ttl_s: float, own: Iterable
 
 
 def _check_separate(issued: IssuedSvid, identity: Identity) -> None:
-    chain, roots = load_pem_chain(issued.chain_pem + issued.bundle_pem), load_pem_chain(identity.bundle_pem)
+    chain = load_pem_chain(issued.chain_pem + issued.bundle_pem)
+    roots = load_pem_chain(identity.bundle_pem)
     domain = identity.spiffe_id.trust_domain
-    if issued.spiffe_id.trust_domain == domain or any(chains_to_anchor([each], roots) for each in chain):
-        remedy = "create a CA with its own trust domain and root, for example with `gtm ca init`"
-        raise ConfigError([f"sidecars.ca: could issue gtm's own identities in {domain}; {remedy}"])
+    if issued.spiffe_id.trust_domain == domain or any(
+        chains_to_anchor([certificate], roots) for certificate in chain
+    ):
+        advice = "create a CA with its own trust domain and root, for example with `gtm ca init`"
+        raise ConfigError([f"sidecars.ca: could issue gtm's own identities in {domain}; {advice}"])
 
 
-def _issue_from_secret(folder: Path, path: str, ttl_s: float) -> IssuedSvid:
-    place, now = resolve_data_directory(folder, SECRET_NAMES), datetime.now(UTC)
-    require_private(place / SECRET_NAMES[1], 0o600)
-    chain_pem, key_pem, bundle_pem = ((place / name).read_bytes() for name in SECRET_NAMES)
-    signer, key = load_pem_chain(chain_pem)[0], load_pem_private_key(key_pem, password=None)
+def _issue_from_secret(ca_directory: Path, path: str, ttl_s: float) -> IssuedSvid:
+    data_directory = resolve_data_directory(ca_directory, SECRET_NAMES)
+    now = datetime.now(UTC)
+    require_private(data_directory / SECRET_NAMES[1], 0o600)
+    chain_pem, key_pem, bundle_pem = ((data_directory / name).read_bytes() for name in SECRET_NAMES)
+    signer = load_pem_chain(chain_pem)[0]
+    key = load_pem_private_key(key_pem, password=None)
     check_authority(signer)
     if not chains_to_anchor(load_pem_chain(chain_pem), load_pem_chain(bundle_pem)):
         raise ValueError("tls.crt does not chain to ca.crt")

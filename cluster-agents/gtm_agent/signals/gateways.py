@@ -27,12 +27,12 @@ class GatewaySignals:
         self._windows: dict[tuple[ServiceKey, str], SignalWindow] = {}
         self._pending: dict[str, GatewayLoad] = {}
         self._expected: frozenset[str] = frozenset()
-        self._heard_at_s = -math.inf
+        self._last_report_at_s = -math.inf
 
     def take(self, gateway: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's report at the monotonic time `now_s`."""
         self.expire(now_s)
-        self._heard_at_s = now_s
+        self._last_report_at_s = now_s
         if gateway in self._pending:
             self._end_interval()
         self._pending[gateway] = load
@@ -42,12 +42,15 @@ class GatewaySignals:
 
     def expire(self, now_s: float) -> None:
         """Forget everything if the gateways have stopped reporting."""
-        if now_s - self._heard_at_s > STALE_S:
+        if now_s - self._last_report_at_s > STALE_S:
             self.clear()
 
     def clear(self) -> None:
         if self._pending or self._expected:
-            self.signals, self._windows, self._pending, self._expected = {}, {}, {}, frozenset()
+            self.signals = {}
+            self._windows = {}
+            self._pending = {}
+            self._expected = frozenset()
 
     def _end_interval(self) -> None:
         samples = defaultdict[tuple[ServiceKey, str], Sample](Sample)
@@ -56,15 +59,18 @@ class GatewaySignals:
                 for subset in {"", counts.subset}:
                     samples[counts.service, subset].add_counts(counts)
         interval_s = max(load.attempts_s for load in self._pending.values()) or INTERVAL_S
-        self._expected, self._pending = frozenset(self._pending), {}
-        found = defaultdict[ServiceKey, dict[str, Signal]](dict)
+        self._expected = frozenset(self._pending)
+        self._pending = {}
+        by_service = defaultdict[ServiceKey, dict[str, Signal]](dict)
         for series in sorted(samples.keys() | self._windows.keys()):
             window = self._windows.get(series) or self._windows.setdefault(series, SignalWindow())
             window.add(samples[series], interval_s)
             if signal := window.signal():
-                found[series[0]][series[1]] = signal
+                by_service[series[0]][series[1]] = signal
             else:
                 del self._windows[series]
         self.signals = {
-            service: replace(parts.pop(""), subsets=parts) for service, parts in found.items() if "" in parts
+            service: replace(by_subset.pop(""), subsets=by_subset)
+            for service, by_subset in by_service.items()
+            if "" in by_subset
         }

@@ -11,7 +11,7 @@ from gtm.model.signals import HANG_WINDOW_S, Signal
 from gtm_agent.signals.significance import latency_change, rate_change, ratio_change
 from gtm_agent.signals.window import ENOUGH_ATTEMPTS, is_failing
 
-_LIKELY = 12.0
+_SIGNIFICANT_SCORE = 12.0
 """The score at which a difference counts. Chance reaches it in about one test of 2,000."""
 _FEW_ATTEMPTS, _MANY_ATTEMPTS = 20, 1000
 """Below the first, a sample supports no decision. Above the second, a larger sample adds nothing."""
@@ -33,19 +33,20 @@ class Grade(IntEnum):
 
 def grade_change(stored: Signal | None, current: Signal | None) -> Grade:
     """Return the highest grade among a service and its subsets. None means no data."""
-    before, after = stored.subsets if stored else {}, current.subsets if current else {}
+    before = stored.subsets if stored else {}
+    after = current.subsets if current else {}
     subsets = (_grade(before.get(name), after.get(name)) for name in before.keys() | after.keys())
     return max((_grade(stored, current), *subsets))
 
 
 def _grade(old: Signal | None, new: Signal | None) -> Grade:
     if old is None or new is None:
-        only = old or new
-        if only is None:
+        signal = old or new
+        if signal is None:
             return Grade.SAME
-        if is_failing(only.errors, only.attempts):
+        if is_failing(signal.errors, signal.attempts):
             return Grade.URGENT
-        return Grade.NOTABLE if _is_busy(only) else Grade.DRIFT
+        return Grade.NOTABLE if _is_busy(signal) else Grade.DRIFT
     if _health_changed(old, new, errors=0.05, client_errors=0.2, latency=0.2):
         return Grade.URGENT
     # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
@@ -59,7 +60,7 @@ def _grade(old: Signal | None, new: Signal | None) -> Grade:
         _health_changed(old, new, errors=0.005, client_errors=0.01, latency=0.01)
         or (grew and _is_busy(new))
         or _rate_changed(old, new, 3.0)
-        or _blame_changed(old, new)
+        or _failing_callers_changed(old, new)
         or _failure_faded(old, new)
         or _recovery_progressed(old, new)
         or _hang_became_clear(old, new)
@@ -107,21 +108,24 @@ def _is_busy(signal: Signal) -> bool:
 def _health_changed(old: Signal, new: Signal, *, errors: float, client_errors: float, latency: float) -> bool:
     """Return whether the given fraction of the attempts changed its outcome or its latency."""
     return (
-        ratio_change(old.errors, old.attempts, new.errors, new.attempts, errors) > _LIKELY
+        ratio_change(old.errors, old.attempts, new.errors, new.attempts, errors) > _SIGNIFICANT_SCORE
         or ratio_change(old.client_errors, old.attempts, new.client_errors, new.attempts, client_errors)
-        > _LIKELY
-        or latency_change(old.latency, new.latency, latency) > _LIKELY
+        > _SIGNIFICANT_SCORE
+        or latency_change(old.latency, new.latency, latency) > _SIGNIFICANT_SCORE
     )
 
 
 def _rate_changed(old: Signal, new: Signal, factor: float) -> bool:
-    return rate_change(old.attempts, old.window_s, new.attempts, new.window_s, factor) > _LIKELY
+    return rate_change(old.attempts, old.window_s, new.attempts, new.window_s, factor) > _SIGNIFICANT_SCORE
 
 
-def _blame_changed(old: Signal, new: Signal) -> bool:
+def _failing_callers_changed(old: Signal, new: Signal) -> bool:
     """Return whether the errors moved between classes of callers."""
     pairs = ((old.callers[name], new.callers[name]) for name in old.callers.keys() & new.callers.keys())
-    return any(ratio_change(was[1], was[0], now[1], now[0], 0.05) > _LIKELY for was, now in pairs)
+    return any(
+        ratio_change(before[1], before[0], after[1], after[0], 0.05) > _SIGNIFICANT_SCORE
+        for before, after in pairs
+    )
 
 
 def _latency_drifted(old: Sequence[int], new: Sequence[int]) -> bool:
@@ -130,7 +134,7 @@ def _latency_drifted(old: Sequence[int], new: Sequence[int]) -> bool:
     if not (old_total and new_total):
         return False
     moved = abs(_bucket_sum(old) / old_total - _bucket_sum(new) / new_total)
-    return moved > 0.4 and moved**2 > _LIKELY * (1 / old_total + 1 / new_total)
+    return moved > 0.4 and moved**2 > _SIGNIFICANT_SCORE * (1 / old_total + 1 / new_total)
 
 
 def _bucket_sum(histogram: Sequence[int]) -> int:

@@ -25,21 +25,25 @@ def signal_from_results(
     queries: SignalQueries, requests: Series, errors: Series, latency: Series
 ) -> Signal | None:
     """Return the signal, or None if there are no requests, or if requests or errors are unknown."""
-    whole = _signal(queries, requests, errors, latency) if errors else None
+    service_signal = _signal(queries, requests, errors, latency) if errors else None
     label = queries.subset_label
     names = sorted({labels.get(label, "") for _, labels in requests} - {""})
     # An error rate that is not split by subset says nothing about any subset, unless it is zero.
-    if whole is None or len(names) > MAX_SUBSETS or any(rate and label not in of for rate, of in errors):
-        return whole
+    if (
+        service_signal is None
+        or len(names) > MAX_SUBSETS
+        or any(rate and label not in labels for rate, labels in errors)
+    ):
+        return service_signal
     subsets = {
-        name: _signal(queries, *(_select(part, label, name) for part in (requests, errors, latency)))
+        name: _signal(queries, *(_select(series, label, name) for series in (requests, errors, latency)))
         for name in names
     }
-    return replace(whole, subsets={name: signal for name, signal in subsets.items() if signal})
+    return replace(service_signal, subsets={name: signal for name, signal in subsets.items() if signal})
 
 
 def _select(series: Series, label: str, value: str) -> Series:
-    return [each for each in series if each[1].get(label) == value]
+    return [sample for sample in series if sample[1].get(label) == value]
 
 
 def _are_rates(series: Series) -> bool:
@@ -51,7 +55,7 @@ def _signal(queries: SignalQueries, requests: Series, errors: Series, latency: S
     if not (_are_rates(requests) and _are_rates(errors)):
         return None
     window_s = queries.window_s
-    attempts, failed = (round(window_s * sum(value for value, _ in part)) for part in (requests, errors))
+    attempts, failed = (round(window_s * sum(value for value, _ in series)) for series in (requests, errors))
     if not attempts:
         return None
     histogram = _histogram(latency, 1000 if queries.latency_unit == "s" else 1, window_s)

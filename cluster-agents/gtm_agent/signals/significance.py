@@ -13,19 +13,19 @@ def ratio_change(hits: int, total: int, other_hits: int, other_total: int, at_le
     """Score two proportions. They must differ by `at_least`, and by a quarter of the larger one."""
     if not (total and other_total):
         return 0.0
-    one, other = hits / total, other_hits / other_total
-    if abs(one - other) < max(at_least, max(one, other) / 4):
+    ratio, other_ratio = hits / total, other_hits / other_total
+    if abs(ratio - other_ratio) < max(at_least, max(ratio, other_ratio) / 4):
         return 0.0
     share = total / (total + other_total)
-    return _split(hits, other_hits, share) + _split(total - hits, other_total - other_hits, share)
+    return _split_score(hits, other_hits, share) + _split_score(total - hits, other_total - other_hits, share)
 
 
 def rate_change(count: int, window: float, other_count: int, other_window: float, factor: float) -> float:
     """Score two rates. One must be more than `factor` times the other."""
-    one, other = count / window, other_count / other_window
-    if max(one, other) <= factor * min(one, other):
+    rate, other_rate = count / window, other_count / other_window
+    if max(rate, other_rate) <= factor * min(rate, other_rate):
         return 0.0
-    return _split(count, other_count, window / (window + other_window))
+    return _split_score(count, other_count, window / (window + other_window))
 
 
 def latency_change(one: Sequence[int], other: Sequence[int], at_least: float) -> float:
@@ -36,22 +36,25 @@ def latency_change(one: Sequence[int], other: Sequence[int], at_least: float) ->
     return max(_slowdown(one, other, at_least), _slowdown(other, one, at_least))
 
 
-def _slowdown(slow: Sequence[int], fast: Sequence[int], at_least: float) -> float:
+def _slowdown(slow: Sequence[int], fast: Sequence[int], min_fraction: float) -> float:
     slow_total, fast_total = sum(slow), sum(fast)
-    slow_tail, fast_tail, best = slow_total, fast_total, 0.0
+    slow_tail, fast_tail = slow_total, fast_total
+    best = 0.0
     for bucket, count in enumerate(slow):
         # Here `slow_tail` counts the buckets above `bucket`, and `fast_tail` includes it.
         slow_tail -= count
         if not slow_tail:
             break
         if slow_tail * fast_total > fast_tail * slow_total:
-            best = max(best, ratio_change(slow_tail, slow_total, fast_tail, fast_total, at_least))
+            best = max(best, ratio_change(slow_tail, slow_total, fast_tail, fast_total, min_fraction))
         fast_tail -= fast[bucket] if bucket < len(fast) else 0
     return best
 
 
-def _split(first: int, second: int, share: float) -> float:
+def _split_score(first: int, second: int, share: float) -> float:
     """Score how events are split between two samples, if the first should get `share` of them."""
-    both = first + second
-    parts = ((first, both * share), (second, both * (1 - share)))
-    return 2 * sum(count * math.log(count / expected) for count, expected in parts if count > 0)
+    total = first + second
+    observed_and_expected = ((first, total * share), (second, total * (1 - share)))
+    return 2 * sum(
+        count * math.log(count / expected) for count, expected in observed_and_expected if count > 0
+    )

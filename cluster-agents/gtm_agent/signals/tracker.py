@@ -30,50 +30,55 @@ class SignalTracker:
     ) -> None:
         self._gateways = gateways
         self._services = services
-        self._counted = GatewaySignals()
-        self._queried = PrometheusSignals(prometheus)
+        self._gateway_signals = GatewaySignals()
+        self._prometheus_signals = PrometheusSignals(prometheus)
         self._changed = asyncio.Event()
         Gauge(
             "gtm_signal_queries_failing", "Services whose signal queries give no data", registry=registry
-        ).set_function(lambda: len(self._queried.problems))
+        ).set_function(lambda: len(self._prometheus_signals.problems))
         Gauge(
             "gtm_signal_gateways_unsupported",
             "Gateways with an Envoy that reports no signals",
             registry=registry,
-        ).set_function(self._unsupported)
+        ).set_function(self._count_unsupported)
 
     def take(self, gateway: str, load: GatewayLoad) -> None:
-        before = self._counted.signals
-        if self._unsupported():
-            self._counted.clear()  # the other gateways see only a part of the traffic
+        before = self._gateway_signals.signals
+        if self._count_unsupported():
+            self._gateway_signals.clear()  # the other gateways see only a part of the traffic
         else:
-            self._counted.take(gateway, load, asyncio.get_running_loop().time())
-        if self._counted.signals is not before:
+            self._gateway_signals.take(gateway, load, asyncio.get_running_loop().time())
+        if self._gateway_signals.signals is not before:
             self._changed.set()
 
     async def run(self, cluster: str, publisher: KeyPublisher) -> None:
         """Publish until cancelled. The previous run's signals are not kept, because their age is unknown."""
-        writer, loop = SignalWriter(cluster, publisher), asyncio.get_running_loop()
+        writer = SignalWriter(cluster, publisher)
+        loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
             stack.callback(lambda: writer.update({}, loop.time()))  # old signals must not look current
-            stack.push_async_callback(self._queried.aclose)
+            stack.push_async_callback(self._prometheus_signals.aclose)
             group = await stack.enter_async_context(asyncio.TaskGroup())
             while True:
                 self._changed.clear()
                 services = self._services()
                 queries = {
-                    key: each.service.signals for key, each in services.items() if each.service.signals
+                    key: observed.service.signals
+                    for key, observed in services.items()
+                    if observed.service.signals
                 }
-                self._queried.follow(queries, group)
-                self._counted.expire(loop.time())
-                counted = self._counted.signals.items()
-                own = {key: signal for key, signal in counted if key in services and key not in queries}
-                writer.update(own | self._queried.signals, loop.time())
+                self._prometheus_signals.follow(queries, group)
+                self._gateway_signals.expire(loop.time())
+                counted = self._gateway_signals.signals.items()
+                from_gateways = {
+                    key: signal for key, signal in counted if key in services and key not in queries
+                }
+                writer.update(from_gateways | self._prometheus_signals.signals, loop.time())
                 await wait_for_event(self._changed, INTERVAL_S)
 
     def empty_signals(self) -> dict[str, str]:
         """Return the services whose configured queries keep giving no data, with the reasons."""
-        return self._queried.empty_signals(asyncio.get_running_loop().time())
+        return self._prometheus_signals.empty_signals(asyncio.get_running_loop().time())
 
-    def _unsupported(self) -> int:
+    def _count_unsupported(self) -> int:
         return sum(gateway.lacks_signals for gateway in self._gateways.values())

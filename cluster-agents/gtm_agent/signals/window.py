@@ -21,9 +21,9 @@ from gtm_agent.signals.usual_latency import UsualLatency
 WINDOW_S, MAX_WINDOW_S = 60, 300
 ENOUGH_ATTEMPTS = 200
 """The window grows beyond `WINDOW_S` until it has this many attempts."""
-_CERTAIN = 20.0
+_CERTAIN_SCORE = 20.0
 """The score that restarts a window. Chance reaches it in about one test of 100,000."""
-_LIKELY = 8.0
+_LIKELY_SCORE = 8.0
 """The score that moves the start of a recovery. It is lower, because the recovery itself is certain."""
 _ERROR_STEP, _LATENCY_STEP, _RATE_FACTOR = 0.02, 0.1, 3.0
 _CLIENT_ERROR_STEP = 0.1
@@ -58,11 +58,14 @@ class Sample:
         self.statuses: dict[int, int] = {}
 
     def add(self, caller: str, errors: int, latency: Sequence[int], failed: int = 0) -> None:
-        """Add errors, attempts by latency bucket, and `failed` attempts that have no latency."""
-        counts, attempts, end = self.counts, sum(latency) + failed, _LATENCY + len(latency)
-        for at in (_ATTEMPTS, _CALLERS[caller]) if caller in _CALLERS else (_ATTEMPTS,):
-            counts[at] += attempts
-            counts[at + 1] += errors
+        """Add errors, attempts by latency bucket, and failed attempts that have no latency."""
+        counts = self.counts
+        attempts = sum(latency) + failed
+        end = _LATENCY + len(latency)
+        columns = (_ATTEMPTS, _CALLERS[caller]) if caller in _CALLERS else (_ATTEMPTS,)
+        for column in columns:
+            counts[column] += attempts
+            counts[column + 1] += errors
         counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency)
 
     def add_counts(self, report: AttemptCounts) -> None:
@@ -107,8 +110,8 @@ class SignalWindow:
         totals.append(latest)
         while len(totals) > 2:
             span_s = round((latest[_MS] - totals[1][_MS]) / 1000)
-            enough = latest[_ATTEMPTS] - totals[1][_ATTEMPTS] >= ENOUGH_ATTEMPTS
-            if span_s < (WINDOW_S if enough else MAX_WINDOW_S):
+            has_enough = latest[_ATTEMPTS] - totals[1][_ATTEMPTS] >= ENOUGH_ATTEMPTS
+            if span_s < (WINDOW_S if has_enough else MAX_WINDOW_S):
                 break
             del totals[0]
             self._after_recovery = False
@@ -116,7 +119,8 @@ class SignalWindow:
                 self._reference = totals[0]
         if self._starts_in_failure:
             del totals[0]
-            self._reference, self._starts_in_failure = totals[0], False
+            self._reference = totals[0]
+            self._starts_in_failure = False
         self._restart_at_change()
         if self._after_recovery and (split := self._end_of_recovery(0)):
             self._restart_after_change(split, has_improved=True)
@@ -126,13 +130,13 @@ class SignalWindow:
         totals = self._totals
         splits = range(1, len(totals) - 1)
         # Trying a few recent splits finds nearly every change, at a fraction of the cost.
-        candidates = [splits[-(1 << n)] for n in range(len(splits).bit_length())]
+        candidates = [splits[-(1 << power)] for power in range(len(splits).bit_length())]
         if splits and is_failing(*_failures_between(self._reference, totals[-1])):
             candidates.append(max(splits, key=self._error_score))  # a shifted cluster waits for this change
-        if not any(self._score(split) > _CERTAIN for split in candidates):
+        if not any(self._score(split) > _CERTAIN_SCORE for split in candidates):
             return
         split = max(splits, key=self._score)
-        if self._health_score(split) <= _CERTAIN:
+        if self._health_score(split) <= _CERTAIN_SCORE:
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
@@ -142,7 +146,8 @@ class SignalWindow:
     def _restart_after_change(self, split: int, *, has_improved: bool) -> None:
         totals = self._totals
         failures, _ = _failures_between(totals[split], totals[split + 1])
-        self._after_recovery, self._starts_in_failure = has_improved, has_improved and failures > 0
+        self._after_recovery = has_improved
+        self._starts_in_failure = has_improved and failures > 0
         self._reference = totals[split]
         del totals[:split]
 
@@ -161,7 +166,7 @@ class SignalWindow:
             return ratio_change(new_failures, new_attempts, old_failures, old_attempts, _ERROR_STEP)
 
         split = max(range(start, len(totals) - 1), key=fall)
-        return split if fall(split) > _LIKELY else start
+        return split if fall(split) > _LIKELY_SCORE else start
 
     def _may_end_later(self, split: int) -> bool:
         """Return whether the few attempts after `split` still fail, so that it may be only a lucky stretch.
@@ -174,7 +179,8 @@ class SignalWindow:
     def signal(self) -> Signal | None:
         """Return the window's counts, or None if it has no attempt."""
         counts = list(map(sub, self._totals[-1], self._totals[0]))
-        attempts, latency = counts[_ATTEMPTS], _latency_between(self._totals[0], self._totals[-1])
+        attempts = counts[_ATTEMPTS]
+        latency = _latency_between(self._totals[0], self._totals[-1])
         if not attempts:
             return None
         while latency and not latency[-1]:
@@ -186,9 +192,9 @@ class SignalWindow:
             errors=errors,
             latency=tuple(latency),
             callers={
-                caller: (counts[at], min(counts[at], counts[at + 1]))
-                for caller, at in _CALLERS.items()
-                if counts[at]
+                caller: (counts[column], min(counts[column], counts[column + 1]))
+                for caller, column in _CALLERS.items()
+                if counts[column]
             },
             errors_subsided=is_failing(errors, attempts) and not self._still_fails(errors / attempts),
             after_recovery=self._after_recovery,
@@ -206,7 +212,7 @@ class SignalWindow:
         """Test only the latest attempts. At a low rate, a recovery takes minutes to restart the window."""
         totals, latest = self._totals, self._totals[-1]
         # The span ends at the report nearest to its limit, and has at least one interval.
-        start = min(totals[:-1], key=lambda each: abs(latest[_MS] - each[_MS] - _RECENT_MS))
+        start = min(totals[:-1], key=lambda total: abs(latest[_MS] - total[_MS] - _RECENT_MS))
         errors, attempts = _errors_between(start, latest)
         return errors >= max(_RECENT_ERRORS, error_ratio * attempts / 2)
 
@@ -244,7 +250,7 @@ class SignalWindow:
         """Return whether a failure or a slowdown clearly eased at `split`."""
         old_errors, old_attempts = _failures_between(self._reference, self._totals[split])
         new_errors, new_attempts = _failures_between(self._totals[split], self._totals[-1])
-        if self._error_score(split) > _CERTAIN:
+        if self._error_score(split) > _CERTAIN_SCORE:
             has_fallen = new_errors * old_attempts < old_errors * new_attempts
             return has_fallen and is_failing(old_errors, old_attempts)
         old, new = self._latencies(split)

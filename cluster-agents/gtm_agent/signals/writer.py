@@ -18,11 +18,11 @@ from gtm_agent.signals.grading import Grade, grade_change
 
 BYTES_PER_S = 250.0
 _BURST_BYTES = 300 * BYTES_PER_S
-"""The most that the budget can save up, and the most that notable changes can borrow."""
+"""The maximum that the budget can save up, and the maximum that notable changes can borrow."""
 DRIFT_INTERVAL_S = 30.0
 """The time after any write before drift alone causes the next."""
 _DRIFT_BYTES = round(DRIFT_INTERVAL_S * BYTES_PER_S)
-"""The least that a write for drift costs, which also limits the number of small keys."""
+"""The minimum cost of a write for drift, which also limits the number of small keys."""
 
 
 class KeyPublisher(Protocol):
@@ -45,22 +45,24 @@ class SignalWriter:
         self._publisher = publisher
         self._stored = defaultdict[str, dict[str, Signal]](dict)
         self._written_at_s = defaultdict[str, float](lambda: -math.inf)
-        self._budget_bytes, self._budget_at_s = _BURST_BYTES, -math.inf
+        self._budget_bytes = _BURST_BYTES
+        self._budget_at_s = -math.inf
 
     def update(self, signals: Mapping[ServiceKey, Signal], now_s: float) -> None:
         """Write the changes that are due. `signals` has every service that has data."""
         earned = (now_s - self._budget_at_s) * BYTES_PER_S
-        self._budget_bytes, self._budget_at_s = min(_BURST_BYTES, self._budget_bytes + earned), now_s
+        self._budget_bytes = min(_BURST_BYTES, self._budget_bytes + earned)
+        self._budget_at_s = now_s
         drift_is_due = now_s - max(self._written_at_s.values(), default=-math.inf) >= DRIFT_INTERVAL_S
         current = {str(service): signal for service, signal in signals.items()}
         changes = self._changes(current)
         grades = {shard: max(changed.values()) for shard, changed in changes.items()}
-        for shard in sorted(grades, key=lambda each: (-grades[each], self._written_at_s[each], each)):
-            affordable = self._budget_bytes > -_BURST_BYTES or not self._stored[shard]
+        for shard in sorted(grades, key=lambda shard: (-grades[shard], self._written_at_s[shard], shard)):
+            is_affordable = self._budget_bytes > -_BURST_BYTES or not self._stored[shard]
             if (
                 grades[shard] is Grade.URGENT
                 or not current  # all data is lost
-                or (grades[shard] is Grade.NOTABLE and affordable)
+                or (grades[shard] is Grade.NOTABLE and is_affordable)
                 or (drift_is_due and self._budget_bytes > 0)
             ):
                 cost = self._write(shard, {name: current.get(name) for name in changes[shard]})
@@ -83,7 +85,8 @@ class SignalWriter:
         """Write a shard and return its size."""
         merged = {**self._stored[shard], **changed}
         self._stored[shard] = {name: signal for name, signal in sorted(merged.items()) if signal}
-        key, value = keys.signals(self._cluster, shard), encode(SignalReport(services=self._stored[shard]))
+        key = keys.signals(self._cluster, shard)
+        value = encode(SignalReport(services=self._stored[shard]))
         if self._stored[shard]:
             self._publisher.want(key, value)
         else:

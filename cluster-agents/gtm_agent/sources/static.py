@@ -35,7 +35,8 @@ class StaticSource:
     def __init__(self, path: Path, registry: CollectorRegistry, *, wait_for_reports: bool = False) -> None:
         self._path = path
         self._watcher = FileWatcher(path)
-        content, document = _content(path), load_settings(StaticServices, path, {})
+        content = _content(path)
+        document = load_settings(StaticServices, path, {})
         self._content = None if _is_empty(document) else content
         """The content of the version in effect, or None before the first version."""
         self._services = desired_services(document, path.name)
@@ -108,7 +109,9 @@ class StaticSource:
             removes_service = bool(self._services.keys() - services.keys())
             may_be_partial = removes_service or self._watcher.may_be_partial(self._content or b"", content)
             if await self._watcher.confirm(may_be_partial=may_be_partial):
-                self._services, self._content, self._is_rejected = services, content, False
+                self._services = services
+                self._content = content
+                self._is_rejected = False
                 if changed:
                     _log.info("services_file_loaded", path=str(self._path), services=len(services))
                 return changed

@@ -25,8 +25,8 @@ from gtm_agent.settings import ProbeSettings, StaticService, StaticServices
 
 def desired_services(tree: StaticServices, file_name: str) -> Services:
     """Return the services by key, at generation 0. Raises ConfigError if a service is listed twice."""
-    keys = [ServiceKey(part.namespace, part.name) for part in tree.services]
-    faults = [
+    keys = [ServiceKey(service.namespace, service.name) for service in tree.services]
+    errors = [
         (
             f"{file_name}: services: {key} is listed {count} times; keep one, and list its other "
             "ports under further"
@@ -34,9 +34,9 @@ def desired_services(tree: StaticServices, file_name: str) -> Services:
         for key, count in sorted(Counter(keys).items())
         if count > 1
     ]
-    if faults:
-        raise ConfigError(faults)
-    return {key: _service(key, part) for key, part in zip(keys, tree.services, strict=True)}
+    if errors:
+        raise ConfigError(errors)
+    return {key: _service(key, service) for key, service in zip(keys, tree.services, strict=True)}
 
 
 def number_generations(
@@ -49,32 +49,35 @@ def number_generations(
 def _numbered(old: DesiredService | None, new: DesiredService) -> DesiredService:
     if old is None:
         return new
-    same = replace(new, generation=old.generation)
-    return same if same == old else replace(new, generation=old.generation + 1)
+    renumbered = replace(new, generation=old.generation)
+    return renumbered if renumbered == old else replace(new, generation=old.generation + 1)
 
 
-def _service(key: ServiceKey, part: StaticService) -> DesiredService:
+def _service(key: ServiceKey, service: StaticService) -> DesiredService:
     return DesiredService(
         key=key,
         ports=(
-            ServicePort(name=part.port_name, port=part.port, protocol=part.protocol),
-            *(ServicePort(name=one.name, port=one.port, protocol=one.protocol) for one in part.further),
+            ServicePort(name=service.port_name, port=service.port, protocol=service.protocol),
+            *(
+                ServicePort(name=port.name, port=port.port, protocol=port.protocol)
+                for port in service.further
+            ),
         ),
         endpoints=tuple(
             DesiredEndpoint(
                 address=endpoint.address,
                 port=endpoint.port,
-                further={one.name: endpoint.further.get(one.name, one.port) for one in part.further},
+                further={port.name: endpoint.further.get(port.name, port.port) for port in service.further},
                 locality=Locality(zone=endpoint.zone),
                 labels=endpoint.labels,
                 hostname=endpoint.hostname or "",
             )
-            for endpoint in part.endpoints
+            for endpoint in service.endpoints
         ),
-        probe=probe_spec(probe) if (probe := part.health_check or part.probe) else None,
-        signals=part.signals,
-        headless=part.headless,
-        balancers=tuple(Balancer(one.host, one.port) for one in part.balancers) or None,
+        probe=probe_spec(probe) if (probe := service.health_check or service.probe) else None,
+        signals=service.signals,
+        headless=service.headless,
+        balancers=tuple(Balancer(address.host, address.port) for address in service.balancers) or None,
     )
 
 
@@ -88,11 +91,11 @@ def probe_spec(part: ProbeSettings | HealthCheck) -> ProbeSpec:
             thresholds=Thresholds(rise=part.rise, fall=part.fall),
             check=part,
         )
-    asked = part.prometheus
+    query = part.prometheus
     return ProbeSpec(
         kind=ProbeKind(part.kind),
-        target=asked.query if asked else part.http or part.grpc or "",
-        bounds=Bounds(at_least=asked.at_least, at_most=asked.at_most) if asked else Bounds(),
+        target=query.query if query else part.http or part.grpc or "",
+        bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
         interval_s=part.interval,
         timeout_s=part.timeout,
         thresholds=Thresholds(rise=part.rise, fall=part.fall),

@@ -30,14 +30,14 @@ class ModuleFetcher:
             source = parse_module_url(url)
         except ValueError as error:
             raise FetchError(f"url {error}") from None
-        limit = self._settings.max_module_bytes
+        max_bytes = self._settings.max_module_bytes
         try:
             async with asyncio.timeout(self._settings.timeout), self._slots:
                 if isinstance(source, ImageReference):
                     image = source._replace(digest=sha256 or source.digest)
-                    module = await pull_module(self._http, image, limit)
+                    module = await pull_module(self._http, image, max_bytes)
                 elif isinstance(source, str):
-                    module = await self._http.get(source, limit)
+                    module = await self._http.get(source, max_bytes)
                 else:
                     module = await asyncio.to_thread(self._read_file, source)
         except TimeoutError:
@@ -48,21 +48,21 @@ class ModuleFetcher:
             await asyncio.to_thread(verify_digest, module, sha256, "module")
         return module
 
-    def _read_file(self, wanted: PurePosixPath) -> bytes:
+    def _read_file(self, requested_path: PurePosixPath) -> bytes:
         """Read a file in `modules_dir`. The error for any other path does not reveal whether it exists."""
-        directory, limit = self._settings.modules_dir, self._settings.max_module_bytes
+        directory, max_bytes = self._settings.modules_dir, self._settings.max_module_bytes
         if directory is None:
             raise FetchError("file:// URLs are disabled; set wasm.modules_dir in the agent's settings")
-        path = Path(os.path.realpath(wanted))
+        path = Path(os.path.realpath(requested_path))
         if not path.is_relative_to(os.path.realpath(directory)):
             raise FetchError("the file is outside wasm.modules_dir")
         try:
             if not stat.S_ISREG(path.stat().st_mode):
                 raise FetchError("the path is not a regular file")
             with path.open("rb") as file:
-                module = file.read(limit + 1)
+                module = file.read(max_bytes + 1)
         except OSError as error:
             raise FetchError(f"the file cannot be read: {error.strerror}") from None
-        if len(module) > limit:
-            raise FetchError(f"the file is larger than the limit of {limit} bytes")
+        if len(module) > max_bytes:
+            raise FetchError(f"the file is larger than the limit of {max_bytes} bytes")
         return module

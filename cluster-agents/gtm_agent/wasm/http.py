@@ -38,7 +38,8 @@ class Downloader:
     """An HTTP client that checks the destination of every request, including each redirect."""
 
     def __init__(self, allowed_networks: Sequence[str], ca_file: Path | None) -> None:
-        self._allowed, self._ca_file = allowed_networks, ca_file
+        self._allowed = allowed_networks
+        self._ca_file = ca_file
         self._resolver = Resolver(system_lookup)
         self._tls: ssl.SSLContext | None = None
 
@@ -46,17 +47,18 @@ class Downloader:
         """Return a response body of at most `limit` bytes. Raises FetchError."""
         host = "the server"
         try:
-            url = first = URL(address, encoded=True)
+            url = first_url = URL(address, encoded=True)
             for _ in range(_MAX_REDIRECTS + 1):
-                host, headers = url.raw_host or "", {"accept": accept, "accept-encoding": "identity"}
-                if token and url.origin() == first.origin():
+                host = url.raw_host or ""
+                headers = {"accept": accept, "accept-encoding": "identity"}
+                if token and url.origin() == first_url.origin():
                     headers["authorization"] = f"Bearer {token}"
-                found = await self._request(url, headers, limit)
-                if isinstance(found, bytes):
-                    return found
-                if found.scheme not in {"https", url.scheme}:
+                result = await self._request(url, headers, limit)
+                if isinstance(result, bytes):
+                    return result
+                if result.scheme not in {"https", url.scheme}:
                     raise FetchError(f"{host} redirects to a URL that is not https")
-                url = found
+                url = result
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise FetchError(f"{host}: {describe_client_error(error)}") from None
         raise FetchError(f"{host} redirects more than {_MAX_REDIRECTS} times")
@@ -70,13 +72,13 @@ class Downloader:
                 raise FetchError("wasm.ca_file is not a readable file of PEM certificates") from None
         return context
 
-    async def _request(self, url: URL, headers: dict[str, str], limit: int) -> bytes | URL:
+    async def _request(self, url: URL, headers: dict[str, str], max_bytes: int) -> bytes | URL:
         """Return the body, or the target of a redirect."""
         host = url.raw_host or ""
-        found = await self._resolver.lookup(host)
-        if not found:
+        addresses = await self._resolver.lookup(host)
+        if not addresses:
             raise FetchError(f"{host} does not resolve")
-        allowed = [each for each in found if why_forbidden(each, self._allowed) is None]
+        allowed = [address for address in addresses if why_forbidden(address, self._allowed) is None]
         if not allowed:
             raise FetchError(f"{host} is link-local or outside checks.allowed_networks")
         if self._tls is None and url.scheme == "https":
@@ -95,6 +97,6 @@ class Downloader:
             body = bytearray()
             async for chunk in response.content.iter_any():
                 body += chunk
-                if max(len(body), response.content_length or 0) > limit:
-                    raise FetchError(f"the response of {host} is larger than the limit of {limit} bytes")
+                if max(len(body), response.content_length or 0) > max_bytes:
+                    raise FetchError(f"the response of {host} is larger than the limit of {max_bytes} bytes")
             return bytes(body)

@@ -58,20 +58,22 @@ class WasmModules:
     def take_assignment(self, assignment: XdsSnapshot) -> None:
         """Start fetching the assignment's modules, and forget all others."""
         before, self._assignment = self._assignment, assignment
-        known, self._wanted = self._wanted, plugins_in(assignment)
+        previously_wanted, self._wanted = self._wanted, plugins_in(assignment)
         wanted = self._wanted
         if before is not None:
-            candidates = (self._deferred | (wanted.keys() - known.keys())) & wanted.keys()
+            candidates = (self._deferred | (wanted.keys() - previously_wanted.keys())) & wanted.keys()
             self._deferred = {key for key in candidates if not _has_new_host(wanted[key], before, assignment)}
-        if before is not None and wanted == known:
+        if before is not None and wanted == previously_wanted:
             return
-        self._errors = {key: text for key, text in self._errors.items() if wanted.get(key) == known[key]}
-        self._fetched = {key: each for key, each in self._fetched.items() if key in wanted}
-        self._configs = {key: each for key, each in self._configs.items() if key in wanted}
-        for key, each in self._fetched.items():
-            new, old = wanted[key], each.settings
+        self._errors = {
+            key: text for key, text in self._errors.items() if wanted.get(key) == previously_wanted[key]
+        }
+        self._fetched = {key: fetched for key, fetched in self._fetched.items() if key in wanted}
+        self._configs = {key: config for key, config in self._configs.items() if key in wanted}
+        for key, fetched in self._fetched.items():
+            new, old = wanted[key], fetched.settings
             if new != old and not new.pull_always and (new.url, new.sha256) == (old.url, old.sha256):
-                self._use(new, each.module)
+                self._use(new, fetched.module)
         self._changed.set()
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
@@ -99,8 +101,12 @@ class WasmModules:
             while True:
                 await self._changed.wait()
                 self._changed.clear()
-                missing = set(self._wanted.values()) - {each.settings for each in self._fetched.values()}
-                for plugin in [each for each, task in tasks.items() if each not in missing or task.done()]:
+                missing = set(self._wanted.values()) - {
+                    fetched.settings for fetched in self._fetched.values()
+                }
+                for plugin in [
+                    settings for settings, task in tasks.items() if settings not in missing or task.done()
+                ]:
                     tasks.pop(plugin).cancel()
                 for plugin in missing - tasks.keys():
                     tasks[plugin] = group.create_task(self._fetch(plugin, on_change))
@@ -111,14 +117,15 @@ class WasmModules:
 
     async def _fetch(self, plugin: PluginSettings, on_change: Callable[[], None]) -> None:
         """Try to fetch a module until an attempt succeeds or the plugin changes."""
-        key, backoff = plugin.key, Backoff(1.0, 300.0)
+        key = plugin.key
+        backoff = Backoff(1.0, 300.0)
         while True:
             module, reason = await self._attempt(plugin)
             if self._wanted.get(key) != plugin:
                 self._changed.set()
                 return
-            others = sum(len(each.module) for name, each in self._fetched.items() if name != key)
-            if module and others + len(module) > self._max_bytes:
+            other_bytes = sum(len(fetched.module) for name, fetched in self._fetched.items() if name != key)
+            if module and other_bytes + len(module) > self._max_bytes:
                 reason = f"all modules together would exceed wasm.max_cache_bytes ({self._max_bytes})"
             self._deferred.discard(key)
             if not reason:
@@ -147,11 +154,14 @@ class WasmModules:
         return module, reason
 
 
-def _has_new_host(plugin: PluginSettings, before: XdsSnapshot, now: XdsSnapshot) -> bool:
+def _has_new_host(plugin: PluginSettings, before: XdsSnapshot, after: XdsSnapshot) -> bool:
     """Return whether the plugin applies to a virtual host that gateways do not serve yet."""
-    for name, routes in now.of(ROUTE).items():
+    for name, routes in after.of(ROUTE).items():
         old = before.of(ROUTE).get(name)
-        served, mark = read_table(old).hosts if old else {}, plugin.name.encode()
-        if any(key not in served and mark in host.body for key, host in read_table(routes).hosts.items()):
+        served = read_table(old).hosts if old else {}
+        plugin_name = plugin.name.encode()
+        if any(
+            key not in served and plugin_name in host.body for key, host in read_table(routes).hosts.items()
+        ):
             return True
     return False

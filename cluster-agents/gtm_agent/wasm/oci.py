@@ -61,8 +61,8 @@ class _Token(msgspec.Struct):
 
 def verify_digest(content: bytes, expected: str, what: str) -> None:
     """Raise FetchError unless `content` has the hexadecimal SHA-256 digest `expected`."""
-    if (found := hashlib.sha256(content).hexdigest()) != expected:
-        raise FetchError(f"the sha256 of the {what} is {found}, not {expected}")
+    if (actual := hashlib.sha256(content).hexdigest()) != expected:
+        raise FetchError(f"the sha256 of the {what} is {actual}, not {expected}")
 
 
 async def pull_module(http: Downloader, image: ImageReference, limit: int) -> bytes:
@@ -74,7 +74,10 @@ async def pull_module(http: Downloader, image: ImageReference, limit: int) -> by
         manifest = await repository.manifest(images[0].digest)
     if not manifest.layers:
         raise FetchError("the image has no layers")
-    layer = next((each for each in manifest.layers if each.media_type in _WASM_LAYERS), manifest.layers[-1])
+    layer = next(
+        (descriptor for descriptor in manifest.layers if descriptor.media_type in _WASM_LAYERS),
+        manifest.layers[-1],
+    )
     content = await repository.get("blobs", layer.digest, limit)
     return content if layer.media_type in _WASM_LAYERS else await asyncio.to_thread(_extract, content, limit)
 
@@ -83,7 +86,9 @@ class _Repository:
     """Reads one repository, with an anonymous bearer token if the registry asks for one."""
 
     def __init__(self, http: Downloader, image: ImageReference) -> None:
-        self._http, self._image, self._token = http, image, ""
+        self._http = http
+        self._image = image
+        self._token = ""
 
     async def manifest(self, reference: str) -> _Manifest:
         body = await self.get("manifests", reference, _MAX_METADATA_BYTES)
@@ -92,18 +97,18 @@ class _Repository:
         except _JSON_ERRORS as error:
             raise FetchError(f"{self._image.registry} sent an invalid manifest: {error}") from None
 
-    async def get(self, kind: str, reference: str, limit: int) -> bytes:
+    async def get(self, kind: str, reference: str, max_bytes: int) -> bytes:
         """Return a manifest or a blob. It is verified if `reference` is a digest."""
         url = f"https://{self._image.registry}/v2/{self._image.repository}/{kind}/{reference}"
         accept = _MANIFEST_TYPES if kind == "manifests" else "*/*"
         try:
-            content = await self._http.get(url, limit, accept=accept, token=self._token)
+            content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
         except Unauthorized as error:
             self._token = await self._request_token(error)
-            content = await self._http.get(url, limit, accept=accept, token=self._token)
+            content = await self._http.get(url, max_bytes, accept=accept, token=self._token)
         if reference.startswith("sha256:"):
-            what = "image" if kind == "manifests" else "image layer"
-            await asyncio.to_thread(verify_digest, content, reference.removeprefix("sha256:"), what)
+            content_name = "image" if kind == "manifests" else "image layer"
+            await asyncio.to_thread(verify_digest, content, reference.removeprefix("sha256:"), content_name)
         return content
 
     async def _request_token(self, error: Unauthorized) -> str:
@@ -115,27 +120,27 @@ class _Repository:
         query = {"service": fields.get("service", ""), "scope": f"repository:{self._image.repository}:pull"}
         try:
             body = await self._http.get(str(URL(fields["realm"]).update_query(query)), _MAX_METADATA_BYTES)
-            found = msgspec.json.decode(body, type=_Token)
+            response = msgspec.json.decode(body, type=_Token)
         except _JSON_ERRORS:
             raise FetchError(f"{self._image.registry} sent an invalid token or token URL") from None
-        return found.token or found.access_token
+        return response.token or response.access_token
 
 
-def _extract(layer: bytes, limit: int) -> bytes:
+def _extract(layer: bytes, max_bytes: int) -> bytes:
     """Return `plugin.wasm` from a tar layer, which may be compressed with gzip."""
-    too_large = FetchError(f"the unpacked image layer is larger than the limit of {limit} bytes")
+    too_large = FetchError(f"the unpacked image layer is larger than the limit of {max_bytes} bytes")
     try:
         if layer.startswith(b"\x1f\x8b"):
             with gzip.open(io.BytesIO(layer)) as unpacked:
-                layer = unpacked.read(limit + _MAX_METADATA_BYTES + 1)
-        if len(layer) > limit + _MAX_METADATA_BYTES:
+                layer = unpacked.read(max_bytes + _MAX_METADATA_BYTES + 1)
+        if len(layer) > max_bytes + _MAX_METADATA_BYTES:
             raise too_large
         with tarfile.open(fileobj=io.BytesIO(layer), mode="r:") as archive:
             for member in archive:
                 if member.size < 0 or archive.offset <= member.offset:  # tarfile would loop forever
                     raise tarfile.ReadError("a member has a negative size")
                 if member.isfile() and PurePosixPath(member.name).name == "plugin.wasm":
-                    if member.size > limit:
+                    if member.size > max_bytes:
                         raise too_large
                     return layer[member.offset_data : member.offset_data + member.size]
     except _TAR_ERRORS:

@@ -63,55 +63,55 @@ def read_export_options(
     service: Service, before: ExportOptions | None
 ) -> tuple[ExportOptions | None, tuple[str, ...]]:
     """Return the export options and their errors. The options are None if the Service cannot be exported."""
-    refusal = _unexportable_reason(service)
-    if refusal:
-        return None, (refusal,)
-    port, port_fault = _port(service, before)
-    probe, probe_fault = read_probe(service, before.probe if before else None)
-    signals, signals_fault = read_signals(service, before.signals if before else None)
-    return ExportOptions(port, probe, signals), tuple(filter(None, (port_fault, probe_fault, signals_fault)))
+    reason = _unexportable_reason(service)
+    if reason:
+        return None, (reason,)
+    port, port_error = _port(service, before)
+    probe, probe_error = read_probe(service, before.probe if before else None)
+    signals, signals_error = read_signals(service, before.signals if before else None)
+    return ExportOptions(port, probe, signals), tuple(filter(None, (port_error, probe_error, signals_error)))
 
 
 def protocol_of(port: PortSpec) -> str:
     """Return the protocol from `appProtocol` or the port name's prefix. The default is TCP."""
-    said = port.app_protocol or port.name.partition("-")[0]
-    return _PROTOCOLS.get(said.lower(), "TCP")
+    declared = port.app_protocol or port.name.partition("-")[0]
+    return _PROTOCOLS.get(declared.lower(), "TCP")
 
 
 def _unexportable_reason(service: Service) -> str:
-    for word in service.metadata.key:
-        if not re.match(LABEL, word):
-            return f"{word[:70]!r} isn't a DNS label (RFC 1123); give the Service another name"
+    for label in service.metadata.key:
+        if not re.match(LABEL, label):
+            return f"{label[:70]!r} isn't a DNS label (RFC 1123); give the Service another name"
     if service.spec.type == "ExternalName":
         return (
             f"is an ExternalName ({service.spec.external_name[:70]}), which has no endpoints; export a "
             "Service that has some"
         )
-    if not _tcp(service):
+    if not _tcp_ports(service):
         return "has no TCP port; gateways carry TCP, TLS and HTTP"
     return ""
 
 
-def _tcp(service: Service) -> list[PortSpec]:
+def _tcp_ports(service: Service) -> list[PortSpec]:
     return [port for port in service.spec.ports if port.protocol == "TCP"]
 
 
-def _annotation(thing: Object, name: str) -> str:
-    return (thing.metadata.annotations or {}).get(name, "")
+def _annotation(kube_object: Object, name: str) -> str:
+    return (kube_object.metadata.annotations or {}).get(name, "")
 
 
-def _port(service: Service, before: ExportOptions | None) -> tuple[PortSpec, str]:
-    ports = _tcp(service)
-    asked = _annotation(service, PORT)
-    if not asked:
+def _port(service: Service, previous: ExportOptions | None) -> tuple[PortSpec, str]:
+    ports = _tcp_ports(service)
+    requested = _annotation(service, PORT)
+    if not requested:
         return ports[0], ""
     for port in ports:
-        if asked in {port.name, str(port.port)}:
+        if requested in {port.name, str(port.port)}:
             return port, ""
     known = ", ".join(port.name or str(port.port) for port in ports)
-    held = before.port if before and before.port in ports else ports[0]
-    fault = f"annotation {PORT}: {asked[:70]!r} is not a TCP port of the Service; known: {known}"
-    return held, f"{fault}; {held.name or held.port} is used"
+    fallback = previous.port if previous and previous.port in ports else ports[0]
+    error = f"annotation {PORT}: {requested[:70]!r} is not a TCP port of the Service; known: {known}"
+    return fallback, f"{error}; {fallback.name or fallback.port} is used"
 
 
 def read_probe(thing: Object, before: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
@@ -126,8 +126,8 @@ def read_probe(thing: Object, before: ProbeSpec | None) -> tuple[ProbeSpec | Non
             raise ValueError(f"conflicts with {PROBE}; remove one of them")
         return probe_spec(_parse(thing, name, HealthCheck)), ""
     except ValueError as error:
-        held = "the last good version stays in effect" if before else "pod readiness is used instead"
-        return before, f"annotation {name}: {error}; {held}"
+        effect = "the last good version stays in effect" if before else "pod readiness is used instead"
+        return before, f"annotation {name}: {error}; {effect}"
 
 
 def read_signals(thing: Object, before: SignalQueries | None) -> tuple[SignalQueries | None, str]:
@@ -135,23 +135,25 @@ def read_signals(thing: Object, before: SignalQueries | None) -> tuple[SignalQue
     try:
         return (_parse(thing, SIGNALS, SignalQueries) if _annotation(thing, SIGNALS) else None), ""
     except ValueError as error:
-        held = "the last good version stays in effect" if before else "the annotation is ignored"
-        return before, f"annotation {SIGNALS}: {error}; {held}"
+        effect = "the last good version stays in effect" if before else "the annotation is ignored"
+        return before, f"annotation {SIGNALS}: {error}; {effect}"
 
 
-def _parse(thing: Object, name: str, model: type[_Model]) -> _Model:
+def _parse(kube_object: Object, name: str, model: type[_Model]) -> _Model:
     """Parse an annotation that holds YAML. Raises ValueError with the reason."""
-    text = _annotation(thing, name)
+    text = _annotation(kube_object, name)
     if len(text) > _MAX_TEXT[name]:
         raise ValueError(f"is longer than {_MAX_TEXT[name]} characters")
-    documents, faults = read_text(text)
-    if faults or len(documents) != 1:
-        raise ValueError("; ".join(one.reason for one in faults) or "is empty")
+    documents, errors = read_text(text)
+    if errors or len(documents) != 1:
+        raise ValueError("; ".join(problem.reason for problem in errors) or "is empty")
     try:
         return model.model_validate(documents[0].value)
     except ValidationError as error:
-        found = (f"{'.'.join(map(str, one['loc']))}: {one['msg']}"[:200] for one in error.errors())
-        raise ValueError("; ".join(found)) from error
+        messages = (
+            f"{'.'.join(map(str, detail['loc']))}: {detail['msg']}"[:200] for detail in error.errors()
+        )
+        raise ValueError("; ".join(messages)) from error
 
 
 def published_addresses(thing: Object, status: Iterable[str]) -> tuple[str, ...]:
@@ -171,15 +173,15 @@ def has_address_annotation(thing: Object) -> bool:
 
 def address_faults(thing: Object) -> tuple[str, ...]:
     """Return the validation error of an object's address annotation, if it has one."""
-    faults = map(_address_fault, _address_words(thing))
-    fault = next(filter(None, faults), "")
+    errors = map(_address_error, _address_words(thing))
+    error = next(filter(None, errors), "")
     if len(_annotation(thing, ADDRESS)) > _MAX_TEXT[ADDRESS]:
-        fault = f"is longer than {_MAX_TEXT[ADDRESS]} characters"
-    return (f"annotation {ADDRESS}: {fault}; any addresses published before stay in effect",) if fault else ()
+        error = f"is longer than {_MAX_TEXT[ADDRESS]} characters"
+    return (f"annotation {ADDRESS}: {error}; any addresses published before stay in effect",) if error else ()
 
 
-def _address_words(thing: Object) -> list[str]:
-    return _annotation(thing, ADDRESS).replace(",", " ").split()
+def _address_words(kube_object: Object) -> list[str]:
+    return _annotation(kube_object, ADDRESS).replace(",", " ").split()
 
 
 def _canonical_address(word: str) -> str:
@@ -189,7 +191,7 @@ def _canonical_address(word: str) -> str:
         return word.lower().removesuffix(".")
 
 
-def _address_fault(word: str) -> str:
+def _address_error(word: str) -> str:
     try:
         address = ip_address(word)
     except ValueError:

@@ -48,23 +48,23 @@ ObjectFault = tuple[EventSubject, str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Hosting:
-    """A parsed object. `asked` reflects its own export label or its Gateway's; `labelled` only its own."""
+class _RouteEntry:
+    """A parsed object. `export_label` is its own or its Gateway's; `labelled` reflects only its own."""
 
     service: ServiceKey
     uid: str
     since: str
-    served: ParsedRoute
+    parsed: ParsedRoute
     probe: ProbeSpec | None
-    asked: bool | None
+    export_label: bool | None
     labelled: bool
-    faults: tuple[str, ...]
-    address_faults: tuple[ObjectFault, ...] = ()
+    errors: tuple[str, ...]
+    address_errors: tuple[ObjectFault, ...] = ()
     signals: SignalQueries | None = None
 
     def is_exported(self, by_service_export: bool) -> bool:
         """Return whether the object is exported. A label overrides a ServiceExport."""
-        return by_service_export if self.asked is None else self.asked
+        return by_service_export if self.export_label is None else self.export_label
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,22 +80,22 @@ class ExportedHosts:
 
 
 class RouteIndex:
-    """An index of Ingresses, Gateways and routes. The `take_…` methods apply changes."""
+    """An index of Ingresses, Gateways and routes. The `update_…` methods apply changes."""
 
     def __init__(self) -> None:
         self._gateways: dict[ServiceKey, KubeGateway] = {}
-        self._gateway_faults: dict[ServiceKey, tuple[ObjectFault, ...]] = {}
+        self._gateway_errors: dict[ServiceKey, tuple[ObjectFault, ...]] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
-        self._found: dict[RouteObjectKey, _Hosting] = {}
-        self._of: dict[ServiceKey, dict[RouteObjectKey, _Hosting]] = {}
-        self._users: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
+        self._entries: dict[RouteObjectKey, _RouteEntry] = {}
+        self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteEntry]] = {}
+        self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
         self._touched: set[ServiceKey] = set()
 
     def take_ingresses(self, changes: Iterable[ObjectChange[Ingress]]) -> None:
         for change in changes:
-            served = read_ingress(change.object) if change.object else None
-            faults = _address_faults("Ingress", change.object) if change.object else ()
-            self._put(("Ingress", change.key), change.object, served, None, faults)
+            parsed = read_ingress(change.object) if change.object else None
+            errors = _address_errors("Ingress", change.object) if change.object else ()
+            self._put(("Ingress", change.key), change.object, parsed, None, errors)
 
     def take_gateways(self, changes: Iterable[ObjectChange[KubeGateway]]) -> None:
         """Apply Gateway changes and parse the attached routes again."""
@@ -103,26 +103,26 @@ class RouteIndex:
         for change in changes:
             changed.add(change.key)
             before = self._gateways.pop(change.key, None)
-            self._gateway_faults.pop(change.key, None)
+            self._gateway_errors.pop(change.key, None)
             if (gateway := change.object) is None:
                 continue
-            if faults := _address_faults("Gateway", gateway):
-                self._gateway_faults[change.key] = faults
+            if errors := _address_errors("Gateway", gateway):
+                self._gateway_errors[change.key] = errors
                 gateway = _with_address_annotation_of(before, gateway) if before else gateway
             self._gateways[change.key] = gateway
-        for place, route in self._routes.items():
+        for object_key, route in self._routes.items():
             if not changed.isdisjoint(parents_of(route)):
-                self._read_route(place, route)
+                self._read_route(object_key, route)
 
     def take_routes(self, kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
         for change in changes:
-            place = (kind, change.key)
+            object_key = (kind, change.key)
             if change.object is None:
-                self._routes.pop(place, None)
-                self._put(place, None, None, None)
+                self._routes.pop(object_key, None)
+                self._put(object_key, None, None, None)
             else:
-                self._routes[place] = change.object
-                self._read_route(place, change.object)
+                self._routes[object_key] = change.object
+                self._read_route(object_key, change.object)
 
     def touched(self) -> set[ServiceKey]:
         """Return the GlobalServices affected by changes since the last call."""
@@ -131,90 +131,98 @@ class RouteIndex:
 
     def users(self, service: ServiceKey) -> Iterable[ServiceKey]:
         """Return the GlobalServices that use a Service as a backend."""
-        return self._users.get(service, {}).values()
+        return self._services_by_backend.get(service, {}).values()
 
     def of(self, key: ServiceKey, *, exported: bool) -> ExportedHosts | None:
         """Combine a GlobalService's objects. `exported` means that a ServiceExport has its name."""
-        found = [
-            one
-            for one in self._of.get(key, {}).values()
-            if one.is_exported(exported) and one.served.hosts and one.served.behind
+        entries = [
+            entry
+            for entry in self._entries_by_service.get(key, {}).values()
+            if entry.is_exported(exported) and entry.parsed.hosts and entry.parsed.behind
         ]
-        if not found:
+        if not entries:
             return None
-        found.sort(key=lambda one: (one.since, one.served.hosts))
-        secure = any(one.served.secure for one in found)
+        entries.sort(key=lambda entry: (entry.since, entry.parsed.hosts))
+        has_tls = any(entry.parsed.secure for entry in entries)
         return ExportedHosts(
             exposure=Exposure(
-                since=found[0].since,
-                hosts=tuple(sorted({host for one in found for host in one.served.hosts})),
+                since=entries[0].since,
+                hosts=tuple(sorted({host for entry in entries for host in entry.parsed.hosts})),
             ),
-            balancers=tuple(sorted({each for one in found for each in one.served.balancers})),
-            behind=tuple(dict.fromkeys(each for one in found for each in one.served.behind)),
-            port=ServicePort(name="https" if secure else "http", port=HTTPS if secure else HTTP),
-            probe=next((one.probe for one in found if one.probe), None),
-            signals=next((one.signals for one in found if one.signals), None),
+            balancers=tuple(sorted({balancer for entry in entries for balancer in entry.parsed.balancers})),
+            behind=tuple(dict.fromkeys(backend for entry in entries for backend in entry.parsed.behind)),
+            port=ServicePort(name="https" if has_tls else "http", port=HTTPS if has_tls else HTTP),
+            probe=next((entry.probe for entry in entries if entry.probe), None),
+            signals=next((entry.signals for entry in entries if entry.signals), None),
         )
 
     def faults(self, key: ServiceKey, *, exported: bool = False) -> tuple[str, ...]:
-        """Return the messages of `object_faults`."""
-        return tuple(fault for _, fault in self.object_faults(key, exported=exported))
+        """Return the messages of `object_errors`."""
+        return tuple(message for _, message in self.object_faults(key, exported=exported))
 
     def object_faults(self, key: ServiceKey, *, exported: bool) -> list[ObjectFault]:
         """Return the validation errors of the objects that have the export label themselves, and the address
         errors of all exported objects and their Gateways.
         """
-        found: list[ObjectFault] = []
-        for (kind, name), one in sorted(self._of.get(key, {}).items()):
-            if one.labelled:
-                found += [(EventSubject(kind, name, one.uid), fault) for fault in one.faults]
-            if one.is_exported(exported):
-                found += one.address_faults
+        errors: list[ObjectFault] = []
+        for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
+            if entry.labelled:
+                errors += [(EventSubject(kind, name, entry.uid), message) for message in entry.errors]
+            if entry.is_exported(exported):
+                errors += entry.address_errors
         return [
-            (subject, f"{subject.kind} {subject.key}: {fault}") for subject, fault in dict.fromkeys(found)
+            (subject, f"{subject.kind} {subject.key}: {message}")
+            for subject, message in dict.fromkeys(errors)
         ]
 
     def subject(self, key: ServiceKey) -> EventSubject | None:
         """Return the first object that has validation errors."""
-        found = ((place, one) for place, one in sorted(self._of.get(key, {}).items()) if one.faults)
-        return next((EventSubject(kind, name, one.uid) for (kind, name), one in found), None)
+        invalid = (
+            (object_key, entry)
+            for object_key, entry in sorted(self._entries_by_service.get(key, {}).items())
+            if entry.errors
+        )
+        return next((EventSubject(kind, name, entry.uid) for (kind, name), entry in invalid), None)
 
-    def _read_route(self, place: RouteObjectKey, route: KubeRoute) -> None:
-        wanted = any(_label(self._gateways.get(parent)) for parent in parents_of(route))
-        faults = [fault for parent in parents_of(route) for fault in self._gateway_faults.get(parent, ())]
+    def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
+        is_gateway_exported = any(_export_label(self._gateways.get(parent)) for parent in parents_of(route))
+        errors = [error for parent in parents_of(route) for error in self._gateway_errors.get(parent, ())]
         if has_address_annotation(route):
-            subject = EventSubject(*place, route.metadata.uid)
-            faults.append((subject, f"annotation {ADDRESS}: is ignored on a route; set it on the Gateway"))
-        self._put(place, route, read_route(route, self._gateways), wanted or None, tuple(faults))
+            subject = EventSubject(*object_key, route.metadata.uid)
+            errors.append((subject, f"annotation {ADDRESS}: is ignored on a route; set it on the Gateway"))
+        self._put(
+            object_key, route, read_route(route, self._gateways), is_gateway_exported or None, tuple(errors)
+        )
 
     def _put(
         self,
-        place: RouteObjectKey,
-        thing: Object | None,
-        served: ParsedRoute | None,
-        asked: bool | None,
-        faults: tuple[ObjectFault, ...] = (),
+        object_key: RouteObjectKey,
+        kube_object: Object | None,
+        parsed: ParsedRoute | None,
+        gateway_label: bool | None,
+        address_errors: tuple[ObjectFault, ...] = (),
     ) -> None:
-        before = self._found.pop(place, None)
+        before = self._entries.pop(object_key, None)
         if before is not None:
             self._touched.add(before.service)
-            self._of[before.service].pop(place)
-            for behind in before.served.behind:
-                self._users[behind.service].pop(place, None)
-        if thing is None or served is None:
+            self._entries_by_service[before.service].pop(object_key)
+            for backend in before.parsed.behind:
+                self._services_by_backend[backend.service].pop(object_key, None)
+        if kube_object is None or parsed is None:
             return
-        own = _label(thing)
-        after = _hosting(place, thing, served, before, asked if own is None else own)
-        self._found[place] = after = replace(after, address_faults=faults)
-        self._of.setdefault(after.service, {})[place] = after
+        own_label = _export_label(kube_object)
+        export_label = gateway_label if own_label is None else own_label
+        after = _build_entry(object_key, kube_object, parsed, before, export_label)
+        self._entries[object_key] = after = replace(after, address_errors=address_errors)
+        self._entries_by_service.setdefault(after.service, {})[object_key] = after
         self._touched.add(after.service)
-        for behind in served.behind:
-            self._users.setdefault(behind.service, {})[place] = after.service
+        for backend in parsed.behind:
+            self._services_by_backend.setdefault(backend.service, {})[object_key] = after.service
 
 
-def _address_faults(kind: str, thing: Object) -> tuple[ObjectFault, ...]:
-    subject = EventSubject(kind, thing.metadata.key, thing.metadata.uid)
-    return tuple((subject, fault) for fault in address_faults(thing))
+def _address_errors(kind: str, kube_object: Object) -> tuple[ObjectFault, ...]:
+    subject = EventSubject(kind, kube_object.metadata.key, kube_object.metadata.uid)
+    return tuple((subject, message) for message in address_faults(kube_object))
 
 
 def _with_address_annotation_of(before: KubeGateway, gateway: KubeGateway) -> KubeGateway:
@@ -224,40 +232,47 @@ def _with_address_annotation_of(before: KubeGateway, gateway: KubeGateway) -> Ku
     return msgspec.structs.replace(gateway, metadata=metadata)
 
 
-def _label(thing: Object | None) -> bool | None:
-    value = (thing.metadata.labels or {}).get(EXPORT) if thing else None
+def _export_label(kube_object: Object | None) -> bool | None:
+    value = (kube_object.metadata.labels or {}).get(EXPORT) if kube_object else None
     return None if value is None else value == "true"
 
 
-def _lacks(served: ParsedRoute) -> Iterator[str]:
+def _missing_host_or_backend(parsed: ParsedRoute) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
-    if not (served.hosts and served.behind):
-        yield f"has no {'Service behind it' if served.hosts else 'host'}, so it isn't exported"
+    if not (parsed.hosts and parsed.behind):
+        yield f"has no {'Service behind it' if parsed.hosts else 'host'}, so it isn't exported"
 
 
-def _hosting(
-    place: RouteObjectKey, thing: Object, served: ParsedRoute, before: _Hosting | None, asked: bool | None
-) -> _Hosting:
+def _build_entry(
+    object_key: RouteObjectKey,
+    kube_object: Object,
+    parsed: ParsedRoute,
+    before: _RouteEntry | None,
+    export_label: bool | None,
+) -> _RouteEntry:
     """Build an object's entry. Previous values replace an empty status or an invalid annotation."""
-    key, faults = place[1], [*served.faults, *_lacks(served)]
-    name = (thing.metadata.annotations or {}).get(SERVICE, key.name)
+    key = object_key[1]
+    errors = [*parsed.faults, *_missing_host_or_backend(parsed)]
+    name = (kube_object.metadata.annotations or {}).get(SERVICE, key.name)
     if not re.match(LABEL, name):
-        fault = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"
-        faults.append(f"{fault} by the annotation {SERVICE}")
-        name = before.service.name if before else name
-        served = served if before else replace(served, hosts=())
-    if not served.balancers and before is not None:
-        served = replace(served, balancers=before.served.balancers)
-    probe, fault = read_probe(thing, before.probe if before else None)
-    signals, signals_fault = read_signals(thing, before.signals if before else None)
-    return _Hosting(
+        error = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"
+        errors.append(f"{error} by the annotation {SERVICE}")
+        if before:
+            name = before.service.name
+        else:
+            parsed = replace(parsed, hosts=())
+    if not parsed.balancers and before is not None:
+        parsed = replace(parsed, balancers=before.parsed.balancers)
+    probe, error = read_probe(kube_object, before.probe if before else None)
+    signals, signals_error = read_signals(kube_object, before.signals if before else None)
+    return _RouteEntry(
         service=ServiceKey(key.namespace, name),
-        uid=thing.metadata.uid,
-        since=thing.metadata.creation_timestamp,
-        served=served,
+        uid=kube_object.metadata.uid,
+        since=kube_object.metadata.creation_timestamp,
+        parsed=parsed,
         probe=probe,
         signals=signals,
-        asked=asked,
-        labelled=_label(thing) is True,
-        faults=(*faults, *filter(None, (fault, signals_fault))),
+        export_label=export_label,
+        labelled=_export_label(kube_object) is True,
+        errors=(*errors, *filter(None, (error, signals_error))),
     )

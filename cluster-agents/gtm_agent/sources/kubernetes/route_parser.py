@@ -29,7 +29,7 @@ from gtm_agent.services import Balancer
 from gtm_agent.sources.kubernetes.annotations import published_addresses
 
 HTTP, HTTPS = 80, 443
-_PROTOCOLS = {"HTTP": False, "HTTPS": True, "TLS": True}
+_USES_TLS = {"HTTP": False, "HTTPS": True, "TLS": True}
 """The listener protocols that route by host name, and whether each uses TLS."""
 Gateways = Mapping[ServiceKey, KubeGateway]
 
@@ -44,7 +44,7 @@ class BackendServiceRef:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ParsedRoute:
-    """The hosts, load balancers and backends of one object. `secure` means that it offers TLS."""
+    """The hosts, load balancers and backends of one object."""
 
     hosts: tuple[str, ...]
     balancers: tuple[Balancer, ...]
@@ -56,72 +56,80 @@ class ParsedRoute:
 def read_ingress(ingress: Ingress) -> ParsedRoute:
     spec, namespace = ingress.spec, ingress.metadata.namespace
     rules = spec.rules or ()
-    backends = [path.backend for rule in rules for path in (rule.http.paths if rule.http else ())]
-    named = [rule.host for rule in rules if rule.host]
-    secured = [host for one in spec.tls or () for host in one.hosts or ()]
-    behind = _behind(namespace, backends)
+    rule_backends = [path.backend for rule in rules for path in (rule.http.paths if rule.http else ())]
+    declared_hosts = [rule.host for rule in rules if rule.host]
+    tls_hosts = [host for tls in spec.tls or () for host in tls.hosts or ()]
+    backends = _backend_services(namespace, rule_backends)
     if spec.default_backend:
-        named += secured
-        behind = behind or _behind(namespace, [spec.default_backend])
-    hosts, faults = _valid_hosts(named)
-    secure = bool(spec.tls)
+        declared_hosts += tls_hosts
+        backends = backends or _backend_services(namespace, [spec.default_backend])
+    hosts, errors = _valid_hosts(declared_hosts)
+    has_tls = bool(spec.tls)
     balancers = {
-        Balancer(address, _port(place, secure))
-        for place in ingress.status.load_balancer.ingress or (IngressPlace(),)
-        for address in published_addresses(ingress, [place.ip or place.hostname])
+        Balancer(address, _port(load_balancer, has_tls))
+        for load_balancer in ingress.status.load_balancer.ingress or (IngressPlace(),)
+        for address in published_addresses(ingress, [load_balancer.ip or load_balancer.hostname])
     }
     return ParsedRoute(
-        hosts=hosts, balancers=tuple(sorted(balancers)), behind=behind, secure=secure, faults=faults
+        hosts=hosts, balancers=tuple(sorted(balancers)), behind=backends, secure=has_tls, faults=errors
     )
 
 
-def _behind(namespace: str, backends: Iterable[IngressBackend]) -> tuple[BackendServiceRef, ...]:
-    found = {
+def _backend_services(namespace: str, backends: Iterable[IngressBackend]) -> tuple[BackendServiceRef, ...]:
+    services = {
         BackendServiceRef(
-            ServiceKey(namespace, one.service.name), one.service.port.number or one.service.port.name
+            ServiceKey(namespace, backend.service.name),
+            backend.service.port.number or backend.service.port.name,
         ): None
-        for one in backends
-        if one.service
+        for backend in backends
+        if backend.service
     }
-    return tuple(found)
+    return tuple(services)
 
 
-def _port(place: IngressPlace, secure: bool) -> int:
+def _port(load_balancer: IngressPlace, has_tls: bool) -> int:
     """Return the standard HTTP or HTTPS port, unless the status lists only other ports."""
-    wanted = HTTPS if secure else HTTP
-    told = [one.port for one in place.ports or () if one.port and one.protocol == "TCP"]
-    return wanted if wanted in told or not told else told[0]
+    standard_port = HTTPS if has_tls else HTTP
+    listed_ports = [
+        entry.port for entry in load_balancer.ports or () if entry.port and entry.protocol == "TCP"
+    ]
+    return standard_port if standard_port in listed_ports or not listed_ports else listed_ports[0]
 
 
 def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
     """Parse a route, ignoring the Gateways that rejected it."""
     spec, namespace = route.spec, route.metadata.namespace
-    named: list[str] = []
+    declared_hosts: list[str] = []
     balancers: set[Balancer] = set()
-    secure = False
+    has_tls = False
     for parent in spec.parent_refs or ():
         gateway = gateways.get(ServiceKey(parent.namespace or namespace, parent.name))
-        if parent.kind != "Gateway" or gateway is None or _is_refused(route, parent):
+        if parent.kind != "Gateway" or gateway is None or _is_rejected(route, parent):
             continue
-        at: list[Listener] = []
+        matching: list[Listener] = []
         for listener in _listeners(gateway, parent):
             hosts = list(_intersect_hosts(spec.hostnames or (), listener.hostname or ""))
-            named += hosts
-            at += [listener] if hosts else []
-        if at:
-            best = max(at, key=lambda one: _PROTOCOLS[one.protocol])
-            secure = secure or _PROTOCOLS[best.protocol]
+            declared_hosts += hosts
+            if hosts:
+                matching.append(listener)
+        if matching:
+            best = max(matching, key=lambda listener: _USES_TLS[listener.protocol])
+            has_tls = has_tls or _USES_TLS[best.protocol]
             addresses = published_addresses(gateway, _addresses(gateway))
             balancers |= {Balancer(address, best.port) for address in addresses}
-    found = {
+    backends = {
         BackendServiceRef(ServiceKey(ref.namespace or namespace, ref.name), ref.port or 0): None
         for rule in spec.rules or ()
         for ref in rule.backend_refs or ()
         if ref.kind == "Service" and ref.weight
     }
-    known, faults = _valid_hosts(named)
+    valid_hosts, errors = _valid_hosts(declared_hosts)
     return ParsedRoute(
-        hosts=known, balancers=tuple(sorted(balancers)), behind=tuple(found), secure=secure, faults=faults
+        hosts=valid_hosts,
+        balancers=tuple(sorted(balancers)),
+        behind=tuple(backends),
+        secure=has_tls,
+        faults=errors,
     )
 
 
@@ -131,31 +139,31 @@ def parents_of(route: KubeRoute) -> Iterator[ServiceKey]:
             yield ServiceKey(parent.namespace or route.metadata.namespace, parent.name)
 
 
-def _is_refused(route: KubeRoute, parent: ParentRef) -> bool:
+def _is_rejected(route: KubeRoute, parent: ParentRef) -> bool:
     """Return whether the parent rejected the route. A missing status is not a rejection."""
     return any(
         condition.type == "Accepted" and condition.status == "False"
-        for told in route.status.parents or ()
-        if _is_same(route, told.parent_ref, parent)
-        for condition in told.conditions
+        for parent_status in route.status.parents or ()
+        if _is_same(route, parent_status.parent_ref, parent)
+        for condition in parent_status.conditions
     )
 
 
-def _is_same(route: KubeRoute, one: ParentRef, other: ParentRef) -> bool:
+def _is_same(route: KubeRoute, first: ParentRef, second: ParentRef) -> bool:
     """Compare two parent references. Some controllers fill in an omitted namespace."""
-    home = route.metadata.namespace
-    return (one.namespace or home, one.name, one.section_name, one.port) == (
-        other.namespace or home,
-        other.name,
-        other.section_name,
-        other.port,
+    route_namespace = route.metadata.namespace
+    return (first.namespace or route_namespace, first.name, first.section_name, first.port) == (
+        second.namespace or route_namespace,
+        second.name,
+        second.section_name,
+        second.port,
     )
 
 
 def _listeners(gateway: KubeGateway, parent: ParentRef) -> Iterator[Listener]:
     for listener in gateway.spec.listeners:
-        fits = parent.section_name in (None, listener.name) and parent.port in (None, listener.port)
-        if fits and listener.protocol in _PROTOCOLS:
+        is_selected = parent.section_name in (None, listener.name) and parent.port in (None, listener.port)
+        if is_selected and listener.protocol in _USES_TLS:
             yield listener
 
 
@@ -165,25 +173,28 @@ def _addresses(gateway: KubeGateway) -> Iterator[str]:
             yield address.value
 
 
-def _intersect_hosts(hosts: Sequence[str], listener: str) -> Iterator[str]:
+def _intersect_hosts(hosts: Sequence[str], listener_host: str) -> Iterator[str]:
     """Yield the hosts that match both a route and a listener. An empty string matches every host."""
-    if not hosts or not listener:
-        yield from hosts or ([listener] if listener else [])
+    if not hosts or not listener_host:
+        if hosts:
+            yield from hosts
+        elif listener_host:
+            yield listener_host
         return
     for host in hosts:
-        if _covers(listener, host):
+        if _covers(listener_host, host):
             yield host
-        elif _covers(host, listener):
-            yield listener
+        elif _covers(host, listener_host):
+            yield listener_host
 
 
-def _covers(wide: str, host: str) -> bool:
-    return wide == host or (wide.startswith("*.") and host.endswith(wide.removeprefix("*")))
+def _covers(pattern: str, host: str) -> bool:
+    return pattern == host or (pattern.startswith("*.") and host.endswith(pattern.removeprefix("*")))
 
 
-def _valid_hosts(named: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _valid_hosts(declared_hosts: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the valid DNS names, sorted, and an error for each invalid name."""
-    hosts = sorted({host.lower().removesuffix(".") for host in named})
-    bad = [host for host in hosts if len(host) > 253 or not re.match(HOST, host.removeprefix("*."))]
-    faults = tuple(f"{host[:70]!r} is not a valid DNS host name and is ignored" for host in bad)
-    return tuple(host for host in hosts if host not in bad), faults
+    hosts = sorted({host.lower().removesuffix(".") for host in declared_hosts})
+    invalid = [host for host in hosts if len(host) > 253 or not re.match(HOST, host.removeprefix("*."))]
+    errors = tuple(f"{host[:70]!r} is not a valid DNS host name and is ignored" for host in invalid)
+    return tuple(host for host in hosts if host not in invalid), errors

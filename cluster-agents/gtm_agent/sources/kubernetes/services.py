@@ -47,100 +47,102 @@ SERVICE_NAME = "kubernetes.io/service-name"
 SOURCE_CLUSTER = "multicluster.kubernetes.io/source-cluster"
 _ZONE, _SUB_ZONE = "topology.kubernetes.io/zone", "topology.istio.io/subzone"
 _HEADLESS = "None"
-_NOTHING: Mapping[str, str] = MappingProxyType({})
+_NO_LABELS: Mapping[str, str] = MappingProxyType({})
 _NO_PORTS: Mapping[str, int] = MappingProxyType({})
-_NOWHERE = Locality()
+_NO_LOCALITY = Locality()
 
 T = TypeVar("T")
 
 
 class Inventory:
-    """Caches Kubernetes objects. The `take_…` methods apply changes; `services` returns the result.
+    """Caches Kubernetes objects. The `update_…` methods apply changes; `services` returns the result.
 
-    With `service_addresses`, clients are sent to the load balancers of exported Services.
+    With `publish_service_addresses`, clients are sent to the load balancers of exported Services.
     """
 
     def __init__(self, *, service_addresses: bool = False) -> None:
         self._service_addresses = service_addresses
         self.faults: dict[ServiceKey, tuple[str, ...]] = {}
         """The errors that prevent each service from being exported as requested."""
-        self._known: dict[ServiceKey, Service] = {}
+        self._services: dict[ServiceKey, Service] = {}
         self._owners: dict[ServiceKey, ServiceKey] = {}
         self._slices: dict[ServiceKey, dict[str, EndpointSlice]] = {}
         self._exports: dict[ServiceKey, ServiceExport] = {}
         self._nodes: dict[str, Locality] = {}
         self._pods: dict[ServiceKey, Mapping[str, str]] = {}
-        self._terms: dict[ServiceKey, ExportOptions] = {}
+        self._export_options: dict[ServiceKey, ExportOptions] = {}
         self._conflicts: Mapping[ServiceKey, Sequence[Conflict]] = {}
-        self._untold: set[ServiceKey] = set()
+        self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DesiredService] = {}
         self.hosts = RouteIndex()
         self._touched: set[ServiceKey] = set()
-        self._moved: set[str] = set()
-        self._marked: set[ServiceKey] = set()
+        self._changed_nodes: set[str] = set()
+        self._changed_pods: set[ServiceKey] = set()
 
     def service(self, key: ServiceKey) -> Service | None:
         """Return a Service, whether or not it is exported."""
-        return self._known.get(key)
+        return self._services.get(key)
 
     def subject(self, key: ServiceKey) -> EventSubject | None:
         """Return the object that configures a service's export."""
-        service = self._known.get(key)
+        service = self._services.get(key)
         return EventSubject("Service", key, service.metadata.uid) if service else self.hosts.subject(key)
 
     def faults_by_object(self) -> dict[EventSubject, tuple[str, ...]]:
-        """Return `faults`, grouped by the object that has them."""
-        found: dict[EventSubject, dict[str, None]] = {}
-        for key, faults in self.faults.items():
-            hosted = self.hosts.object_faults(key, exported=key in self._exports)
-            subjects = {fault: subject for subject, fault in hosted}
-            for fault in faults:
-                if subject := subjects.get(fault) or self.subject(key):
-                    found.setdefault(subject, {})[fault] = None
-        return {subject: tuple(faults) for subject, faults in found.items()}
+        """Return `errors`, grouped by the object that has them."""
+        by_subject: dict[EventSubject, dict[str, None]] = {}
+        for key, messages in self.faults.items():
+            route_errors = self.hosts.object_faults(key, exported=key in self._exports)
+            subjects = {message: subject for subject, message in route_errors}
+            for message in messages:
+                if subject := subjects.get(message) or self.subject(key):
+                    by_subject.setdefault(subject, {})[message] = None
+        return {subject: tuple(messages) for subject, messages in by_subject.items()}
 
     def addresses(self, key: ServiceKey) -> tuple[str, ...]:
         """Return the sorted addresses of a Service's ready endpoints."""
-        found = {
+        addresses = {
             endpoint.addresses[0]
-            for part in self._slices.get(key, {}).values()
-            for endpoint in part.endpoints or ()
+            for endpoint_slice in self._slices.get(key, {}).values()
+            for endpoint in endpoint_slice.endpoints or ()
             if endpoint.addresses and (endpoint.conditions is None or endpoint.conditions.ready is not False)
         }
-        return tuple(sorted(found))
+        return tuple(sorted(addresses))
 
     def take_services(self, changes: Iterable[ObjectChange[Service]]) -> None:
         for change in changes:
-            _keep(self._known, change.key, change.object)
+            _set_or_remove(self._services, change.key, change.object)
             self._touched.add(change.key)
 
     def take_exports(self, changes: Iterable[ObjectChange[ServiceExport]]) -> None:
         for change in changes:
-            _keep(self._exports, change.key, change.object)
+            _set_or_remove(self._exports, change.key, change.object)
             self._touched.add(change.key)
 
     def take_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts by service. Services that no manager has evaluated are absent."""
         before, self._conflicts = self._conflicts, conflicts
-        self._untold.update(key for key in {*before, *conflicts} if before.get(key) != conflicts.get(key))
+        self._outdated_exports.update(
+            key for key in {*before, *conflicts} if before.get(key) != conflicts.get(key)
+        )
 
     def news_for_exports(self, now: str) -> dict[ServiceKey, tuple[Condition, ...]]:
         """Return the new conditions of each outdated ServiceExport, as of the last `services` call."""
-        found = {}
-        for key in self._untold & self._exports.keys():
+        pending = {}
+        for key in self._outdated_exports & self._exports.keys():
             exported = key in self._desired
-            told = export_conditions(
+            conditions = export_conditions(
                 self._exports[key],
-                exists=exported or key in self._known,
+                exists=exported or key in self._services,
                 exported=exported,
                 faults=self.faults.get(key, ()),
                 conflicts=self._conflicts.get(key),
                 now=now,
             )
-            if told is not None:
-                found[key] = told
-        self._untold = set(found)  # until the API server shows them
-        return found
+            if conditions is not None:
+                pending[key] = conditions
+        self._outdated_exports = set(pending)  # until the API server shows them
+        return pending
 
     def take_slices(self, changes: Iterable[ObjectChange[EndpointSlice]]) -> None:
         """Apply EndpointSlice changes, ignoring slices imported from other clusters."""
@@ -149,7 +151,7 @@ class Inventory:
             if before is not None:
                 self._slices[before].pop(change.key.name, None)
                 self._touched.add(before)
-            labels = (change.object.metadata.labels if change.object else None) or _NOTHING
+            labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
             name = labels.get(SERVICE_NAME)
             if change.object and name and SOURCE_CLUSTER not in labels:
                 owner = self._owners[change.key] = ServiceKey(change.key.namespace, name)
@@ -162,19 +164,19 @@ class Inventory:
         """Record node localities. A deleted node keeps its locality, because its pods are removed later."""
         for change in changes:
             if change.object is not None:
-                labels = change.object.metadata.labels or _NOTHING
-                place = Locality(zone=labels.get(_ZONE, ""), sub_zone=labels.get(_SUB_ZONE, ""))
-                if self._nodes.get(change.key.name) != place:
-                    self._nodes[change.key.name] = place
-                    self._moved.add(change.key.name)
+                labels = change.object.metadata.labels or _NO_LABELS
+                locality = Locality(zone=labels.get(_ZONE, ""), sub_zone=labels.get(_SUB_ZONE, ""))
+                if self._nodes.get(change.key.name) != locality:
+                    self._nodes[change.key.name] = locality
+                    self._changed_nodes.add(change.key.name)
 
     def take_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
         """Record pod labels, which subsets select by."""
         for change in changes:
-            labels = (change.object.metadata.labels if change.object else None) or _NOTHING
-            if self._pods.get(change.key, _NOTHING) != labels:
-                _keep(self._pods, change.key, labels if change.object else None)
-                self._marked.add(change.key)
+            labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
+            if self._pods.get(change.key, _NO_LABELS) != labels:
+                _set_or_remove(self._pods, change.key, labels if change.object else None)
+                self._changed_pods.add(change.key)
 
     def all_services(self) -> Services:
         """Return all desired services, even if nothing changed since the last call."""
@@ -182,9 +184,9 @@ class Inventory:
 
     def services(self) -> Services | None:
         """Return all desired services, or None if nothing changed since the last call."""
-        if self._moved or self._marked:
-            self._touched.update(key for key in self._desired if self._concerned(key))
-            self._moved, self._marked = set(), set()
+        if self._changed_nodes or self._changed_pods:
+            self._touched.update(key for key in self._desired if self._has_changed_node_or_pod(key))
+            self._changed_nodes, self._changed_pods = set(), set()
         touched = self._touched  # cleared last, so that an error loses no change
         touched |= self.hosts.touched()
         touched.update([user for key in touched for user in self.hosts.users(key)])
@@ -192,20 +194,21 @@ class Inventory:
         for key in touched:
             before = self._desired.get(key)
             after = self._read(key)
-            _keep(self._desired, key, after)
+            _set_or_remove(self._desired, key, after)
             changed |= before != after
-        self._untold |= touched
+        self._outdated_exports |= touched
         self._touched = set()
         return dict(self._desired) if changed else None
 
-    def _concerned(self, key: ServiceKey) -> bool:
+    def _has_changed_node_or_pod(self, key: ServiceKey) -> bool:
         """Return whether a changed node or pod backs an endpoint of the service."""
-        behind = [ServiceKey.parse(name) for name in self._desired[key].behind]
+        backing_services = [ServiceKey.parse(name) for name in self._desired[key].behind]
         return any(
-            endpoint.node_name in self._moved or _pod(one.namespace, endpoint) in self._marked
-            for one in behind or [key]
-            for part in self._slices.get(one, {}).values()
-            for endpoint in part.endpoints or ()
+            endpoint.node_name in self._changed_nodes
+            or _pod(backing.namespace, endpoint) in self._changed_pods
+            for backing in backing_services or [key]
+            for endpoint_slice in self._slices.get(backing, {}).values()
+            for endpoint in endpoint_slice.endpoints or ()
         )
 
     def _read(self, key: ServiceKey) -> DesiredService | None:
@@ -214,8 +217,8 @@ class Inventory:
         """
         service = self._read_service(key)
         hosted = self.hosts.of(key, exported=key in self._exports)
-        faults = (*self.faults.get(key, ()), *self.hosts.faults(key, exported=key in self._exports))
-        _keep(self.faults, key, faults or None)
+        errors = (*self.faults.get(key, ()), *self.hosts.faults(key, exported=key in self._exports))
+        _set_or_remove(self.faults, key, errors or None)
         if hosted is None:
             return service
         if service is not None:
@@ -225,61 +228,63 @@ class Inventory:
 
     def _read_hosted(self, key: ServiceKey, hosted: ExportedHosts) -> DesiredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
-        behind = {str(one.service): one for one in hosted.behind if not self._is_external(one.service)}
-        if not behind:
-            fault = "its hosts route only to ExternalName Services, whose health is unknown"
-            self.faults[key] = (*self.faults.get(key, ()), fault)
+        backends = {
+            str(backend.service): backend
+            for backend in hosted.behind
+            if not self._is_external(backend.service)
+        }
+        if not backends:
+            error = "its hosts route only to ExternalName Services, whose health is unknown"
+            self.faults[key] = (*self.faults.get(key, ()), error)
             return None
         return DesiredService(
             key=key,
             ports=(hosted.port,),
             endpoints=tuple(
                 replace(endpoint, behind=name)
-                for name, one in behind.items()
-                for endpoint in self._endpoints(one)
+                for name, backend in backends.items()
+                for endpoint in self._endpoints(backend)
             ),
             probe=hosted.probe,
             signals=hosted.signals,
             balancers=hosted.balancers,
             exposure=hosted.exposure,
-            behind=tuple(behind),
+            behind=tuple(backends),
         )
 
     def _is_external(self, key: ServiceKey) -> bool:
         """Return whether a Service is an ExternalName, whose health the cluster does not know."""
-        service = self._known.get(key)
+        service = self._services.get(key)
         return service is not None and service.spec.type == "ExternalName"
 
-    def _endpoints(self, behind: BackendServiceRef) -> tuple[DesiredEndpoint, ...]:
-        service = self._known.get(behind.service)
-        port = (
-            next((one for one in service.spec.ports if behind.port in (one.port, one.name)), None)
-            if service
-            else None
-        )
-        if service is None or port is None:
+    def _endpoints(self, backend: BackendServiceRef) -> tuple[DesiredEndpoint, ...]:
+        service = self._services.get(backend.service)
+        if service is None:
             return ()
-        slices = _of_family(service, self._slices.get(behind.service, {}).values(), every=False)
-        return _endpoints(behind.service.namespace, [port.name], slices, self._nodes, self._pods)
+        port = next((port for port in service.spec.ports if backend.port in (port.port, port.name)), None)
+        if port is None:
+            return ()
+        slices = _of_family(service, self._slices.get(backend.service, {}).values(), all_families=False)
+        return _endpoints(backend.service.namespace, [port.name], slices, self._nodes, self._pods)
 
     def _read_service(self, key: ServiceKey) -> DesiredService | None:
-        service = self._known.get(key)
-        labelled = service is not None and (service.metadata.labels or _NOTHING).get(EXPORT) == "true"
+        service = self._services.get(key)
+        labelled = service is not None and (service.metadata.labels or _NO_LABELS).get(EXPORT) == "true"
         if service is None or not (labelled or key in self._exports):
             self.faults.pop(key, None)
-            self._terms.pop(key, None)
+            self._export_options.pop(key, None)
             return None
-        terms, faults = read_export_options(service, self._terms.get(key))
+        options, errors = read_export_options(service, self._export_options.get(key))
         export = self._exports.get(key)
-        passed = exported_metadata(export)
-        _keep(self._terms, key, terms)
-        _keep(self.faults, key, (*faults, *passed.faults, *self._address_faults(service)) or None)
-        if terms is None:
+        metadata = exported_metadata(export)
+        _set_or_remove(self._export_options, key, options)
+        _set_or_remove(self.faults, key, (*errors, *metadata.faults, *self._address_errors(service)) or None)
+        if options is None:
             return None
         headless = service.spec.cluster_ip == _HEADLESS
-        slices = list(_of_family(service, self._slices.get(key, {}).values(), every=headless))
-        others = [port for port in service.spec.ports if port.protocol == "TCP" and port != terms.port]
-        ports = (terms.port, *others)
+        slices = list(_of_family(service, self._slices.get(key, {}).values(), all_families=headless))
+        others = [port for port in service.spec.ports if port.protocol == "TCP" and port != options.port]
+        ports = (options.port, *others)
         return DesiredService(
             key=key,
             ports=tuple(
@@ -291,14 +296,14 @@ class Inventory:
             endpoints=_endpoints(
                 key.namespace, [port.name for port in ports], slices, self._nodes, self._pods
             ),
-            probe=terms.probe,
-            signals=terms.signals,
+            probe=options.probe,
+            signals=options.signals,
             headless=headless,
-            export=_export(service, export, passed),
-            balancers=_load_balancers(service, terms.port.port) if self._service_addresses else None,
+            export=_export(service, export, metadata),
+            balancers=_load_balancers(service, options.port.port) if self._service_addresses else None,
         )
 
-    def _address_faults(self, service: Service) -> tuple[str, ...]:
+    def _address_errors(self, service: Service) -> tuple[str, ...]:
         if has_address_annotation(service) and not self._service_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
         return address_faults(service)
@@ -308,15 +313,18 @@ def _load_balancers(service: Service, port: int) -> tuple[Balancer, ...] | None:
     """Return a Service's load balancers: () while they are pending, and None if it will have none."""
     if service.spec.type != "LoadBalancer" and not has_address_annotation(service):
         return None
-    status = (point.ip or point.hostname for point in service.status.load_balancer.ingress or ())
+    status = (
+        ingress_point.ip or ingress_point.hostname
+        for ingress_point in service.status.load_balancer.ingress or ()
+    )
     return tuple(sorted({Balancer(address, port) for address in published_addresses(service, status)}))
 
 
-def _export(service: Service, export: ServiceExport | None, passed: ExportedMetadata) -> Export:
+def _export(service: Service, export: ServiceExport | None, metadata: ExportedMetadata) -> Export:
     """Describe the export with all its ports, including those that gateways cannot carry."""
-    made = export or service
+    origin = export or service
     return Export(
-        since=made.metadata.creation_timestamp,
+        since=origin.metadata.creation_timestamp,
         ports=tuple(
             ExportedPort(
                 port=port.port,
@@ -329,31 +337,41 @@ def _export(service: Service, export: ServiceExport | None, passed: ExportedMeta
         ),
         headless=service.spec.cluster_ip == _HEADLESS,
         affinity_s=service.spec.affinity_s,
-        labels=passed.labels,
-        annotations=passed.annotations,
+        labels=metadata.labels,
+        annotations=metadata.annotations,
         ip_families=service.spec.ip_families,
         internal_traffic_policy=service.spec.internal_traffic_policy,
         traffic_distribution=service.spec.traffic_distribution,
     )
 
 
-def _keep(kept: dict[ServiceKey, T], key: ServiceKey, value: T | None) -> None:
+def _set_or_remove(mapping: dict[ServiceKey, T], key: ServiceKey, value: T | None) -> None:
     if value is None:
-        kept.pop(key, None)
+        mapping.pop(key, None)
     else:
-        kept[key] = value
+        mapping[key] = value
 
 
-def _of_family(service: Service, slices: Iterable[EndpointSlice], *, every: bool) -> Iterator[EndpointSlice]:
-    """Select the slices of one IP family, because a dual-stack Service lists each pod twice. `every` keeps
-    both families, for a headless Service.
+def _of_family(
+    service: Service, slices: Iterable[EndpointSlice], *, all_families: bool
+) -> Iterator[EndpointSlice]:
+    """Select the slices of one IP family, because a dual-stack Service lists each pod twice. `all_families`
+    keeps both, for a headless Service.
     """
-    listed = [part for part in slices if part.endpoints and part.address_type in {"IPv4", "IPv6"}]
-    present = {part.address_type for part in listed}
-    first = next(
+    listed = [
+        endpoint_slice
+        for endpoint_slice in slices
+        if endpoint_slice.endpoints and endpoint_slice.address_type in {"IPv4", "IPv6"}
+    ]
+    present = {endpoint_slice.address_type for endpoint_slice in listed}
+    primary_family = next(
         (family for family in service.spec.ip_families if family in present), min(present, default="")
     )
-    return (part for part in listed if every or part.address_type == first)
+    return (
+        endpoint_slice
+        for endpoint_slice in listed
+        if all_families or endpoint_slice.address_type == primary_family
+    )
 
 
 def _endpoints(
@@ -364,40 +382,44 @@ def _endpoints(
     pods: Mapping[ServiceKey, Mapping[str, str]],
 ) -> tuple[DesiredEndpoint, ...]:
     """Return the endpoints sorted by address. An endpoint listed in two slices gets the healthier state."""
-    found: dict[tuple[str, int], DesiredEndpoint] = {}
-    for part in slices:
-        numbers = {one.name or "": one.port for one in part.ports or () if one.port}
+    by_socket: dict[tuple[str, int], DesiredEndpoint] = {}
+    for endpoint_slice in slices:
+        numbers = {
+            slice_port.name or "": slice_port.port
+            for slice_port in endpoint_slice.ports or ()
+            if slice_port.port
+        }
         port = numbers.get(port_names[0])
-        further = {name: numbers[name] for name in port_names[1:] if name in numbers} or _NO_PORTS
-        for endpoint in part.endpoints or ():
+        additional_ports = {name: numbers[name] for name in port_names[1:] if name in numbers} or _NO_PORTS
+        for endpoint in endpoint_slice.endpoints or ():
             conditions = endpoint.conditions
             terminating = bool(conditions and conditions.terminating)
             ready = conditions is None or conditions.ready is not False
             serving = ready if conditions is None or conditions.serving is None else conditions.serving
             if port is None or not endpoint.addresses or (terminating and not serving):
                 continue
-            place = (endpoint.addresses[0], port)
-            told = DesiredEndpoint(
+            socket = (endpoint.addresses[0], port)
+            desired = DesiredEndpoint(
                 address=endpoint.addresses[0],
                 port=port,
-                further=further,
-                locality=_place(endpoint, nodes),
-                labels=pods.get(_pod(namespace, endpoint), _NOTHING),
+                further=additional_ports,
+                locality=_locality(endpoint, nodes),
+                labels=pods.get(_pod(namespace, endpoint), _NO_LABELS),
                 draining=terminating,
                 ready=ready or terminating,
                 hostname=endpoint.hostname or "",
             )
-            if place not in found or _fitness(told) > _fitness(found[place]):
-                found[place] = told
-    return tuple(found[place] for place in sorted(found))
+            if socket not in by_socket or _health_rank(desired) > _health_rank(by_socket[socket]):
+                by_socket[socket] = desired
+    return tuple(by_socket[socket] for socket in sorted(by_socket))
 
 
-def _fitness(endpoint: DesiredEndpoint) -> tuple[bool, bool]:
+def _health_rank(endpoint: DesiredEndpoint) -> tuple[bool, bool]:
     return endpoint.ready, not endpoint.draining
 
 
-def _place(endpoint: SliceEndpoint, nodes: Mapping[str, Locality]) -> Locality:
-    node = nodes.get(endpoint.node_name or "", _NOWHERE)
+def _locality(endpoint: SliceEndpoint, nodes: Mapping[str, Locality]) -> Locality:
+    node = nodes.get(endpoint.node_name or "", _NO_LOCALITY)
     return node if endpoint.zone in {None, node.zone} else Locality(zone=endpoint.zone or "")
 
 

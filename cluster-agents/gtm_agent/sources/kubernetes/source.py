@@ -73,7 +73,7 @@ ROUTES = {
 class KubernetesSource:
     """Reports nothing until the API server responds, so a restarted agent keeps its stored reports.
 
-    `hosts` lists the kinds whose hosts and addresses are exported, as in the settings.
+    `host_kinds` lists the kinds whose hosts and addresses are exported, as in the settings.
     """
 
     def __init__(self, api: KubernetesApi, registry: CollectorRegistry, hosts: Collection[str] = ()) -> None:
@@ -86,9 +86,9 @@ class KubernetesSource:
             self._informer(SLICES, inventory.take_slices),
             self._informer(NODES, inventory.take_nodes),
             self._exports,
-            *self._followed_hosts(hosts),
+            *self._host_informers(hosts),
         )
-        self._answers = ExportStatusWriter(api, inventory, lambda: self._exports.path)
+        self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
         self._labels_wanted = asyncio.Event()
         Gauge(
@@ -106,22 +106,22 @@ class KubernetesSource:
     def take_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts to show in each ServiceExport's status."""
         self._inventory.take_conflicts(conflicts)
-        self._answers.look()
+        self._status_writer.look()
 
     def want_labels(self) -> None:
         """Start watching pod metadata, to add the pod labels that subsets select by."""
         self._labels_wanted.set()
 
-    def _followed_hosts(
-        self, hosts: Collection[str]
+    def _host_informers(
+        self, host_kinds: Collection[str]
     ) -> Iterator[Informer[Ingress] | Informer[KubeGateway] | Informer[KubeRoute]]:
-        book = self._inventory.hosts
-        if "ingress" in hosts:
-            yield self._informer(INGRESSES, book.take_ingresses)
-        if "gateway" in hosts:
-            yield self._informer(GATEWAYS, book.take_gateways)
+        route_index = self._inventory.hosts
+        if "ingress" in host_kinds:
+            yield self._informer(INGRESSES, route_index.take_ingresses)
+        if "gateway" in host_kinds:
+            yield self._informer(GATEWAYS, route_index.take_gateways)
             for kind, resource in ROUTES.items():
-                yield self._informer(resource, partial(book.take_routes, kind))
+                yield self._informer(resource, partial(route_index.take_routes, kind))
 
     async def run(self, on_services: Callable[[Services], None]) -> None:
         """Report the services once they are known and after every change; never returns."""
@@ -132,9 +132,9 @@ class KubernetesSource:
             for informer in self._informers:
                 await informer.listed.wait()
             on_services(self._inventory.all_services())
-            group.create_task(self._answers.run())
+            group.create_task(self._status_writer.run())
             while True:
-                self._answers.look()
+                self._status_writer.look()
                 await self._changed.wait()
                 await asyncio.sleep(BATCH_WINDOW_S)
                 self._changed.clear()
@@ -147,10 +147,10 @@ class KubernetesSource:
         await self._informer(PODS, self._inventory.take_pods).run()
 
     def _informer(
-        self, resource: WatchedResource[Kind], take: Callable[[Iterable[ObjectChange[Kind]]], None]
+        self, resource: WatchedResource[Kind], apply_changes: Callable[[Iterable[ObjectChange[Kind]]], None]
     ) -> Informer[Kind]:
-        def note(changes: list[ObjectChange[Kind]]) -> None:
-            take(changes)
+        def on_changes(changes: list[ObjectChange[Kind]]) -> None:
+            apply_changes(changes)
             self._changed.set()
 
-        return Informer(self._api, resource, note, self.metrics)
+        return Informer(self._api, resource, on_changes, self.metrics)

@@ -40,43 +40,52 @@ Write = tuple[str, str, object, str]
 
 
 class ExportStatusWriter:
-    """`look` collects validation errors, and `run` writes them and the export conditions. `exports` returns
-    the API path of ServiceExports.
+    """`collect_errors` collects validation errors, and `run` writes them and the export conditions.
+    `exports_path` returns the API path of ServiceExports.
     """
 
     def __init__(self, api: KubernetesApi, inventory: Inventory, exports: Callable[[], str]) -> None:
         self._api = api
         self._inventory = inventory
-        self._exports = exports
-        self._news = asyncio.Event()
-        self._faults: dict[ServiceKey, Faults] = {}
+        self._exports_path = exports
+        self._changed = asyncio.Event()
+        self._errors: dict[ServiceKey, Faults] = {}
         self._by_object: dict[EventSubject, Faults] = {}
-        self._unsaid: dict[EventSubject, Faults] = {}
-        self._complaint = ""
+        self._pending_events: dict[EventSubject, Faults] = {}
+        self._last_error = ""
 
     def look(self) -> None:
         """Check for changes and log each new error once."""
-        faults = dict(self._inventory.faults)
-        for key, told in faults.items():
-            if told != self._faults.get(key):
-                _log.warning("service_not_exported_as_asked", service=str(key), faults=told)
-        self._faults = faults
-        before, self._by_object = self._by_object, self._inventory.faults_by_object()
-        self._unsaid = {one: told for one, told in self._unsaid.items() if one in self._by_object}
-        self._unsaid |= {one: told for one, told in self._by_object.items() if told != before.get(one)}
-        self._news.set()
+        errors = dict(self._inventory.faults)
+        for key, messages in errors.items():
+            if messages != self._errors.get(key):
+                _log.warning("service_not_exported_as_asked", service=str(key), faults=messages)
+        self._errors = errors
+        before = self._by_object
+        self._by_object = self._inventory.faults_by_object()
+        self._pending_events = {
+            subject: messages
+            for subject, messages in self._pending_events.items()
+            if subject in self._by_object
+        }
+        self._pending_events |= {
+            subject: messages
+            for subject, messages in self._by_object.items()
+            if messages != before.get(subject)
+        }
+        self._changed.set()
 
     async def run(self) -> None:
-        again_s: float | None = None
+        retry_s: float | None = None
         backoff = Backoff(2 * TELL_EVERY_S, 5.0)
         while True:
-            await wait_for_event(self._news, again_s)
-            self._news.clear()
+            await wait_for_event(self._changed, retry_s)
+            self._changed.clear()
             try:
-                again_s = AGAIN_S if await self._write() else None
+                retry_s = AGAIN_S if await self._write() else None
             except (ApiRefused, *UNREACHABLE) as error:
-                self._complain(str(error) or type(error).__name__)
-                self._news.set()
+                self._log_error(str(error) or type(error).__name__)
+                self._changed.set()
                 await backoff.wait(retry_after(error))
                 continue
             backoff.reset()
@@ -84,40 +93,42 @@ class ExportStatusWriter:
 
     async def _write(self) -> int:
         """Write the pending conditions and Events, and return the number of rejected writes."""
-        refused = 0
+        rejected = 0
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        for subject, faults, (method, path, body, form) in chain(self._conditions(now), self._events(now)):
+        for subject, messages, (method, path, body, content_type) in chain(
+            self._conditions(now), self._events(now)
+        ):
             try:
-                await self._api.send(method, path, Object, body, form=form)
+                await self._api.send(method, path, Object, body, form=content_type)
             except ApiRefused as error:
                 if error.retry_after_s:
                     raise
                 if error.code not in {CONFLICT, NOT_FOUND}:  # already written, or deleted
-                    refused += 1
-                    self._complain(f"{path}: {error}")
-                    if subject and subject in self._unsaid:  # retry it after the others
-                        self._unsaid[subject] = self._unsaid.pop(subject)
-                    if refused == MOST_REFUSED:
+                    rejected += 1
+                    self._log_error(f"{path}: {error}")
+                    if subject and subject in self._pending_events:  # retry it after the others
+                        self._pending_events[subject] = self._pending_events.pop(subject)
+                    if rejected == MOST_REFUSED:
                         break
                     continue
-            if subject and self._unsaid.get(subject) == faults:
-                del self._unsaid[subject]
-        return refused
+            if subject and self._pending_events.get(subject) == messages:
+                del self._pending_events[subject]
+        return rejected
 
     def _conditions(self, now: str) -> Iterator[tuple[EventSubject | None, Faults, Write]]:
-        base = self._exports().removesuffix("serviceexports")
-        for key, told in self._inventory.news_for_exports(now).items():
-            status = {"status": {"conditions": msgspec.to_builtins(told)}}
+        base = self._exports_path().removesuffix("serviceexports")
+        for key, conditions in self._inventory.news_for_exports(now).items():
+            status = {"status": {"conditions": msgspec.to_builtins(conditions)}}
             path = f"{base}namespaces/{key.namespace}/serviceexports/{key.name}/status"
             yield None, (), ("PATCH", path, status, MERGE)
 
     def _events(self, now: str) -> Iterator[tuple[EventSubject | None, Faults, Write]]:
-        for subject, faults in list(self._unsaid.items()):
+        for subject, messages in list(self._pending_events.items()):
             path = f"/api/v1/namespaces/{subject.key.namespace}/events"
-            yield subject, faults, ("POST", path, fault_event(subject, faults, now), "application/json")
+            yield subject, messages, ("POST", path, fault_event(subject, messages, now), "application/json")
 
-    def _complain(self, reason: str) -> None:
+    def _log_error(self, reason: str) -> None:
         """Log an error unless it repeats the previous one."""
-        if reason != self._complaint:
+        if reason != self._last_error:
             _log.warning("objects_not_told", reason=reason)
-        self._complaint = reason
+        self._last_error = reason
