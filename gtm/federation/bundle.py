@@ -132,10 +132,10 @@ def bundle_from_pem(
     pem: bytes, trust_domain: str, sequence: int | None = None, refresh_hint_s: int = DEFAULT_REFRESH_HINT_S
 ) -> Bundle:
     """Build a bundle from CA certificates in PEM. Raises WireError."""
-    anchors = load_pem_chain(pem)
-    for anchor in anchors:
-        check_authority(anchor)
-    der = tuple(anchor.public_bytes(Encoding.DER) for anchor in anchors)
+    certificates = load_pem_chain(pem)
+    for certificate in certificates:
+        check_authority(certificate)
+    der = tuple(certificate.public_bytes(Encoding.DER) for certificate in certificates)
     return Bundle(check_trust_domain(trust_domain), der, sequence, refresh_hint_s)
 
 
@@ -170,12 +170,13 @@ def _reject_json_constant(name: str) -> object:
 def _check_depth(document: object) -> None:
     level: list[object] = [document]
     for _ in range(MAX_DEPTH):
-        level = [
-            child
-            for node in level
-            if isinstance(node, dict | list)
-            for child in (node.values() if isinstance(node, dict) else node)
-        ]
+        children: list[object] = []
+        for node in level:
+            if isinstance(node, dict):
+                children.extend(node.values())
+            elif isinstance(node, list):
+                children.extend(node)
+        level = children
         if not level:
             return
     raise WireError(f"bundle: nested deeper than {MAX_DEPTH} levels")
@@ -242,7 +243,8 @@ def _key_members(certificate: x509.Certificate) -> dict[str, object]:
     key = certificate.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey):
         curves = {"secp256r1": "P-256", "secp384r1": "P-384", "secp521r1": "P-521"}
-        size, point = (key.curve.key_size + 7) // 8, key.public_numbers()
+        size = (key.curve.key_size + 7) // 8
+        point = key.public_numbers()
         if key.curve.name in curves:
             coordinates = {"x": _base64url(point.x, size), "y": _base64url(point.y, size)}
             return {"kty": "EC", "crv": curves[key.curve.name], **coordinates}

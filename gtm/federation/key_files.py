@@ -26,16 +26,16 @@ def replace_files(files: Sequence[tuple[Path, bytes, int]]) -> None:
     All files are written and synced before the first rename, so readers see a mix of versions for only
     microseconds. Raises OSError, and leaves no temporary file behind.
     """
-    fresh: list[Path] = []
+    temporary_paths: list[Path] = []
     try:
         for path, content, mode in files:
-            fresh.append(path.with_name(f".{path.name}.{secrets.token_hex(4)}"))
-            _write_new(fresh[-1], content, mode)
-        for new, (path, _, _) in zip(fresh, files, strict=True):
-            new.replace(path)
+            temporary_paths.append(path.with_name(f".{path.name}.{secrets.token_hex(4)}"))
+            _write_new(temporary_paths[-1], content, mode)
+        for temporary, (path, _, _) in zip(temporary_paths, files, strict=True):
+            temporary.replace(path)
     finally:
-        for new in fresh:
-            new.unlink(missing_ok=True)
+        for temporary in temporary_paths:
+            temporary.unlink(missing_ok=True)
 
 
 def replace_files_atomically(folder: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
@@ -44,21 +44,21 @@ def replace_files_atomically(folder: Path, files: Mapping[str, tuple[bytes, int]
     Each name is a symlink through `..data`, which is swapped by a rename. A reader that resolves it first
     with `resolve_data_directory` never sees a mix of versions. One previous version is kept.
     """
-    fresh = folder / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
-    fresh.mkdir(mode=0o700)
+    new_version = folder / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
+    new_version.mkdir(mode=0o700)
     try:
         for name, (content, mode) in files.items():
-            _write_new(fresh / name, content, mode)
-        before = os.path.realpath(folder / DATA)
-        _relink(folder / DATA, fresh.name)
+            _write_new(new_version / name, content, mode)
+        previous_version = os.path.realpath(folder / DATA)
+        _relink(folder / DATA, new_version.name)
     except BaseException:
-        shutil.rmtree(fresh, ignore_errors=True)
+        shutil.rmtree(new_version, ignore_errors=True)
         raise
     for name in files:
         if not (folder / name).is_symlink():
             _relink(folder / name, f"{DATA}/{name}")
     for old in folder.glob("..[0-9]*"):
-        if old != fresh and str(old) != before and os.path.realpath(old) != before:
+        if old != new_version and str(old) != previous_version and os.path.realpath(old) != previous_version:
             shutil.rmtree(old, ignore_errors=True)
 
 
@@ -100,12 +100,12 @@ def _target(path: Path) -> str:
 
 
 def _relink(path: Path, target: str) -> None:
-    fresh = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
-    fresh.symlink_to(target)
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    temporary.symlink_to(target)
     try:
-        fresh.replace(path)
+        temporary.replace(path)
     except BaseException:
-        fresh.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise
 
 
@@ -130,7 +130,7 @@ def require_private(path: Path, mode: int) -> None:
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}"]) from error
     granted = mode if status.st_uid == os.geteuid() else mode | (mode & 0o400) >> 3
-    present = status.st_mode & 0o777
-    if present & ~granted:
-        remedy = f"run `chmod {mode:04o} {path}`, or set `defaultMode: 0440` on the Secret volume"
-        raise ConfigError([f"{path}: mode {present:04o} is too permissive; {remedy}"])
+    actual = status.st_mode & 0o777
+    if actual & ~granted:
+        advice = f"run `chmod {mode:04o} {path}`, or set `defaultMode: 0440` on the Secret volume"
+        raise ConfigError([f"{path}: mode {actual:04o} is too permissive; {advice}"])

@@ -28,7 +28,7 @@ from gtm.federation.svid import (
 )
 from gtm.model.errors import WireError
 
-_LONGEST_CHAIN = 5
+_MAX_CHAIN_LENGTH = 5
 _PSS = padding.PSS(padding.MGF1(SHA256()), padding.PSS.DIGEST_LENGTH)
 
 
@@ -54,7 +54,8 @@ class SigningIdentity(Protocol):
 
 def sign(signer: SigningIdentity, purpose: str, text: str) -> SignedText:
     """Sign `text`. The signature is bound to `purpose` and is invalid for any other."""
-    key, content = load_pem_private_key(signer.key_pem, password=None), _content(purpose, text)
+    key = load_pem_private_key(signer.key_pem, password=None)
+    content = _content(purpose, text)
     match key:
         case ec.EllipticCurvePrivateKey():
             signature = key.sign(content, ec.ECDSA(SHA256()))
@@ -75,8 +76,8 @@ def verify_signed_text(signed: SignedText, purpose: str, bundle: Bundle, now: da
     bundle is valid at `now`, and the signature matches.
     """
     chain = load_pem_chain(signed.chain.encode())
-    if len(chain) > _LONGEST_CHAIN:
-        raise WireError(f"its chain has {len(chain)} certificates, more than {_LONGEST_CHAIN}")
+    if len(chain) > _MAX_CHAIN_LENGTH:
+        raise WireError(f"its chain has {len(chain)} certificates, more than {_MAX_CHAIN_LENGTH}")
     signer = check_leaf(chain[0], now)
     if signer.trust_domain != bundle.trust_domain:
         raise WireError(f"{signer} is not in trust domain {bundle.trust_domain}")
@@ -84,8 +85,8 @@ def verify_signed_text(signed: SignedText, purpose: str, bundle: Bundle, now: da
         check_authority(authority)
         check_validity(authority, now)
         _check_depth(authority, depth)
-    anchors = map(load_certificate, bundle.x509_authorities)
-    if not chains_to_anchor(chain, [anchor for anchor in anchors if _is_valid(anchor, now)]):
+    ca_certificates = map(load_certificate, bundle.x509_authorities)
+    if not chains_to_anchor(chain, [ca for ca in ca_certificates if _is_valid(ca, now)]):
         raise WireError(f"the certificate of {signer} does not chain to a CA of {bundle.trust_domain}")
     _check_signature(chain[0], signed, purpose)
     return signer
@@ -96,7 +97,8 @@ def _content(purpose: str, text: str) -> bytes:
 
 
 def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -> None:
-    key, content = leaf.public_key(), _content(purpose, signed.text)
+    key = leaf.public_key()
+    content = _content(purpose, signed.text)
     try:
         signature = base64.b64decode(signed.signature, validate=True)
         match key:
@@ -114,8 +116,8 @@ def _check_signature(leaf: x509.Certificate, signed: SignedText, purpose: str) -
 
 def _check_depth(authority: x509.Certificate, depth: int) -> None:
     """Raise WireError if the CA's path length constraint forbids `depth` intermediates below it."""
-    longest = authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
-    if longest is not None and depth > longest:
+    max_depth = authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
+    if max_depth is not None and depth > max_depth:
         raise WireError("its chain violates a CA's path length constraint")
 
 

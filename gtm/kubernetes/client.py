@@ -61,7 +61,7 @@ def retry_after(error: BaseException) -> float | None:
 class KubernetesApi:
     """Connects with a kubeconfig, or with the pod's service account if `kubeconfig` is None.
 
-    Nothing is opened before the first request. Responses are decoded as `shape`.
+    Nothing is opened before the first request. Responses are decoded as `response_type`.
     """
 
     def __init__(self, kubeconfig: Path | None, context: str | None = None) -> None:
@@ -182,8 +182,8 @@ async def list_pages(
     api: KubernetesApi, collection: str, selector: str = "", accept: str = JSON
 ) -> AsyncIterator[RawList]:
     """Yield a list page by page, so that neither side holds all of it in memory."""
-    first = f"{collection}?limit={PAGE}" + (f"&labelSelector={quote(selector)}" if selector else "")
-    path = first
+    first_page_path = f"{collection}?limit={PAGE}" + (f"&labelSelector={quote(selector)}" if selector else "")
+    path = first_page_path
     while True:
         page = await api.send("GET", path, RawList, accept=accept)
         if not page.metadata.resource_version:
@@ -191,7 +191,7 @@ async def list_pages(
         yield page
         if not page.metadata.continue_:
             return
-        path = f"{first}&continue={quote(page.metadata.continue_)}"
+        path = f"{first_page_path}&continue={quote(page.metadata.continue_)}"
 
 
 def watch_path(collection: str, selector: str, revision: str, timeout_s: int) -> str:
@@ -218,9 +218,9 @@ async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
         raise ApiRefused(response.status, _message(await response.read()), parse_retry_after(header))
 
 
-def _decode(content: bytes | msgspec.Raw, shape: type[Answer], status: int, path: str) -> Answer:
+def _decode(content: bytes | msgspec.Raw, response_type: type[Answer], status: int, path: str) -> Answer:
     try:
-        return msgspec.json.decode(content, type=shape)
+        return msgspec.json.decode(content, type=response_type)
     except msgspec.MsgspecError as error:
         raise ApiRefused(status, f"{path}: unexpected response: {error}") from error
 
@@ -253,20 +253,20 @@ def _message(content: bytes) -> str:
 
 def _keep_alive(response: aiohttp.ClientResponse) -> None:
     transport = response.connection.transport if response.connection else None
-    found = transport.get_extra_info("socket") if transport else None
-    if found is not None:
-        found.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection_socket = transport.get_extra_info("socket") if transport else None
+    if connection_socket is not None:
+        connection_socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 3)):
             if hasattr(socket, option):
-                found.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+                connection_socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
 async def whole_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
     """Yield each complete line without its line break. Unlike aiohttp's reader, this has no length limit."""
-    begun: list[bytes] = []
-    async for piece in pieces:
-        first, *more = piece.split(b"\n")
-        begun.append(first)
-        for part in more:
-            yield b"".join(begun)
-            begun = [part]
+    partial_line: list[bytes] = []
+    async for chunk in pieces:
+        first, *more = chunk.split(b"\n")
+        partial_line.append(first)
+        for fragment in more:
+            yield b"".join(partial_line)
+            partial_line = [fragment]

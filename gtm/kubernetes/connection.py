@@ -62,7 +62,8 @@ class Connections:
             return self._config
         if self._config not in (None, config):
             _log.info("kubernetes_credentials_reloaded", server=config.server.url)
-        self._config, self._last_error = config, ""
+        self._config = config
+        self._last_error = ""
         return config
 
     async def access(self) -> Access:
@@ -70,7 +71,8 @@ class Connections:
         config = self._config
         if config is None or asyncio.get_running_loop().time() - self._read_at > RELOAD_S:
             config = self.reload()
-        replaced, static = self._plugin, config.credential
+        replaced = self._plugin
+        static = config.credential
         if config.plugin != self._plugin_config:
             self._plugin = open_plugin(config.plugin) if config.plugin else None
             self._plugin_config = config.plugin
@@ -102,9 +104,13 @@ class Connections:
     @asynccontextmanager
     async def pool(self, access: Access) -> AsyncIterator["ApiClient"]:
         """Lend the pool for `access`. The last user of a replaced pool closes it."""
-        key, replaced = (access[0], access[1].certificate_and_key), None
+        server, credential = access
+        key = (server, credential.certificate_and_key)
+        replaced = None
         if self._pool is None or key != self._pool_key:
-            replaced, self._pool, self._pool_key = self._pool, _open_pool(*key), key
+            replaced = self._pool
+            self._pool = _open_pool(*key)
+            self._pool_key = key
         pool = self._pool
         self._users[pool] += 1
         try:
@@ -116,7 +122,8 @@ class Connections:
 
     async def close(self) -> None:
         """Close all connections and stop the plugin. The next request starts both again."""
-        pools, plugin = list(self._users), self._plugin
+        pools = list(self._users)
+        plugin = self._plugin
         self._pool = self._plugin = self._plugin_config = None
         if plugin:
             await plugin.close()

@@ -2,9 +2,9 @@
 """Follows all objects of one kind: lists them once, then watches for changes.
 
 An error, a server restart or a compacted history (410) removes nothing. A delete event removes its object at
-once, and so does a new list that lacks the object. The exception is a list that lacks many objects of a
-`guarded` kind: the API server has probably lost data, so they are kept until they return or the process
-restarts.
+once, and so does a new list that lacks the object. The exception is a list that lacks many objects of a kind
+with `keep_on_mass_deletion`: the API server has probably lost data, so they are kept until they return or the
+process restarts.
 """
 
 import asyncio
@@ -36,12 +36,12 @@ _log = structlog.get_logger()
 
 WATCH_S = 300
 """The server ends a watch after this time, and the next watch resumes from its last revision."""
-FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 5.0
+FIRST_WAIT_S, _MAX_WAIT_S = 0.1, 5.0
 
 
 MOST_GONE, FEW = 0.3, 3
 """A list is suspect if it lacks all known objects, or more than both this share and this number of them."""
-_LOOK_AGAIN_S = 30
+_RELIST_INTERVAL_S = 30
 
 
 class InformerState(StrEnum):
@@ -78,9 +78,9 @@ class InformerMetrics:
 class WatchedResource(Generic[Shape]):
     """A kind to follow. `paths` has its collection in each API version, with the preferred version first.
 
-    `guarded` keeps objects that a suspect list lacks. `always_some` marks a kind that every working cluster
-    has. `may_be_absent` marks a kind whose CRD may be missing; if `absent_poll_s` is set, that is normal and
-    the informer looks for the CRD only that often. `labelled` is a label selector.
+    `keep_on_mass_deletion` keeps objects that a suspect list lacks. `never_empty` marks a kind that every
+    working cluster has. `may_be_absent` marks a kind whose CRD may be missing; if `absent_poll_s` is set,
+    that is normal and the informer looks for the CRD only that often.
     """
 
     name: str
@@ -115,14 +115,14 @@ class Informer(Generic[Shape]):
         self._versions: dict[ServiceKey, str] = {}
         self._paths = list(resource.paths)
         self._missing_versions = 0
-        self._doubted: set[ServiceKey] = set()
+        self._suspect_missing: set[ServiceKey] = set()
         self._revision = ""
-        self._backoff = Backoff(FIRST_WAIT_S, _LONGEST_WAIT_S, sleep=sleep)
+        self._backoff = Backoff(FIRST_WAIT_S, _MAX_WAIT_S, sleep=sleep)
         self._last_cause = ""
         self._events = metrics.events.labels(resource.name)
         self._lists = metrics.lists.labels(resource.name)
         self._errors = metrics.errors.labels(resource.name)
-        self._held = metrics.held.labels(resource.name)
+        self._using_last_known = metrics.held.labels(resource.name)
         metrics.objects.labels(resource.name).set_function(lambda: len(self._versions))
         self.state = InformerState.STARTING
         self.listed = asyncio.Event()
@@ -142,55 +142,58 @@ class Informer(Generic[Shape]):
             self._deliver(self._undelivered)
         loop = asyncio.get_running_loop()
         while True:
-            began, at_least_s = loop.time(), None
+            started_at = loop.time()
+            min_delay_s = None
             try:
                 if not self._revision:
                     await self._list()
                 if self._revision:
-                    began = loop.time()
+                    started_at = loop.time()
                     await self._watch()
             except ApiRefused as error:
-                at_least_s = self._take_refusal(error)
+                min_delay_s = self._handle_rejection(error)
             except UNREACHABLE as error:
                 # Cut off aiohttp's details about the transfer encoding.
                 self._wait(InformerState.WAITING, f"{type(error).__name__}: {str(error).partition(': <')[0]}")
-            if loop.time() - began > 1.0:
+            if loop.time() - started_at > 1.0:
                 self._backoff.reset()
-            await self._backoff.wait(at_least_s)
+            await self._backoff.wait(min_delay_s)
 
     async def _list(self) -> None:
         self._lists.inc()
-        resource, changed = self._resource, dict[ServiceKey, Shape]()
+        resource = self._resource
+        changed: dict[ServiceKey, Shape] = {}
         versions: dict[ServiceKey, str] = {}
         revision = ""
         accept = METADATA_ONLY.format("List") if resource.metadata_only else JSON
         async for page in list_pages(self._api, self.path, resource.labelled, accept):
             for item in page.items or ():
-                one = self._decode(item)
-                meta = one.metadata if isinstance(one, Object) else _meta_of(item)
-                if one is not None and self._versions.get(meta.key) != meta.resource_version:
-                    changed[meta.key] = one
-                if one is not None or meta.key in self._versions:
+                decoded = self._decode(item)
+                meta = decoded.metadata if isinstance(decoded, Object) else _meta_of(item)
+                if decoded is not None and self._versions.get(meta.key) != meta.resource_version:
+                    changed[meta.key] = decoded
+                if decoded is not None or meta.key in self._versions:
                     versions[meta.key] = meta.resource_version
             revision = page.metadata.resource_version
         if resource.always_some and not versions and not self._versions:
             self._wait(InformerState.DOUBTING, "the list is empty, but every working cluster has this kind")
             return
-        self._take_list(versions, changed, revision)
+        self._apply_list(versions, changed, revision)
 
-    def _take_list(
+    def _apply_list(
         self, versions: dict[ServiceKey, str], changed: dict[ServiceKey, Shape], revision: str
     ) -> None:
         missing = self._versions.keys() - versions.keys()
-        most = len(missing) > max(FEW, MOST_GONE * len(self._versions)) or not versions
-        self._doubted = set(missing) if self._resource.guarded and most else set()
-        gone = missing - self._doubted
-        self._versions = {key: self._versions[key] for key in self._doubted} | versions
-        self._revision, self.served, self._missing_versions = revision, True, 0
+        is_suspect = len(missing) > max(FEW, MOST_GONE * len(self._versions)) or not versions
+        self._suspect_missing = set(missing) if self._resource.guarded and is_suspect else set()
+        deleted = missing - self._suspect_missing
+        self._versions = {key: self._versions[key] for key in self._suspect_missing} | versions
+        self._revision = revision
+        self.served = True
+        self._missing_versions = 0
         self.responded.set()
-        changes = [ObjectChange(key, one) for key, one in changed.items()] + [
-            ObjectChange(key, None) for key in gone
-        ]
+        changes = [ObjectChange(key, decoded) for key, decoded in changed.items()]
+        changes += [ObjectChange(key, None) for key in deleted]
         if changes or not self.listed.is_set():
             self._deliver(changes)
 
@@ -204,17 +207,17 @@ class Informer(Generic[Shape]):
     async def _watch(self) -> None:
         """Watch from the last revision until the server ends the watch."""
         resource = self._resource
-        lasting = _LOOK_AGAIN_S if self._doubted else WATCH_S
-        path = watch_path(self.path, resource.labelled, self._revision, lasting)
+        duration_s = _RELIST_INTERVAL_S if self._suspect_missing else WATCH_S
+        path = watch_path(self.path, resource.labelled, self._revision, duration_s)
         accept = METADATA_ONLY.format("") if resource.metadata_only else JSON
-        async with self._api.watch(path, accept, lasting + 30) as lines:
-            self._followed()
+        async with self._api.watch(path, accept, duration_s + 30) as lines:
+            self._on_watch_started()
             async for line in lines:
-                self._take_event(line)
-        if self._doubted:
+                self._apply_event(line)
+        if self._suspect_missing:
             self._revision = ""
 
-    def _take_event(self, line: bytes) -> None:
+    def _apply_event(self, line: bytes) -> None:
         try:
             event = msgspec.json.decode(line, type=RawEvent)
             if event.type == "ERROR":
@@ -228,15 +231,15 @@ class Informer(Generic[Shape]):
         if event.type == "BOOKMARK":
             return
         self._events.inc()
-        one = self._decode(event.object) if event.type != "DELETED" else None
-        if one is None and event.type != "DELETED":
+        decoded = self._decode(event.object) if event.type != "DELETED" else None
+        if decoded is None and event.type != "DELETED":
             return
-        self._doubted.discard(meta.key)
-        if one is None:
+        self._suspect_missing.discard(meta.key)
+        if decoded is None:
             self._versions.pop(meta.key, None)
         else:
             self._versions[meta.key] = meta.resource_version
-        self._deliver([ObjectChange(meta.key, one)])
+        self._deliver([ObjectChange(meta.key, decoded)])
 
     def _decode(self, text: msgspec.Raw) -> Shape | None:
         """Return None if a field has the wrong type. The last valid version then stays in effect."""
@@ -247,7 +250,7 @@ class Informer(Generic[Shape]):
             _log.error("kubernetes_object_rejected", kind=self._resource.name, reason=str(error))
             return None
 
-    def _take_refusal(self, error: ApiRefused) -> float | None:
+    def _handle_rejection(self, error: ApiRefused) -> float | None:
         """Return the shortest delay before the next attempt."""
         self._revision = ""  # the next attempt starts with a list
         if error.code == NOT_FOUND and self._resource.may_be_absent:
@@ -264,7 +267,9 @@ class Informer(Generic[Shape]):
         self._missing_versions += 1
         if self._missing_versions < len(self._paths):
             return None
-        self._missing_versions, self._paths, self.served = 0, list(self._resource.paths), False
+        self._missing_versions = 0
+        self._paths = list(self._resource.paths)
+        self.served = False
         self.responded.set()
         if self._versions:
             self._wait(InformerState.WAITING, "the cluster stopped serving this kind")
@@ -275,27 +280,28 @@ class Informer(Generic[Shape]):
             self._on_changes([])
         return self._resource.absent_poll_s
 
-    def _followed(self) -> None:
-        if self._doubted:
+    def _on_watch_started(self) -> None:
+        if self._suspect_missing:
             self._wait(
                 InformerState.DOUBTING,
-                f"a new list lacks {len(self._doubted)}; if they are gone, restart the agent",
+                f"a new list lacks {len(self._suspect_missing)} objects; if they are gone, restart the agent",
             )
             return
         if self.state is not InformerState.FOLLOWING:
             _log.info("kubernetes_followed", kind=self._resource.name, objects=len(self._versions))
         self.state = InformerState.FOLLOWING
-        self._held.set(0)
+        self._using_last_known.set(0)
 
     def _wait(self, state: InformerState, reason: str) -> None:
         """Keep the known objects. Log only when the state or the cause changes."""
         self._errors.inc()
-        self._held.set(state is not InformerState.ABSENT)
+        self._using_last_known.set(state is not InformerState.ABSENT)
         cause = reason.partition(":")[0]
-        expected = state is InformerState.ABSENT and self._resource.absent_poll_s
-        if (state, cause) != (self.state, self._last_cause) and not expected:
-            held, kind = len(self._versions), self._resource.name
-            _log.warning("kubernetes_held", kind=kind, held=held, state=state.value, reason=reason)
+        is_expected = state is InformerState.ABSENT and self._resource.absent_poll_s
+        if (state, cause) != (self.state, self._last_cause) and not is_expected:
+            object_count = len(self._versions)
+            kind = self._resource.name
+            _log.warning("kubernetes_held", kind=kind, held=object_count, state=state.value, reason=reason)
         self.state, self._last_cause = state, cause
 
 
@@ -312,7 +318,7 @@ class _Identified(msgspec.Struct):
 def _meta_of(text: msgspec.Raw) -> Meta:
     """Decode only an object's name and version. Other fields can be null in a bookmark."""
     try:
-        found = msgspec.json.decode(text, type=_Identified).metadata
-        return Meta(found.name, found.namespace, resource_version=found.resource_version)
+        metadata = msgspec.json.decode(text, type=_Identified).metadata
+        return Meta(metadata.name, metadata.namespace, resource_version=metadata.resource_version)
     except msgspec.MsgspecError as error:
         raise ApiRefused(GONE, f"an object without metadata: {error}") from error

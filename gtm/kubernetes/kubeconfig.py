@@ -147,7 +147,8 @@ def _read_kubeconfig(path: Path, context: str | None, previous: ClientConfig | N
     entry = root["users"].get_with_name(selected.safe_get("user"), safe=True)
     if entry is None:
         return ClientConfig(server, Credential(), context=name)
-    user, directory = msgspec.convert(entry.safe_get("user") or {}, _User), Path(entry.path).parent
+    user = msgspec.convert(entry.safe_get("user") or {}, _User)
+    directory = Path(entry.path).parent
     plugin = user.exec
     if plugin and "/" in plugin.command and (directory / plugin.command).exists():
         plugin = msgspec.structs.replace(plugin, command=str((directory / plugin.command).absolute()))
@@ -171,7 +172,7 @@ def _credential(user: _User, directory: Path) -> Credential:
         authorization = "Basic " + base64.b64encode(f"{user.username}:{user.password}".encode()).decode()
     certificate = _read(directory, user.client_certificate, user.client_certificate_data)
     key = _read(directory, user.client_key, user.client_key_data)
-    return Credential(authorization, certificate and certificate + b"\n" + key)
+    return Credential(authorization, certificate + b"\n" + key if certificate else b"")
 
 
 def _read(directory: Path, file: str | None, data: str | None = None) -> bytes:

@@ -73,7 +73,8 @@ class CachedPlugin:
 
     async def close(self) -> None:
         """Stop a running plugin."""
-        self._error, self._not_before = "the credential plugin was stopped", math.inf
+        self._error = "the credential plugin was stopped"
+        self._not_before = math.inf
         if self._running:
             self._running.cancel()
             await asyncio.wait([self._running])
@@ -92,7 +93,8 @@ class CachedPlugin:
             self._error = str(error)
         else:
             lifetime_s = math.inf if credential.expires_s is None else credential.expires_s - time.time()
-            self._credential, self._error = credential, ""
+            self._credential = credential
+            self._error = ""
             self._expires_at = loop.time() + max(_MIN_LIFETIME_S, lifetime_s)
             self._renew_at = loop.time() + max(_MIN_LIFETIME_S, lifetime_s * _RENEW_AT)
         finally:
@@ -151,7 +153,7 @@ async def run_exec_plugin(config: ExecConfig, timeout_s: float | None = None) ->
 
 async def _run_process(config: ExecConfig, *, interactive: bool) -> bytes:
     info = {"apiVersion": config.api_version, "kind": "ExecCredential", "spec": {"interactive": interactive}}
-    environment = os.environ | {each.name: each.value for each in config.env or ()}
+    environment = os.environ | {variable.name: variable.value for variable in config.env or ()}
     process, output = await asyncio.get_running_loop().subprocess_exec(
         _Output,
         config.command,
@@ -168,7 +170,8 @@ async def _run_process(config: ExecConfig, *, interactive: bool) -> bytes:
         if not output.ended.is_set():
             # A plugin is often a script whose child hangs, so kill the whole process group.
             with suppress(ProcessLookupError, PermissionError):
-                (os.kill if interactive else os.killpg)(process.get_pid(), signal.SIGKILL)
+                kill = os.kill if interactive else os.killpg
+                kill(process.get_pid(), signal.SIGKILL)
             await wait_for_event(output.ended, 1.0)
         process.close()
     if code := process.get_returncode():

@@ -19,7 +19,7 @@ from pydantic import BaseModel, ValidationError
 
 from gtm.federation.key_files import require_private
 from gtm.model.errors import ConfigError
-from gtm.settings import yaml_parser as raw_text
+from gtm.settings import yaml_parser
 from gtm.settings.validation_errors import (
     FieldError,
     explain_validation_error,
@@ -99,7 +99,7 @@ def load_with_origins(
     Raises ConfigError with every error in the file, environment and flags.
     """
     merged, lines = _read_file(path) if path else ({}, {})
-    faults: list[str] = []
+    errors: list[str] = []
     origins: dict[tuple[str, ...], tuple[SettingOrigin, str]] = {}
     _record_origins(merged, (), (SettingOrigin.FILE, str(path)), origins)
     for name, text in sorted(environment.items()):
@@ -110,79 +110,75 @@ def load_with_origins(
             merged, keys, text, (SettingOrigin.ENVIRONMENT, name), origins
         )
         if problem:
-            faults.append(problem)
-    for dotted, value in (flags or {}).items():
+            errors.append(problem)
+    for dotted_path, value in (flags or {}).items():
         if value is not None:
             problem = _set_value(
-                merged, tuple(dotted.split(".")), value, (SettingOrigin.FLAG, dotted), origins
+                merged, tuple(dotted_path.split(".")), value, (SettingOrigin.FLAG, dotted_path), origins
             )
             if problem:
-                faults.append(problem)
+                errors.append(problem)
     try:
         settings = model.model_validate(merged, context={"folder": path.absolute().parent if path else None})
     except ValidationError as error:
-        told = [
-            _error_with_location(fault, path or Path("settings"), lines, origins)
-            for fault in explain_validation_error(error, model, merged)
+        validation_errors = [
+            _error_with_location(field_error, path or Path("settings"), lines, origins)
+            for field_error in explain_validation_error(error, model, merged)
         ]
-        raise ConfigError([*faults, *told]) from None
-    if faults:
-        raise ConfigError(faults)
+        raise ConfigError([*errors, *validation_errors]) from None
+    if errors:
+        raise ConfigError(errors)
     return LoadedSettings(settings=settings, origins=origins)
 
 
 def check_files(settings: BaseModel, origin: str = "settings") -> tuple[str, ...]:
     """Return errors for certificate, key and password files that are missing, unreadable or not private."""
-    return tuple(_file_faults(settings, origin))
+    return tuple(_section_file_errors(settings, origin))
 
 
-def _file_faults(part: BaseModel, where: str) -> list[str]:
-    faults: list[str] = []
-    for name in type(part).model_fields:
-        value = getattr(part, name)
-        for index, item in enumerate(value if isinstance(value, tuple) else (value,)):
-            path = f"{where}.{name}" + (f"[{index}]" if isinstance(value, tuple) else "")
+def _section_file_errors(section: BaseModel, section_path: str) -> list[str]:
+    errors: list[str] = []
+    for name in type(section).model_fields:
+        value = getattr(section, name)
+        items = value if isinstance(value, tuple) else (value,)
+        for index, item in enumerate(items):
+            path = f"{section_path}.{name}" + (f"[{index}]" if isinstance(value, tuple) else "")
             if isinstance(item, BaseModel):
-                faults += _file_faults(item, path)
+                errors += _section_file_errors(item, path)
             elif isinstance(item, Path) and (
                 name in {"ca", "certificate", "key"} or name.endswith(("_file", "_key"))
             ):
                 secret = name in {"key", "password_file"} or name.endswith("_key")
-                faults += _file_fault(path, item, secret=secret)
-    return faults
+                errors += _file_errors(path, item, secret=secret)
+    return errors
 
 
-def _file_fault(where: str, path: Path, *, secret: bool) -> list[str]:
+def _file_errors(setting_path: str, path: Path, *, secret: bool) -> list[str]:
     try:
         path.stat()
     except OSError as error:
-        return [f"{where}: {path}: {error.strerror} (create the file or fix the path)"]
+        return [f"{setting_path}: {path}: {error.strerror} (create the file or fix the path)"]
     if not os.access(path, os.R_OK):
-        return [f"{where}: {path}: can't be read by this user (change its owner or mode)"]
+        return [f"{setting_path}: {path}: can't be read by this user (change its owner or mode)"]
     if not secret:
         return []
     try:
         require_private(path, 0o600)
     except ConfigError as error:
-        return [f"{where}: {fault}" for fault in error.faults]
+        return [f"{setting_path}: {message}" for message in error.faults]
     return []
 
 
-def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[raw_text.Path, int]]:
+def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, int]]:
     try:
         content = path.read_text(encoding="utf-8")
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror} (name a file that exists and can be read)"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: is not UTF-8 text: {error.reason} at byte {error.start}"]) from error
-    documents, faults = raw_text.read_text(content)
-    if faults:
-        raise ConfigError(
-            [
-                f"{path}{f':{fault.line}' if fault.line else ''}: {fault.reason} ({fault.remedy})"
-                for fault in faults
-            ]
-        )
+    documents, parse_errors = yaml_parser.read_text(content)
+    if parse_errors:
+        raise ConfigError([_describe_parse_error(path, parse_error) for parse_error in parse_errors])
     if len(documents) > 1:
         raise ConfigError([f"{path}:{documents[1].line}: contains several documents (keep one)"])
     if not documents:
@@ -191,6 +187,11 @@ def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[raw_text.Path, int]]
     if not isinstance(value, dict):
         raise ConfigError([f"{path}: is not a mapping (write `key: value` lines)"])
     return value, documents[0].lines
+
+
+def _describe_parse_error(path: Path, error: yaml_parser.TextParseError) -> str:
+    location = f"{path}:{error.line}" if error.line else str(path)
+    return f"{location}: {error.reason} ({error.remedy})"
 
 
 def _is_setting(name: str, text: str) -> bool:
@@ -222,9 +223,11 @@ def _unknown_variable_error(model: type[BaseModel], keys: tuple[str, ...], name:
         if depth and not known:
             return ""  # the model validates keys below a list or a free-form mapping
         if key not in known:
-            spelled = [VARIABLE_PREFIX + "__".join((*keys[:depth], other)).upper() for other in known]
-            wanted = VARIABLE_PREFIX + "__".join(keys[: depth + 1]).upper()
-            return f"environment {name}: is not a known setting ({suggest_name(wanted, spelled)})"
+            known_variables = [
+                VARIABLE_PREFIX + "__".join((*keys[:depth], known_key)).upper() for known_key in known
+            ]
+            variable = VARIABLE_PREFIX + "__".join(keys[: depth + 1]).upper()
+            return f"environment {name}: is not a known setting ({suggest_name(variable, known_variables)})"
     return ""
 
 
@@ -237,21 +240,21 @@ def _set_value(
 ) -> str:
     """Set one value. Return an error if it cannot be parsed or its parent is not a section."""
     if isinstance(value, str) and value.lstrip()[:1] in {"[", "{"} and value.strip() != "[::]":
-        documents, faults = raw_text.read_text(value)
-        if faults:
-            return f"{origin[0]} {origin[1]}: {faults[0].reason} ({faults[0].remedy})"
+        documents, parse_errors = yaml_parser.read_text(value)
+        if parse_errors:
+            return f"{origin[0]} {origin[1]}: {parse_errors[0].reason} ({parse_errors[0].remedy})"
         value = documents[0].value if documents else None
-    here = merged
+    parent = merged
     for depth, key in enumerate(keys[:-1]):
-        if here.get(key) is None:
-            here[key] = {}
+        if parent.get(key) is None:
+            parent[key] = {}
             origins[keys[: depth + 1]] = origin
-        below = here[key]
-        if not isinstance(below, dict):
+        child = parent[key]
+        if not isinstance(child, dict):
             section = ".".join(keys[: depth + 1])
             return f"{origin[0]} {origin[1]}: {section} is not a section, so nothing can be set below it"
-        here = below
-    here[keys[-1]] = value
+        parent = child
+    parent[keys[-1]] = value
     for path in [path for path in origins if path[: len(keys)] == keys]:
         del origins[path]
     _record_origins(value, keys, origin, origins)
@@ -259,20 +262,20 @@ def _set_value(
 
 
 def _error_with_location(
-    fault: FieldError,
+    error: FieldError,
     path: Path,
-    lines: Mapping[raw_text.Path, int],
+    lines: Mapping[yaml_parser.Path, int],
     origins: Mapping[tuple[str, ...], tuple[SettingOrigin, str]],
 ) -> str:
-    keys = tuple(str(part) for part in fault.path)
+    keys = tuple(str(segment) for segment in error.path)
     for depth in range(len(keys), 0, -1):
-        found = origins.get(keys[:depth])
-        if found:
-            if found[0] is not SettingOrigin.FILE:
-                return f"{found[0]} {found[1]}: {fault}"
-            line = lines.get(fault.path[:depth])
-            return f"{path}{f':{line}' if line else ''}: {fault}"
-    return f"{path}: {fault}"
+        origin = origins.get(keys[:depth])
+        if origin:
+            if origin[0] is not SettingOrigin.FILE:
+                return f"{origin[0]} {origin[1]}: {error}"
+            line = lines.get(error.path[:depth])
+            return f"{path}{f':{line}' if line else ''}: {error}"
+    return f"{path}: {error}"
 
 
 def _flatten_settings(
@@ -280,18 +283,23 @@ def _flatten_settings(
 ) -> list[ShownSetting]:
     if isinstance(value, dict) and value:
         return [
-            line for key, child in value.items() for line in _flatten_settings(child, (*path, key), origins)
+            setting
+            for key, child in value.items()
+            for setting in _flatten_settings(child, (*path, key), origins)
         ]
-    found = (SettingOrigin.DEFAULT, "")
+    origin = (SettingOrigin.DEFAULT, "")
     for depth in range(len(path), 0, -1):
         if path[:depth] in origins:
             # Values that a section omits are still defaults, even if the section was set.
             if depth == len(path):
-                found = origins[path]
+                origin = origins[path]
             break
     flow = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
     return [
         ShownSetting(
-            path=render_path(path), value=flow.removesuffix("\n...").strip(), origin=found[0], source=found[1]
+            path=render_path(path),
+            value=flow.removesuffix("\n...").strip(),
+            origin=origin[0],
+            source=origin[1],
         )
     ]

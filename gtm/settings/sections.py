@@ -13,8 +13,8 @@ from gtm.store.keys import DEFAULT_PREFIX
 
 
 def _resolve_relative_path(path: Path, info: ValidationInfo) -> Path:
-    folder = (info.context or {}).get("folder")
-    return folder / path if folder is not None and not path.is_absolute() else path
+    directory = (info.context or {}).get("folder")
+    return directory / path if directory is not None and not path.is_absolute() else path
 
 
 FilePath = Annotated[Path, AfterValidator(_resolve_relative_path)]
@@ -50,17 +50,17 @@ class EtcdSettings(SettingsPart):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        faults = []
+        errors = []
         if self.tls is None:
-            far = [endpoint for endpoint in self.endpoints if not endpoint.is_loopback]
-            if far:
-                faults.append(
-                    f"tls: is missing, and {far[0]} is not on this machine; name ca, certificate and key"
+            remote = [endpoint for endpoint in self.endpoints if not endpoint.is_loopback]
+            if remote:
+                errors.append(
+                    f"tls: is missing, and {remote[0]} is not on this machine; name ca, certificate and key"
                 )
         if (self.username is None) != (self.password_file is None):
-            faults.append("password_file: goes together with username; set both or neither")
-        if faults:
-            raise ValueError("\n".join(faults))
+            errors.append("password_file: goes together with username; set both or neither")
+        if errors:
+            raise ValueError("\n".join(errors))
         return self
 
 
@@ -136,15 +136,15 @@ class WitnessSettings(SettingsPart):
 
     @model_validator(mode="after")
     def _ordered(self) -> Self:
-        faults = []
+        errors = []
         if self.lease != int(self.lease):
-            faults.append("lease: etcd counts whole seconds")
+            errors.append("lease: etcd counts whole seconds")
         if self.heartbeat * 3 > self.lease:
-            faults.append(
+            errors.append(
                 "heartbeat: must be at most a third of lease, or one lost heartbeat could expire the lease"
             )
-        if faults:
-            raise ValueError("\n".join(faults))
+        if errors:
+            raise ValueError("\n".join(errors))
         return self
 
 

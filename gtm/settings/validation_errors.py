@@ -18,7 +18,7 @@ from pydantic_core import ErrorDetails
 from gtm.model.document_base import HOST, HOST_OR_WILDCARD, HOST_PORT, LABEL, OBJECT, TRUST_DOMAIN
 from gtm.settings.yaml_parser import Path, Raw
 
-_KNOWN_SHOWN = 12
+_MAX_NAMES_SHOWN = 12
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,33 +38,36 @@ class FieldError:
 def render_path(path: Path) -> str:
     """Format a path such as `spec.ports[0].name`."""
     text = ""
-    for part in path:
-        text += f"[{part}]" if isinstance(part, int) else f".{part}" if text else part
+    for segment in path:
+        if isinstance(segment, int):
+            text += f"[{segment}]"
+        elif text:
+            text += f".{segment}"
+        else:
+            text = segment
     return text
 
 
 def suggest_name(name: str, known: Sequence[str]) -> str:
     """Suggest the closest known name, or list the known names if none is close."""
-    folded = {other.lower().replace("_", "").replace("-", ""): other for other in known}
+    folded = {known_name.lower().replace("_", "").replace("-", ""): known_name for known_name in known}
     key = name.lower().replace("_", "").replace("-", "")
     close = difflib.get_close_matches(key, folded, n=1, cutoff=0.6)
     if close:
         return f"did you mean {folded[close[0]]}?"
-    shown = ", ".join(sorted(known)[:_KNOWN_SHOWN])
-    return (
-        f"known: {shown}{', …' if len(known) > _KNOWN_SHOWN else ''}"
-        if known
-        else ("no keys are allowed here")
-    )
+    if not known:
+        return "no keys are allowed here"
+    shown = ", ".join(sorted(known)[:_MAX_NAMES_SHOWN])
+    return f"known: {shown}{', …' if len(known) > _MAX_NAMES_SHOWN else ''}"
 
 
 def explain_validation_error(error: ValidationError, model: type[BaseModel], value: Raw) -> list[FieldError]:
     """Return all errors of `value` against `model` in model order, without duplicates."""
-    found: dict[tuple[Path, str], FieldError] = {}
+    errors: dict[tuple[Path, str], FieldError] = {}
     for path, details in _by_path(error, value).items():
-        for fault in _faults_at(path, details, model, value):
-            found.setdefault((fault.path, fault.reason), fault)
-    return list(found.values())
+        for field_error in _errors_at(path, details, model, value):
+            errors.setdefault((field_error.path, field_error.reason), field_error)
+    return list(errors.values())
 
 
 def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails]]:
@@ -72,11 +75,17 @@ def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails
     for detail in error.errors(include_url=False):
         groups.setdefault(_real_path(detail, value), []).append(detail)
     branched = {
-        path for path, details in groups.items() if any(d["type"] == "literal_error" for d in details)
+        path
+        for path, details in groups.items()
+        if any(detail["type"] == "literal_error" for detail in details)
     }
     for path in branched:
         # For a union of literals and a mapping, the value's type shows which branch was meant.
-        deeper = [other for other in groups if len(other) > len(path) and other[: len(path)] == path]
+        deeper = [
+            other_path
+            for other_path in groups
+            if len(other_path) > len(path) and other_path[: len(path)] == path
+        ]
         if not isinstance(_value_at(value, path), dict):
             continue
         if checked := [detail for detail in groups[path] if detail["type"] == "value_error"]:
@@ -85,7 +94,9 @@ def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails
             del groups[path]
     for path, details in list(groups.items()):
         # Do not also report a list as too short when all its entries are invalid.
-        has_invalid_entries = any(len(other) > len(path) and other[: len(path)] == path for other in groups)
+        has_invalid_entries = any(
+            len(other_path) > len(path) and other_path[: len(path)] == path for other_path in groups
+        )
         if has_invalid_entries and all(detail["type"] == "too_short" for detail in details):
             del groups[path]
     return groups
@@ -93,33 +104,35 @@ def _by_path(error: ValidationError, value: Raw) -> dict[Path, list[ErrorDetails
 
 def _real_path(detail: ErrorDetails, value: Raw) -> Path:
     """Return the error's location without union branch names, which do not appear in the input."""
-    loc, here, path = detail["loc"], value, []
-    for index, part in enumerate(loc):
-        last = index == len(loc) - 1
-        if isinstance(here, dict) and (part in here or (last and detail["type"] == "missing")):
-            path.append(part)
-            here = here.get(str(part))
-        elif isinstance(here, list) and isinstance(part, int) and part < len(here):
-            path.append(part)
-            here = here[part]
+    loc = detail["loc"]
+    node = value
+    path = []
+    for index, segment in enumerate(loc):
+        is_last = index == len(loc) - 1
+        if isinstance(node, dict) and (segment in node or (is_last and detail["type"] == "missing")):
+            path.append(segment)
+            node = node.get(str(segment))
+        elif isinstance(node, list) and isinstance(segment, int) and segment < len(node):
+            path.append(segment)
+            node = node[segment]
     return tuple(path)
 
 
 def _value_at(value: Raw, path: Path) -> Raw:
-    for part in path:
+    for segment in path:
         if isinstance(value, dict):
-            value = value.get(str(part))
-        elif isinstance(value, list) and isinstance(part, int) and part < len(value):
-            value = value[part]
+            value = value.get(str(segment))
+        elif isinstance(value, list) and isinstance(segment, int) and segment < len(value):
+            value = value[segment]
         else:
             return None
     return value
 
 
-def _faults_at(
+def _errors_at(
     path: Path, details: list[ErrorDetails], model: type[BaseModel], value: Raw
 ) -> Iterator[FieldError]:
-    literals = [d for d in details if d["type"] == "literal_error"]
+    literals = [detail for detail in details if detail["type"] == "literal_error"]
     if literals and len(details) > 1:
         expected = literals[0].get("ctx", {}).get("expected", "a known word")
         reason = f"{_describe_value(details[0]['input'])} is not {expected}"
@@ -137,12 +150,12 @@ def _faults_at(
 
 def _from_validator(path: Path, detail: ErrorDetails, value: Raw) -> Iterator[FieldError]:
     message = detail["msg"].removeprefix("Value error, ").removeprefix("Assertion failed, ")
-    here = _value_at(value, path)
+    node = _value_at(value, path)
     for line in message.split("\n"):
         field, colon, rest = line.partition(": ")
         if (
             colon
-            and isinstance(here, dict)
+            and isinstance(node, dict)
             and field.replace(".", "").replace("[", "").replace("]", "").isalnum()
         ):
             first, *others = field.split(".")
@@ -152,7 +165,9 @@ def _from_validator(path: Path, detail: ErrorDetails, value: Raw) -> Iterator[Fi
 
 
 def _builtin_error(path: Path, detail: ErrorDetails, model: type[BaseModel]) -> FieldError:
-    kind, context, shown = detail["type"], detail.get("ctx", {}), _describe_value(detail["input"])
+    kind = detail["type"]
+    context = detail.get("ctx", {})
+    shown = _describe_value(detail["input"])
     if kind == "extra_forbidden":
         name = str(path[-1]) if path else ""
         return FieldError(
@@ -170,20 +185,20 @@ def _builtin_error(path: Path, detail: ErrorDetails, model: type[BaseModel]) -> 
     if kind == "literal_error":
         expected = str(context.get("expected", ""))
         words = expected.replace("'", "").replace(" or ", ", ").split(", ")
-        remedy = suggest_name(str(detail["input"]), words)
+        fix = suggest_name(str(detail["input"]), words)
         return FieldError(
             path=path,
             reason=f"{shown} is not {expected}",
-            remedy="" if remedy.startswith("known") else remedy,
+            remedy="" if fix.startswith("known") else fix,
         )
     if kind == "string_pattern_mismatch":
         pattern = str(context["pattern"])
-        remedy = _PATTERNS.get(pattern, f"it must match {pattern}")
-        return FieldError(path=path, reason=f"{shown} is not well formed", remedy=remedy)
+        fix = _PATTERNS.get(pattern, f"it must match {pattern}")
+        return FieldError(path=path, reason=f"{shown} is not well formed", remedy=fix)
     if kind == "string_type":
-        scalar = detail["input"] is not None and not isinstance(detail["input"], dict | list)
-        remedy = "quote it, if it was meant as text" if scalar else ""
-        return FieldError(path=path, reason=f"{shown} is not text", remedy=remedy)
+        is_scalar = detail["input"] is not None and not isinstance(detail["input"], dict | list)
+        fix = "quote it, if it was meant as text" if is_scalar else ""
+        return FieldError(path=path, reason=f"{shown} is not text", remedy=fix)
     return FieldError(
         path=path,
         reason=_WORDING.get(kind, "{shown}: {msg}").format(
@@ -233,22 +248,21 @@ def _describe_value(value: object) -> str:
         return "a mapping"
     if isinstance(value, list | tuple):
         return "a list"
-    text = (
-        {None: "nothing", True: "true", False: "false"}.get(value)
-        if value is None or isinstance(value, bool)
-        else None
-    )
-    text = text or repr(value)
+    if value is None:
+        return "nothing"
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    text = repr(value)
     return text if len(text) <= 80 else text[:79] + "…"
 
 
 def known_keys(model: type[BaseModel], path: Path) -> tuple[str, ...]:
     """Return the keys allowed in the mapping at `path`, as written in YAML, or () if any key is allowed."""
     models = [model]
-    for part in path:
-        annotations = [_child(one, part) for one in models]
-        models = [found for annotation in annotations for found in _models_in(annotation, part)]
-    return tuple(dict.fromkeys(key for one in models for key in _keys(one)))
+    for segment in path:
+        annotations = [_child(parent, segment) for parent in models]
+        models = [child for annotation in annotations for child in _models_in(annotation, segment)]
+    return tuple(dict.fromkeys(key for candidate in models for key in _keys(candidate)))
 
 
 def _keys(model: type[BaseModel]) -> Iterator[str]:
@@ -256,19 +270,19 @@ def _keys(model: type[BaseModel]) -> Iterator[str]:
         yield info.alias or name
 
 
-def _child(model: type[BaseModel], part: str | int) -> object:
-    if isinstance(part, int):
+def _child(model: type[BaseModel], segment: str | int) -> object:
+    if isinstance(segment, int):
         return model
     for name, info in model.model_fields.items():
-        if part in {name, info.alias}:
+        if segment in {name, info.alias}:
             return info.annotation
     return None
 
 
-def _models_in(annotation: object, part: str | int) -> Iterator[type[BaseModel]]:
+def _models_in(annotation: object, segment: str | int) -> Iterator[type[BaseModel]]:
     """Yield the models that a value of this annotation can be, looking inside containers."""
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):
         yield annotation
     elif get_origin(annotation) in {Union, types.UnionType, tuple, list, typing.Annotated}:
         for argument in get_args(annotation):
-            yield from _models_in(argument, part)
+            yield from _models_in(argument, segment)

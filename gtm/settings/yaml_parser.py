@@ -62,7 +62,7 @@ class TextParseError:
 class _ParseError(Exception):
     def __init__(self, reason: str, remedy: str, line: int | None) -> None:
         super().__init__(reason)
-        self.fault = TextParseError(reason=reason, remedy=remedy, line=line)
+        self.parse_error = TextParseError(reason=reason, remedy=remedy, line=line)
 
 
 def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
@@ -79,9 +79,9 @@ def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
             TextParseError(reason=f"the text is larger than {MAX_BYTES} bytes", remedy="split it into files")
         ]
     if text.lstrip()[:1] in {"{", "["}:
-        found = _read_json(text)
-        if found is not None:
-            return found
+        parsed = _read_json(text)
+        if parsed is not None:
+            return parsed
     return _read_yaml(text)
 
 
@@ -89,12 +89,12 @@ def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | N
     """Parse a single JSON document. Return None if the text is not JSON; it may be flow-style YAML."""
     try:
         value = json.loads(text, object_pairs_hook=_unique_pairs, parse_constant=_no_constant)
-    except _ParseError as refused:
-        return [], [refused.fault]
+    except _ParseError as error:
+        return [], [error.parse_error]
     except (ValueError, RecursionError):
         return None
-    if (refusal := _check_json_limits(value)) is not None:
-        return [], [refusal.fault]
+    if (limit_error := _check_json_limits(value)) is not None:
+        return [], [limit_error.parse_error]
     try:
         json.dumps(value, ensure_ascii=False).encode()
     except UnicodeEncodeError:
@@ -107,12 +107,12 @@ def _no_unicode() -> TextParseError:
 
 
 def _unique_pairs(pairs: list[tuple[str, Raw]]) -> dict[str, Raw]:
-    made: dict[str, Raw] = {}
+    mapping: dict[str, Raw] = {}
     for key, value in pairs:
-        if key in made:
+        if key in mapping:
             raise _duplicate(key, None)
-        made[key] = value
-    return made
+        mapping[key] = value
+    return mapping
 
 
 def _no_constant(word: str) -> Raw:
@@ -123,12 +123,13 @@ def _check_json_limits(value: Raw) -> _ParseError | None:
     level: list[Raw] = [value]
     nodes = 0
     for _ in range(MAX_DEPTH + 1):
-        level = [
-            child
-            for parent in level
-            if isinstance(parent, dict | list)
-            for child in (parent.values() if isinstance(parent, dict) else parent)
-        ]
+        children: list[Raw] = []
+        for parent in level:
+            if isinstance(parent, dict):
+                children.extend(parent.values())
+            elif isinstance(parent, list):
+                children.extend(parent)
+        level = children
         if not level:
             return None
         nodes += len(level)
@@ -139,31 +140,32 @@ def _check_json_limits(value: Raw) -> _ParseError | None:
 
 def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
     documents: list[TextDocument] = []
-    faults: list[TextParseError] = []
+    errors: list[TextParseError] = []
     lines = text.split("\n")
-    rest, offset, spent = text, 0, _ExpandedSize()
+    rest, offset = text, 0
+    size = _ExpandedSize()
     while True:
         try:
-            for document in _YamlBuilder(rest, offset, spent).documents():
+            for document in _YamlBuilder(rest, offset, size).documents():
                 if len(documents) >= MAX_DOCUMENTS:
                     reason = f"the text contains more than {MAX_DOCUMENTS} documents"
-                    faults.append(TextParseError(reason=reason, remedy="split it into several files"))
-                    return documents, faults
+                    errors.append(TextParseError(reason=reason, remedy="split it into several files"))
+                    return documents, errors
                 documents.append(document)
-            return documents, faults
-        except _ParseError as refused:
-            faults.append(refused.fault)
+            return documents, errors
+        except _ParseError as error:
+            errors.append(error.parse_error)
         except yaml.YAMLError as error:
-            faults.append(_syntax_fault(error, offset))
+            errors.append(_syntax_error(error, offset))
         # An unclosed bracket is only noticed at the next `---`, so the error line may start a document.
-        stopped = max((faults[-1].line or len(lines)) - 1, offset + 1)
-        start = next((n for n in range(stopped, len(lines)) if lines[n].startswith("---")), None)
-        if start is None or len(faults) > MAX_RESUMPTIONS or spent.nodes > MAX_NODES:
-            return documents, faults
+        stopped = max((errors[-1].line or len(lines)) - 1, offset + 1)
+        start = next((index for index in range(stopped, len(lines)) if lines[index].startswith("---")), None)
+        if start is None or len(errors) > MAX_RESUMPTIONS or size.nodes > MAX_NODES:
+            return documents, errors
         rest, offset = "\n".join(lines[start:]), start
 
 
-def _syntax_fault(error: yaml.YAMLError, offset: int) -> TextParseError:
+def _syntax_error(error: yaml.YAMLError, offset: int) -> TextParseError:
     mark = getattr(error, "problem_mark", None) or getattr(error, "context_mark", None)
     problem = getattr(error, "problem", None) or getattr(error, "reason", None) or "unreadable text"
     line = offset + mark.line + 1 if mark is not None else None
@@ -207,10 +209,10 @@ class _ExpandedSize:
 class _YamlBuilder:
     """Builds values from libyaml's events, checking the limits before each value is built."""
 
-    def __init__(self, text: str, offset: int, spent: _ExpandedSize) -> None:
+    def __init__(self, text: str, offset: int, size: _ExpandedSize) -> None:
         self._events: Iterator[yaml.Event] = iter(yaml.parse(text, Loader=_LOADER))
         self._offset = offset
-        self._spent = spent
+        self._size = size
         self._anchors: dict[str, _Anchored] = {}
         self._lines: dict[Path, int] = {}
 
@@ -228,21 +230,21 @@ class _YamlBuilder:
     def _line(self, event: yaml.Event) -> int:
         return self._offset + (event.start_mark.line if event.start_mark is not None else 0) + 1
 
-    def _spend(self, nodes: int, characters: int, event: yaml.Event) -> None:
-        self._spent.nodes += nodes
-        self._spent.characters += characters
-        if self._spent.nodes > MAX_NODES:
+    def _count(self, nodes: int, characters: int, event: yaml.Event) -> None:
+        self._size.nodes += nodes
+        self._size.characters += characters
+        if self._size.nodes > MAX_NODES:
             raise _too_many(self._line(event))
 
-    def _spend_alias(self, anchored: _Anchored, event: yaml.Event) -> None:
-        spent = self._spent
-        spent.aliased_nodes += anchored.nodes
-        spent.aliased_characters += anchored.characters
-        if spent.aliased_nodes > MAX_ALIASED_NODES or spent.aliased_characters > MAX_BYTES:
+    def _count_alias(self, anchored: _Anchored, event: yaml.Event) -> None:
+        expanded = self._size
+        expanded.aliased_nodes += anchored.nodes
+        expanded.aliased_characters += anchored.characters
+        if expanded.aliased_nodes > MAX_ALIASED_NODES or expanded.aliased_characters > MAX_BYTES:
             size = f"{MAX_ALIASED_NODES} values or {MAX_BYTES} characters"
             reason = f"the text grows by more than {size} once its aliases are expanded"
             raise _ParseError(reason, "write fewer aliases, or split the file", self._line(event))
-        self._spend(anchored.nodes, anchored.characters, event)
+        self._count(anchored.nodes, anchored.characters, event)
 
     def _value(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
         """Build one value. Without a path, no line numbers are recorded for it."""
@@ -254,24 +256,24 @@ class _YamlBuilder:
                 raise _ParseError(
                     f"alias *{event.anchor} has no finished anchor", "define it above", self._line(event)
                 )
-            self._spend_alias(anchored, event)
+            self._count_alias(anchored, event)
             return anchored.value
         if depth > MAX_DEPTH:
             raise _too_deep(self._line(event))
-        nodes, characters = self._spent.nodes, self._spent.characters
-        self._spend(1, len(event.value) if isinstance(event, yaml.ScalarEvent) else 0, event)
+        nodes, characters = self._size.nodes, self._size.characters
+        self._count(1, len(event.value) if isinstance(event, yaml.ScalarEvent) else 0, event)
         if not isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
             raise _ParseError("the text ends too early", "finish the document", self._line(event))
         if event.tag is not None and event.tag not in _PLAIN_TAGS and event.tag != "!":
             raise _ParseError(f"tag {event.tag} is not understood", "remove the tag", self._line(event))
-        value = self._built(event, path, depth)
+        value = self._build(event, path, depth)
         if event.anchor is not None:
             self._anchors[event.anchor] = _Anchored(
-                value, self._spent.nodes - nodes, self._spent.characters - characters
+                value, self._size.nodes - nodes, self._size.characters - characters
             )
         return value
 
-    def _built(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
+    def _build(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
         if isinstance(event, yaml.ScalarEvent):
             return _scalar(event, self._line(event))
         if isinstance(event, yaml.SequenceStartEvent):
@@ -279,26 +281,27 @@ class _YamlBuilder:
             while not isinstance(child := next(self._events), yaml.SequenceEndEvent):
                 inner = None if path is None else (*path, len(items))
                 if inner is not None and len(items) >= _DETAILED_ITEMS:
-                    self._lines[inner], inner = self._line(child), None
+                    self._lines[inner] = self._line(child)
+                    inner = None
                 items.append(self._value(child, inner, depth + 1))
             return items
-        made: dict[str, Raw] = {}
+        mapping: dict[str, Raw] = {}
         while not isinstance(child := next(self._events), yaml.MappingEndEvent):
             key = self._key(child)
-            if key in made:
+            if key in mapping:
                 raise _duplicate(key, self._line(child))
             inner = None if path is None else (*path, key)
             if inner is not None:
                 self._lines[inner] = self._line(child)
-            made[key] = self._value(next(self._events), inner, depth + 1)
-        return made
+            mapping[key] = self._value(next(self._events), inner, depth + 1)
+        return mapping
 
     def _key(self, event: yaml.Event) -> str:
         if not isinstance(event, yaml.ScalarEvent):
             raise _ParseError("a key is not a plain word", "write keys as words", self._line(event))
         if event.value == "<<" and event.implicit[0]:
             raise _ParseError("merge key << is not supported", "write the fields out", self._line(event))
-        self._spend(1, len(event.value), event)
+        self._count(1, len(event.value), event)
         return str(event.value)
 
 

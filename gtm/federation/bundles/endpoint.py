@@ -25,20 +25,20 @@ _MAX_AGE_DIVISOR = 10
 def bundle_application(bundles: Callable[[], Mapping[str, Bundle]]) -> web.Application:
     """Build the app for `GET /<trust domain>`, with HEAD and ETag support. Unknown domains get 404."""
 
-    async def bundle(request: web.Request) -> web.Response:
-        found = bundles().get(request.match_info["trust_domain"])
-        if found is None:
+    async def serve_bundle(request: web.Request) -> web.Response:
+        bundle = bundles().get(request.match_info["trust_domain"])
+        if bundle is None:
             raise web.HTTPNotFound(text="no bundle is published here for this trust domain\n")
-        tag = f'"{found.sequence}"'
-        headers = {"ETag": tag, "Cache-Control": f"max-age={found.refresh_s // _MAX_AGE_DIVISOR}"}
-        if any(f'"{known.value}"' == tag for known in request.if_none_match or ()):
+        etag = f'"{bundle.sequence}"'
+        headers = {"ETag": etag, "Cache-Control": f"max-age={bundle.refresh_s // _MAX_AGE_DIVISOR}"}
+        if any(f'"{cached.value}"' == etag for cached in request.if_none_match or ()):
             return web.Response(status=304, headers=headers)
         return web.Response(
-            text=_render(found), content_type="application/json", charset="utf-8", headers=headers
+            text=_render(bundle), content_type="application/json", charset="utf-8", headers=headers
         )
 
     application = web.Application()
-    application.router.add_get("/{trust_domain}", bundle)
+    application.router.add_get("/{trust_domain}", serve_bundle)
     return application
 
 

@@ -21,7 +21,7 @@ from gtm.retry import parse_retry_after
 
 TIMEOUT_S = 10.0
 MAX_REDIRECTS = 3
-_GOOD_URL = re.compile(r"https://[^/@\s]+(/\S*)?")
+_HTTPS_URL = re.compile(r"https://[^/@\s]+(/\S*)?")
 _REDIRECT_STATUSES = {301, 302, 303, 307, 308}
 
 
@@ -70,16 +70,16 @@ async def fetch_bundle(
 
 
 def _context(
-    endpoint: BundleEndpointConfig, proof: Bundle | None, web: ssl.SSLContext | None
+    endpoint: BundleEndpointConfig, endpoint_bundle: Bundle | None, web_context: ssl.SSLContext | None
 ) -> ssl.SSLContext:
     if endpoint.spiffe_id is None:
-        return web or ssl.create_default_context()
+        return web_context or ssl.create_default_context()
     domain = endpoint.spiffe_id.trust_domain
-    if proof is None or proof.trust_domain != domain or proof.trusts_nobody:
+    if endpoint_bundle is None or endpoint_bundle.trust_domain != domain or endpoint_bundle.trusts_nobody:
         raise FetchFailed(
             f"{endpoint.url}: no bundle for {domain} to authenticate the endpoint with; set `spec.bundle`"
         )
-    return bundle_endpoint_context(proof, endpoint.spiffe_id)
+    return bundle_endpoint_context(endpoint_bundle, endpoint.spiffe_id)
 
 
 async def _read(endpoint: BundleEndpointConfig, context: ssl.SSLContext) -> bytes:
@@ -104,8 +104,8 @@ async def _read(endpoint: BundleEndpointConfig, context: ssl.SSLContext) -> byte
 
 async def _read_limited_body(response: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
-    async for part in response.content.iter_any():
-        body += part
+    async for chunk in response.content.iter_any():
+        body += chunk
         if len(body) > MAX_DOCUMENT_BYTES:
             raise FetchFailed(f"{response.url}: the response is larger than {MAX_DOCUMENT_BYTES} bytes")
     return bytes(body)
@@ -115,7 +115,7 @@ def _redirect_target(endpoint: BundleEndpointConfig, url: str, location: str) ->
     if not endpoint.follow_redirects:
         raise FetchFailed(f"{url}: redirects, but the Federation does not allow redirects")
     target = urljoin(url, location)
-    if not location or not _GOOD_URL.fullmatch(target):
+    if not location or not _HTTPS_URL.fullmatch(target):
         raise FetchFailed(f"{url}: redirects to {target[:200]!r}, which is not a plain https URL")
     return target
 

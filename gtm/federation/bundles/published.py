@@ -19,14 +19,14 @@ _EPOCH_BITS = 40
 
 def served_bundles(world: World, control_domain: str) -> dict[str, Bundle]:
     """Return the control plane's bundle and each cluster's published bundle, keyed by trust domain."""
-    found: dict[str, tuple[str, str]] = {}
-    for name, document in world.clusters().items():
+    records: dict[str, tuple[str, str]] = {}
+    for name, cluster in world.clusters().items():
         if name in world.bundles:
-            found.setdefault(document.spec.trust_domain, (keys.bundle(name), world.bundles[name]))
+            records.setdefault(cluster.spec.trust_domain, (keys.bundle(name), world.bundles[name]))
     if control_domain in world.trust:
-        found[control_domain] = (keys.trust(control_domain), world.trust[control_domain])
+        records[control_domain] = (keys.trust(control_domain), world.trust[control_domain])
     bundles = {}
-    for domain, (key, text) in sorted(found.items()):
+    for domain, (key, text) in sorted(records.items()):
         try:
             if key.startswith("trust/") and parse_stored_bundle(text, domain) is not None:
                 continue

@@ -21,7 +21,7 @@ class StoredBundle:
     """A federated bundle as stored in etcd.
 
     `source` is the URL it was fetched from, or `SOURCE_MANUAL`. `fetched_at` is the plan time at which the
-    source last confirmed it. `seed` is the digest of `spec.bundle` at that time.
+    source last confirmed it. `seed_digest` is the digest of `spec.bundle` at that time.
     """
 
     bundle: Bundle
@@ -51,13 +51,14 @@ def strip_fetch_metadata(text: str) -> str:
 @lru_cache(maxsize=1 << 10)
 def parse_stored_bundle(text: str, trust_domain: str) -> StoredBundle | None:
     """Parse a record, or return None for the control plane's own bundle. Raises WireError."""
-    bundle, note = parse_bundle(text, trust_domain), json.loads(text).get(_MEMBER)
-    if not isinstance(note, dict):
+    bundle = parse_bundle(text, trust_domain)
+    metadata = json.loads(text).get(_MEMBER)
+    if not isinstance(metadata, dict):
         return None
-    fetched_at = note.get("fetched_at")
+    fetched_at = metadata.get("fetched_at")
     return StoredBundle(
         bundle=bundle,
-        source=str(note.get("source", "")),
+        source=str(metadata.get("source", "")),
         fetched_at=float(fetched_at) if isinstance(fetched_at, int | float) else 0.0,
-        seed=str(note.get("seed", "")),
+        seed=str(metadata.get("seed", "")),
     )

@@ -35,9 +35,9 @@ def interval_s(bundle: Bundle, now: datetime) -> float:
 
     It is the refresh hint, capped at a tenth of the remaining lifetime of the last CA certificate to expire.
     """
-    ends = [load_certificate(der).not_valid_after_utc for der in bundle.x509_authorities]
-    left_s = (max(ends) - now).total_seconds() / LIFETIME_DIVISOR if ends else MIN_REFRESH_S
-    return min(float(bundle.refresh_s), max(left_s, MIN_REFRESH_S))
+    expiries = [load_certificate(der).not_valid_after_utc for der in bundle.x509_authorities]
+    limit_s = (max(expiries) - now).total_seconds() / LIFETIME_DIVISOR if expiries else MIN_REFRESH_S
+    return min(float(bundle.refresh_s), max(limit_s, MIN_REFRESH_S))
 
 
 def wait_s(interval: float, failures: int, draw: float, retry_after_s: float | None = None) -> float:
@@ -81,15 +81,15 @@ def apply_fetched_bundle(
     update = classify_bundle_update(stored.bundle if stored else None, fetched)
     if stored is not None and update is BundleUpdate.IGNORE_OLDER:
         # Keep `fetched_at`, because this fetch did not confirm the stored bundle.
-        older = (
+        alert = (
             f"sequence {fetched.sequence} is older than {stored.bundle.sequence}, which is kept; "
             "if the publisher reset its sequence, put the new bundle in `spec.bundle`"
         )
-        return BundleRefreshResult(stored=stored, alarm=older)
+        return BundleRefreshResult(stored=stored, alarm=alert)
     seed = stored.seed if stored else ""
-    taken = StoredBundle(bundle=fetched, source=source, fetched_at=now, seed=seed)
+    record = StoredBundle(bundle=fetched, source=source, fetched_at=now, seed=seed)
     if update is BundleUpdate.REPLACE_AND_ALARM:
         return BundleRefreshResult(
-            stored=taken, alarm=f"the bundle changed but still has sequence {fetched.sequence}"
+            stored=record, alarm=f"the bundle changed but still has sequence {fetched.sequence}"
         )
-    return BundleRefreshResult(stored=taken)
+    return BundleRefreshResult(stored=record)

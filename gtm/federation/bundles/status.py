@@ -57,7 +57,7 @@ class TrustBundleStatus:
     def alarm(self) -> str:
         """The alert text, or an empty string if the bundle is healthy."""
         name = f"Federation {self.federation}" if self.federation else f"trust domain {self.trust_domain}"
-        whose = "their" if self.federation else "our"
+        owner = "their" if self.federation else "our"
         match self.state:
             case TrustBundleState.MISSING:
                 return (
@@ -68,9 +68,9 @@ class TrustBundleStatus:
                     f"{name}: the bundle has no CA certificate, so its SVIDs are not trusted. Ask its owner"
                 )
             case TrustBundleState.EXPIRED:
-                return f"{name}: {whose} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
+                return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
             case TrustBundleState.EXPIRING:
-                return f"{name}: {whose} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
+                return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
             case TrustBundleState.STALE:
                 return (
                     f"{name}: the bundle was last confirmed {self.age_s or 0:.0f} s ago and is kept. "
@@ -81,29 +81,29 @@ class TrustBundleStatus:
 
     def row(self) -> dict[str, object]:
         """Return the status as the CLI and the API show it."""
-        ends = {"first_end": self.first_end, "last_end": self.last_end}
+        expiries = {"first_end": self.first_end, "last_end": self.last_end}
         return {
-            **{part.name: getattr(self, part.name) for part in fields(self)},
-            **{name: end.isoformat() if end else None for name, end in ends.items()},
+            **{field.name: getattr(self, field.name) for field in fields(self)},
+            **{name: expiry.isoformat() if expiry else None for name, expiry in expiries.items()},
             "alarm": self.alarm,
         }
 
 
 def trust_bundle_statuses(world: World, control_domain: str, now: datetime) -> list[TrustBundleStatus]:
     """Return the status of local trust domains, then of federated ones, each sorted by name."""
-    own = [
+    local = [
         trust_bundle_status(domain, bundle, now, source="published here")
         for domain, bundle in served_bundles(world, control_domain).items()
     ]
-    return [*own, *(_federated_status(document, world, now) for document in world.federations())]
+    return [*local, *(_federated_status(federation, world, now) for federation in world.federations())]
 
 
 def trust_bundle_alerts(found: list[TrustBundleStatus]) -> Iterator[str]:
-    return (standing.alarm for standing in found if standing.alarm)
+    return (status.alarm for status in found if status.alarm)
 
 
-def _federated_status(document: Federation, world: World, now: datetime) -> TrustBundleStatus:
-    domain, name = document.spec.trust_domain, document.metadata.name
+def _federated_status(federation: Federation, world: World, now: datetime) -> TrustBundleStatus:
+    domain, name = federation.spec.trust_domain, federation.metadata.name
     try:
         stored = parse_stored_bundle(world.trust[domain], domain) if domain in world.trust else None
     except WireError:
@@ -111,9 +111,9 @@ def _federated_status(document: Federation, world: World, now: datetime) -> Trus
     if stored is None:
         return TrustBundleStatus(trust_domain=domain, state=TrustBundleState.MISSING, federation=name)
     age_s = max(0.0, world.clock - stored.fetched_at)
-    polled = document.spec.bundle_endpoint is not None
-    stale = polled and age_s > STALE_INTERVALS * stored.bundle.refresh_s
-    return trust_bundle_status(domain, stored.bundle, now, name, stored.source, age_s, stale=stale)
+    is_polled = federation.spec.bundle_endpoint is not None
+    is_stale = is_polled and age_s > STALE_INTERVALS * stored.bundle.refresh_s
+    return trust_bundle_status(domain, stored.bundle, now, name, stored.source, age_s, stale=is_stale)
 
 
 def trust_bundle_status(
@@ -127,8 +127,8 @@ def trust_bundle_status(
     stale: bool = False,
 ) -> TrustBundleStatus:
     """Return the status of one bundle. `stale` means that it has not been refreshed for too long."""
-    lives = [_validity_period(der) for der in bundle.x509_authorities]
-    last = max(lives, key=lambda life: life[1], default=None)
+    periods = [_validity_period(der) for der in bundle.x509_authorities]
+    last = max(periods, key=lambda period: period[1], default=None)
     state = TrustBundleState.STALE if stale else TrustBundleState.GOOD
     if last is None:
         state = TrustBundleState.REVOKED
@@ -142,10 +142,10 @@ def trust_bundle_status(
         federation=federation,
         source=source,
         age_s=age_s,
-        authorities=len(lives),
+        authorities=len(periods),
         sequence=bundle.sequence,
         refresh_s=bundle.refresh_s,
-        first_end=min((end for _, end in lives), default=None),
+        first_end=min((end for _, end in periods), default=None),
         last_end=last[1] if last else None,
     )
 

@@ -51,7 +51,7 @@ class Authority:
     """The CA of one trust domain. Several processes can share its directory."""
 
     def __init__(self, vault: CaKeyStore) -> None:
-        self._vault = vault
+        self._key_store = vault
 
     @classmethod
     def create(
@@ -64,10 +64,11 @@ class Authority:
         refresh_hint_s: int = DEFAULT_REFRESH_HINT_S,
     ) -> Self:
         """Create a CA in `folder`, with mode 0700. Raises ConfigError if one already exists."""
-        own, now = _domain_id(trust_domain), _now()
-        root = new_root(own, now, now + timedelta(seconds=root_lifetime_s))
+        domain_id = _domain_id(trust_domain)
+        now = _now()
+        root = new_root(domain_id, now, now + timedelta(seconds=root_lifetime_s))
         lifetime_s = min(intermediate_lifetime_s, root_lifetime_s)
-        intermediate = new_intermediate(own, root, now, now + timedelta(seconds=lifetime_s))
+        intermediate = new_intermediate(domain_id, root, now, now + timedelta(seconds=lifetime_s))
         state = AuthorityState(
             trust_domain=trust_domain, refresh_hint_s=refresh_hint_s, longest_ttl_s=DEFAULT_TTL_S
         )
@@ -81,16 +82,16 @@ class Authority:
     @property
     def trust_domain(self) -> str:
         """The only trust domain that this CA signs for."""
-        return self._vault.state.trust_domain
+        return self._key_store.state.trust_domain
 
     @property
     def folder(self) -> Path:
-        return self._vault.folder
+        return self._key_store.folder
 
     def bundle(self) -> Bundle:
         """Return the trust bundle to publish. It has two roots during a root rotation."""
-        self._follow_turn()
-        return self._vault.bundle
+        self._advance_rotation()
+        return self._key_store.bundle
 
     def bundle_json(self) -> str:
         return render_bundle(self.bundle())
@@ -110,34 +111,35 @@ class Authority:
         domain, an ID without a path, a name that is invalid in a certificate, or a TTL that is not positive.
         """
         self._check_request(spiffe_id, common_name, ttl_s)
-        if ttl_s > self._vault.state.longest_ttl_s:
-            with self._vault.changing():
-                self._vault.save(msgspec.structs.replace(self._vault.state, longest_ttl_s=ttl_s))
-        self._follow_turn()
+        if ttl_s > self._key_store.state.longest_ttl_s:
+            with self._key_store.changing():
+                self._key_store.save(msgspec.structs.replace(self._key_store.state, longest_ttl_s=ttl_s))
+        self._advance_rotation()
         self._renew_intermediate(ttl_s)
         now = _now()
         not_before = now - timedelta(seconds=min(BACKDATE_S, ttl_s / 4))
         not_after = min(
-            now + timedelta(seconds=ttl_s), self._vault.intermediate.certificate.not_valid_after_utc
+            now + timedelta(seconds=ttl_s), self._key_store.intermediate.certificate.not_valid_after_utc
         )
         try:
-            subject, names = build_subject(common_name), alternative_names(spiffe_id, dns_names, ip_addresses)
+            subject = build_subject(common_name)
+            names = alternative_names(spiffe_id, dns_names, ip_addresses)
         except ValueError as error:
             raise ConfigError([f"{spiffe_id}: invalid name for a certificate: {error}"]) from error
-        leaf = new_leaf(subject, names, self._vault.intermediate, not_before, not_after)
-        issuer = self._vault.intermediate.certificate
+        leaf = new_leaf(subject, names, self._key_store.intermediate, not_before, not_after)
+        issuer = self._key_store.intermediate.certificate
         return IssuedSvid(
             spiffe_id=spiffe_id,
             chain_pem=leaf.certificate.public_bytes(Encoding.PEM) + issuer.public_bytes(Encoding.PEM),
             key_pem=leaf.key_pem(),
-            bundle_pem=self._vault.bundle.pem(),
+            bundle_pem=self._key_store.bundle.pem(),
             not_before=leaf.certificate.not_valid_before_utc,
             not_after=leaf.certificate.not_valid_after_utc,
         )
 
     def renew_intermediate(self) -> None:
         """Replace the intermediate CA. Certificates signed by the old one stay valid until they expire."""
-        with self._vault.changing():
+        with self._key_store.changing():
             self._replace_intermediate()
 
     def change_root(self, wait_s: float | None = None) -> datetime:
@@ -147,94 +149,97 @@ class Authority:
         The old root is removed once all its SVIDs have expired. Both steps run automatically as the CA is
         used. Raises ConfigError if a rotation is already in progress.
         """
-        vault, now = self._vault, _now()
-        with vault.changing():
-            if vault.state.turn is not None:
+        store = self._key_store
+        now = _now()
+        with store.changing():
+            if store.state.turn is not None:
                 raise ConfigError(
                     [
                         (
-                            f"{vault.folder}: {describe_root_rotation(vault.state.turn)}; wait "
+                            f"{store.folder}: {describe_root_rotation(store.state.turn)}; wait "
                             "for this rotation to finish"
                         )
                     ]
                 )
-            present = vault.root.certificate
-            lifetime = present.not_valid_after_utc - present.not_valid_before_utc
-            vault.prepare_root(new_root(_domain_id(self.trust_domain), now, now + lifetime))
-            turn = root_rotation.begin_rotation(vault.state, now.timestamp(), wait_s)
-            vault.save(msgspec.structs.replace(vault.state, sequence=vault.state.sequence + 1, turn=turn))
-        return datetime.fromtimestamp(turn.signs_at, UTC)
+            current = store.root.certificate
+            lifetime = current.not_valid_after_utc - current.not_valid_before_utc
+            store.prepare_root(new_root(_domain_id(self.trust_domain), now, now + lifetime))
+            rotation = root_rotation.begin_rotation(store.state, now.timestamp(), wait_s)
+            store.save(msgspec.structs.replace(store.state, sequence=store.state.sequence + 1, turn=rotation))
+        return datetime.fromtimestamp(rotation.signs_at, UTC)
 
-    def _follow_turn(self) -> None:
+    def _advance_rotation(self) -> None:
         """Run the root rotation steps that are due. State is saved last, so a step can be repeated."""
-        vault = self._vault
-        vault.follow()
-        while root_rotation.is_rotation_step_due(vault.state, _now().timestamp()):
-            with vault.changing():
-                state, now_s = vault.state, _now().timestamp()
+        store = self._key_store
+        store.follow()
+        while root_rotation.is_rotation_step_due(store.state, _now().timestamp()):
+            with store.changing():
+                state = store.state
+                now_s = _now().timestamp()
                 if state.turn is None or not root_rotation.is_rotation_step_due(state, now_s):
                     continue  # another process already ran this step
-                signing = state.turn.retires_at is None
-                if signing:
-                    vault.promote_next_root()
+                starts_signing = state.turn.retires_at is None
+                if starts_signing:
+                    store.promote_next_root()
                     self._replace_intermediate()
-                vault.save(root_rotation.advance_rotation(state, now_s))
-                vault.forget(next_root=signing)
+                store.save(root_rotation.advance_rotation(state, now_s))
+                store.forget(next_root=starts_signing)
 
     def _check_request(self, spiffe_id: SpiffeId, common_name: str, ttl_s: float) -> None:
-        faults = []
+        errors = []
         if spiffe_id.trust_domain != self.trust_domain:
-            faults.append(f"{spiffe_id}: {self._vault.folder} signs for {self.trust_domain} only")
+            errors.append(f"{spiffe_id}: {self._key_store.folder} signs for {self.trust_domain} only")
         if not spiffe_id.path:
-            faults.append(f"{spiffe_id}: names a trust domain, not a workload; add a path")
+            errors.append(f"{spiffe_id}: names a trust domain, not a workload; add a path")
         if len(common_name) > 64:
-            faults.append(f"{common_name}: a common name is limited to 64 characters; use a shorter name")
+            errors.append(f"{common_name}: a common name is limited to 64 characters; use a shorter name")
         if ttl_s <= 0:
-            faults.append(f"{spiffe_id}: the TTL must be positive, got {ttl_s} s")
-        if faults:
-            raise ConfigError(faults)
+            errors.append(f"{spiffe_id}: the TTL must be positive, got {ttl_s} s")
+        if errors:
+            raise ConfigError(errors)
 
     def _renew_intermediate(self, ttl_s: float) -> None:
         """Renew the intermediate in the last sixth of its lifetime, or if it would shorten an SVID's."""
-        if self._vault.root.certificate.not_valid_after_utc <= _now():
+        if self._key_store.root.certificate.not_valid_after_utc <= _now():
             raise ConfigError(
                 [
                     (
-                        f"{self._vault.folder}: the root CA has expired; create a new trust domain with "
+                        f"{self._key_store.folder}: the root CA has expired; create a new trust domain with "
                         "`gtm ca init`"
                     )
                 ]
             )
         if self._is_intermediate_due(ttl_s):
-            with self._vault.changing():
+            with self._key_store.changing():
                 if self._is_intermediate_due(ttl_s):
                     self._replace_intermediate()
 
     def _is_intermediate_due(self, ttl_s: float) -> bool:
-        certificate = self._vault.intermediate.certificate
+        certificate = self._key_store.intermediate.certificate
         end = certificate.not_valid_after_utc
         lifetime = end - certificate.not_valid_before_utc
-        enough = max(lifetime / 6, min(timedelta(seconds=ttl_s), lifetime / 2))
-        return end - _now() < enough and self._intermediate_end() > end
+        min_remaining = max(lifetime / 6, min(timedelta(seconds=ttl_s), lifetime / 2))
+        return end - _now() < min_remaining and self._intermediate_end() > end
 
     def _intermediate_end(self) -> datetime:
         """Return a new intermediate's expiry: the current one's lifetime from now, capped by the root."""
-        present = self._vault.intermediate.certificate
-        lifetime = present.not_valid_after_utc - present.not_valid_before_utc
-        return min(_now() + lifetime, self._vault.root.certificate.not_valid_after_utc)
+        current = self._key_store.intermediate.certificate
+        lifetime = current.not_valid_after_utc - current.not_valid_before_utc
+        return min(_now() + lifetime, self._key_store.root.certificate.not_valid_after_utc)
 
     def _replace_intermediate(self) -> None:
-        own, end = _domain_id(self.trust_domain), self._intermediate_end()
-        self._vault.put_intermediate(new_intermediate(own, self._vault.root, _now(), end))
+        domain_id = _domain_id(self.trust_domain)
+        end = self._intermediate_end()
+        self._key_store.put_intermediate(new_intermediate(domain_id, self._key_store.root, _now(), end))
 
 
 def describe_root_rotation(turn: RootRotation) -> str:
     """Describe a root rotation in progress, in one clause."""
-    signs = f"{datetime.fromtimestamp(turn.signs_at, UTC):%Y-%m-%d %H:%M} UTC"
+    signs_at = f"{datetime.fromtimestamp(turn.signs_at, UTC):%Y-%m-%d %H:%M} UTC"
     if turn.retires_at is None:
-        return f"a new root is published and starts signing at {signs}"
-    leaves = f"{datetime.fromtimestamp(turn.retires_at, UTC):%Y-%m-%d %H:%M} UTC"
-    return f"a new root is signing, and the old root will be removed at {leaves}"
+        return f"a new root is published and starts signing at {signs_at}"
+    retires_at = f"{datetime.fromtimestamp(turn.retires_at, UTC):%Y-%m-%d %H:%M} UTC"
+    return f"a new root is signing, and the old root will be removed at {retires_at}"
 
 
 class IdentityPem(Protocol):

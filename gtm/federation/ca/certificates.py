@@ -81,8 +81,8 @@ def alternative_names(
     return x509.SubjectAlternativeName(names)
 
 
-def _authority_builder(subject: x509.Name, own: SpiffeId, path_length: int) -> x509.CertificateBuilder:
-    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(own))])
+def _authority_builder(subject: x509.Name, domain_id: SpiffeId, path_length: int) -> x509.CertificateBuilder:
+    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(domain_id))])
     return (
         x509.CertificateBuilder()
         .subject_name(subject)

@@ -40,8 +40,8 @@ class CaKeyStore:
         self.state = state
         self.root = root
         self.intermediate = intermediate
-        self.bundle = self._anchors()
-        self._seen = file_change_stamp(folder / _STATE)
+        self.bundle = self._build_bundle()
+        self._state_stamp = file_change_stamp(folder / _STATE)
 
     @classmethod
     def create(
@@ -57,9 +57,9 @@ class CaKeyStore:
         require_private(folder, 0o700)
         _write_signer(folder, "root", root)
         _write_signer(folder, "intermediate", intermediate)
-        made = cls(folder, state, root, intermediate)
-        made.save(state)
-        return made
+        store = cls(folder, state, root, intermediate)
+        store.save(state)
+        return store
 
     @classmethod
     def open(cls, folder: Path) -> Self:
@@ -76,29 +76,32 @@ class CaKeyStore:
                     raise
 
     @classmethod
-    def _read(cls, folder: Path) -> Self:
-        require_private(folder, 0o700)
-        path = folder / _STATE
+    def _read(cls, directory: Path) -> Self:
+        require_private(directory, 0o700)
+        path = directory / _STATE
         try:
             state = msgspec.json.decode(path.read_bytes(), type=AuthorityState)
         except FileNotFoundError as error:
             raise ConfigError([f"{path}: missing; create the trust domain with `gtm ca init`"]) from error
         except (OSError, msgspec.DecodeError) as error:
             raise ConfigError([f"{path}: can't be read: {error}; restore it from a backup"]) from error
-        return cls(folder, state, _read_signer(folder, "root"), _read_signer(folder, "intermediate"))
+        return cls(directory, state, _read_signer(directory, "root"), _read_signer(directory, "intermediate"))
 
     @contextmanager
     def changing(self) -> Iterator[None]:
         """Hold the directory's exclusive lock, after reloading changes made by other processes."""
         with lock_directory(self.folder):
-            fresh = type(self).open(self.folder)
-            self.state, self.root, self.intermediate = fresh.state, fresh.root, fresh.intermediate
-            self.bundle, self._seen = fresh.bundle, file_change_stamp(self.folder / _STATE)
+            reloaded = type(self).open(self.folder)
+            self.state = reloaded.state
+            self.root = reloaded.root
+            self.intermediate = reloaded.intermediate
+            self.bundle = reloaded.bundle
+            self._state_stamp = file_change_stamp(self.folder / _STATE)
             yield
 
     def follow(self) -> None:
         """Reload the directory if another process has changed it."""
-        if file_change_stamp(self.folder / _STATE) != self._seen:
+        if file_change_stamp(self.folder / _STATE) != self._state_stamp:
             with self.changing():
                 pass
 
@@ -106,8 +109,8 @@ class CaKeyStore:
         """Write a new state and rebuild the bundle."""
         replace_file(self.folder / _STATE, msgspec.json.encode(state), 0o600)
         self.state = state
-        self.bundle = self._anchors()
-        self._seen = file_change_stamp(self.folder / _STATE)
+        self.bundle = self._build_bundle()
+        self._state_stamp = file_change_stamp(self.folder / _STATE)
 
     def put_intermediate(self, signer: CertificateKeyPair) -> None:
         _write_signer(self.folder, "intermediate", signer)
@@ -119,38 +122,47 @@ class CaKeyStore:
 
     def promote_next_root(self) -> None:
         """Promote the next root, keeping only the old root's certificate. Idempotent."""
-        fresh = _read_signer(self.folder, "next-root")
-        if self.root.certificate != fresh.certificate:
+        next_root = _read_signer(self.folder, "next-root")
+        if self.root.certificate != next_root.certificate:
             former = self.root.certificate.public_bytes(Encoding.PEM)
             replace_file(self.folder / _FORMER_ROOT_FILE, former, 0o644)
-            _write_signer(self.folder, "root", fresh)
-            self.root = fresh
+            _write_signer(self.folder, "root", next_root)
+            self.root = next_root
 
     def forget(self, *, next_root: bool) -> None:
         """Delete the `next-root` files if `next_root` is true, or else the old root's certificate."""
-        for name in ("next-root.key", "next-root.pem") if next_root else (_FORMER_ROOT_FILE,):
+        names = ("next-root.key", "next-root.pem") if next_root else (_FORMER_ROOT_FILE,)
+        for name in names:
             (self.folder / name).unlink(missing_ok=True)
 
-    def _anchors(self) -> Bundle:
-        state, pem = self.state, self.root.certificate.public_bytes(Encoding.PEM)
+    def _build_bundle(self) -> Bundle:
+        state = self.state
+        pem = self.root.certificate.public_bytes(Encoding.PEM)
         if state.turn is not None:
-            other = self.folder / ("next-root.pem" if state.turn.retires_at is None else _FORMER_ROOT_FILE)
+            second_root = self.folder / (
+                "next-root.pem" if state.turn.retires_at is None else _FORMER_ROOT_FILE
+            )
             try:
-                pem += other.read_bytes()
+                pem += second_root.read_bytes()
             except OSError as error:
-                raise ConfigError([f"{other}: can't be read: {error.strerror}; restore a backup"]) from error
+                raise ConfigError(
+                    [f"{second_root}: can't be read: {error.strerror}; restore a backup"]
+                ) from error
         return bundle_from_pem(pem, state.trust_domain, state.sequence, state.refresh_hint_s)
 
 
-def _write_signer(folder: Path, name: str, signer: CertificateKeyPair) -> None:
+def _write_signer(directory: Path, name: str, signer: CertificateKeyPair) -> None:
     certificate = signer.certificate.public_bytes(Encoding.PEM)
     replace_files(
-        [(folder / f"{name}.key", signer.key_pem(), 0o600), (folder / f"{name}.pem", certificate, 0o644)]
+        [
+            (directory / f"{name}.key", signer.key_pem(), 0o600),
+            (directory / f"{name}.pem", certificate, 0o644),
+        ]
     )
 
 
-def _read_signer(folder: Path, name: str) -> CertificateKeyPair:
-    certificate_path, key_path = folder / f"{name}.pem", folder / f"{name}.key"
+def _read_signer(directory: Path, name: str) -> CertificateKeyPair:
+    certificate_path, key_path = directory / f"{name}.pem", directory / f"{name}.key"
     require_private(key_path, 0o600)
     try:
         certificate = load_pem_chain(certificate_path.read_bytes())[0]

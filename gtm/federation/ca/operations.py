@@ -82,15 +82,15 @@ def identity_request(
     `namespace/service-account`. Both can have bundle, for a bundle endpoint. `dns_names` and `ip_addresses`
     extend the kind's defaults. Raises ConfigError for an unknown kind or an invalid name.
     """
-    wanted = KINDS.get(kind)
-    if wanted is None:
+    defaults = KINDS.get(kind)
+    if defaults is None:
         raise ConfigError([f"{kind}: unknown kind of identity; one of {', '.join(KINDS)}"])
     if kind == WORKLOAD:
         if not _WORKLOAD_NAME.fullmatch(name):
             raise ConfigError([f"{name!r}: a workload's name is NAMESPACE/SERVICE-ACCOUNT, such as shop/web"])
         spiffe_id = SpiffeId(trust_domain, f"/ns/{name.replace('/', '/sa/')}")
     elif _NAME.fullmatch(name):
-        spiffe_id = SpiffeId.of(trust_domain, wanted.id_kind, name)
+        spiffe_id = SpiffeId.of(trust_domain, defaults.id_kind, name)
     else:
         raise ConfigError(
             [f"{name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
@@ -98,8 +98,8 @@ def identity_request(
     return IdentityRequest(
         folder=folder,
         spiffe_id=spiffe_id,
-        common_name=wanted.user.format(name=name),
-        dns_names=tuple(dict.fromkeys((*wanted.dns_names, *dns_names))),
+        common_name=defaults.user.format(name=name),
+        dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
         ip_addresses=tuple(ip_addresses),
         ttl_s=ttl_s,
     )

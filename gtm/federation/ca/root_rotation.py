@@ -32,24 +32,25 @@ class AuthorityState(msgspec.Struct, frozen=True, kw_only=True):
     refresh_hint_s: int = DEFAULT_REFRESH_HINT_S
     longest_ttl_s: float = _UNKNOWN_TTL_S
     turn: RootRotation | None = None
+    """The root rotation in progress, if any."""
 
 
 def begin_rotation(state: AuthorityState, now_s: float, wait_s: float | None = None) -> RootRotation:
     """Schedule the next root to sign after `wait_s`, or by default once it has reached all peers."""
-    known_after_s = max(state.longest_ttl_s, FETCHES_BEFORE_USE * state.refresh_hint_s)
-    return RootRotation(signs_at=now_s + (known_after_s if wait_s is None else wait_s))
+    propagation_s = max(state.longest_ttl_s, FETCHES_BEFORE_USE * state.refresh_hint_s)
+    return RootRotation(signs_at=now_s + (propagation_s if wait_s is None else wait_s))
 
 
 def advance_rotation(state: AuthorityState, now_s: float) -> AuthorityState:
     """Return the state after the next step: activating the new root or removing the old one."""
     if state.turn is None or state.turn.retires_at is not None:
         return msgspec.structs.replace(state, sequence=state.sequence + 1, turn=None)
-    turn = msgspec.structs.replace(state.turn, retires_at=now_s + state.longest_ttl_s)
-    return msgspec.structs.replace(state, turn=turn)
+    rotation = msgspec.structs.replace(state.turn, retires_at=now_s + state.longest_ttl_s)
+    return msgspec.structs.replace(state, turn=rotation)
 
 
 def is_rotation_step_due(state: AuthorityState, now_s: float) -> bool:
-    turn = state.turn
-    if turn is None:
+    rotation = state.turn
+    if rotation is None:
         return False
-    return now_s >= (turn.signs_at if turn.retires_at is None else turn.retires_at)
+    return now_s >= (rotation.signs_at if rotation.retires_at is None else rotation.retires_at)

@@ -60,21 +60,21 @@ async def watch_identity(
     The initial SVID is not reported. An invalid update is logged and counted, and the last known good SVID
     stays in use. An error is logged once if an SVID reaches the last sixth of its lifetime.
     """
-    known = _read(files)
-    alarmed: Identity | None = None
+    previous = _read(files)
+    alerted: Identity | None = None
     while True:
-        await asyncio.sleep(poll_s * random.uniform(0.8, 1.2))  # noqa: S311  # spreads polls, guards nothing
+        await asyncio.sleep(poll_s * random.uniform(0.8, 1.2))  # noqa: S311  # jitter, not for security
         identity = _read(files)
         if identity is None:
             continue
         if metrics is not None:
             metrics.show(files, identity)
-        if identity is not known:
-            known = identity
+        if identity is not previous:
+            previous = identity
             log.info("identity_changed", spiffe_id=str(identity.spiffe_id), expires=str(identity.not_after))
             on_change(identity)
-        if identity is not alarmed and _about_to_expire(identity):
-            alarmed = identity
+        if identity is not alerted and _about_to_expire(identity):
+            alerted = identity
             log.error("identity_expires_soon", folder=str(files.folder), expires=str(identity.not_after))
 
 

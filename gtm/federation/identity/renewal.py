@@ -39,21 +39,21 @@ def renew_due(authority_folder: Path, requests: Sequence[IdentityRequest]) -> Re
     """Reissue each SVID that is missing, invalid, past half of its lifetime or has the wrong SPIFFE ID."""
     authority: Authority | None = None
     issued: list[IdentityRequest] = []
-    faults: list[str] = []
+    errors: list[str] = []
     waits = [MAX_WAIT_S]
     for request in requests:
-        left_s = _due_in_s(request)
-        if left_s <= 0:
+        due_in_s = _due_in_s(request)
+        if due_in_s <= 0:
             try:
                 authority = authority or Authority.open(authority_folder)
-                fresh = issue_request(authority, request)
+                svid = issue_request(authority, request)
             except ConfigError as error:
-                faults += error.faults
+                errors += error.faults
                 continue
             issued.append(request)
-            left_s = (fresh.not_after - datetime.now(UTC)).total_seconds() / 2
-        waits.append(left_s)
-    return RenewalResult(tuple(issued), tuple(faults), max(min(waits), MIN_WAIT_S))
+            due_in_s = (svid.not_after - datetime.now(UTC)).total_seconds() / 2
+        waits.append(due_in_s)
+    return RenewalResult(tuple(issued), tuple(errors), max(min(waits), MIN_WAIT_S))
 
 
 async def renew_identities(

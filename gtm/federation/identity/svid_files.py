@@ -61,7 +61,7 @@ class IdentityFiles:
     def __init__(self, folder: Path | str) -> None:
         self.folder = Path(folder)
         self._lock = threading.Lock()
-        self._seen: Stamp | None = None
+        self._last_stamp: Stamp | None = None
         self._current: Identity | None = None
         self.failures = 0
         self.fault = ""
@@ -69,8 +69,10 @@ class IdentityFiles:
 
     @property
     def _names(self) -> tuple[str, str, str]:
-        secret = (self.folder / SECRET_NAMES[0]).exists() and not (self.folder / SVID_FILE_NAMES[0]).exists()
-        return SECRET_NAMES if secret else SVID_FILE_NAMES
+        is_secret_volume = (self.folder / SECRET_NAMES[0]).exists() and not (
+            self.folder / SVID_FILE_NAMES[0]
+        ).exists()
+        return SECRET_NAMES if is_secret_volume else SVID_FILE_NAMES
 
     @property
     def svid_path(self) -> Path:
@@ -111,54 +113,57 @@ class IdentityFiles:
             stamp = self._stamp()
             if self._current is None:
                 self._current = self.load()
-            elif stamp != self._seen:
+            elif stamp != self._last_stamp:
                 self._reload(self._current)
-            self._seen = stamp
+            self._last_stamp = stamp
             return self._current
 
-    def _reload(self, held: Identity) -> None:
+    def _reload(self, previous: Identity) -> None:
         try:
-            fresh = self.load()
-            self._current, self.fault = held if fresh == held else fresh, ""
+            loaded = self.load()
+            self._current = previous if loaded == previous else loaded
+            self.fault = ""
         except ConfigError as error:
             self.failures += 1
             self.fault = error.faults[0]
             import structlog
 
             structlog.get_logger().warning(
-                "identity_kept", folder=str(self.folder), faults=error.faults, expires=str(held.not_after)
+                "identity_kept", folder=str(self.folder), faults=error.faults, expires=str(previous.not_after)
             )
 
     def _stamp(self) -> Stamp:
         return tuple(file_change_stamp(path) for path in (self.svid_path, self.key_path, self.bundle_path))
 
     def _read(self) -> Identity:
-        faults: list[str] = []
+        errors: list[str] = []
         names = self._names
-        place = resolve_data_directory(self.folder, names)
-        chain_pem = self._file(place, names[0], faults)
-        bundle_pem = self._file(place, names[2], faults)
+        data_directory = resolve_data_directory(self.folder, names)
+        chain_pem = self._read_file(data_directory, names[0], errors)
+        bundle_pem = self._read_file(data_directory, names[2], errors)
         try:
             require_private(self.key_path, 0o600)
         except ConfigError as error:
-            faults += error.faults
-        key_pem = b"" if faults else self._file(place, names[1], faults)
-        if faults:
-            raise ConfigError(faults)
-        return self._judge(place, chain_pem, key_pem, bundle_pem)
+            errors += error.faults
+        key_pem = b"" if errors else self._read_file(data_directory, names[1], errors)
+        if errors:
+            raise ConfigError(errors)
+        return self._validate(data_directory, chain_pem, key_pem, bundle_pem)
 
-    def _file(self, place: Path, name: str, faults: list[str]) -> bytes:
+    def _read_file(self, data_directory: Path, name: str, errors: list[str]) -> bytes:
         try:
-            return (place / name).read_bytes()
+            return (data_directory / name).read_bytes()
         except FileNotFoundError:
-            faults.append(
+            errors.append(
                 f"{self.folder / name}: missing; issue the identity with `gtm ca issue` or mount it"
             )
         except OSError as error:
-            faults.append(f"{self.folder / name}: can't be read: {error.strerror}")
+            errors.append(f"{self.folder / name}: can't be read: {error.strerror}")
         return b""
 
-    def _judge(self, place: Path, chain_pem: bytes, key_pem: bytes, bundle_pem: bytes) -> Identity:
+    def _validate(
+        self, data_directory: Path, chain_pem: bytes, key_pem: bytes, bundle_pem: bytes
+    ) -> Identity:
         try:
             chain = load_pem_chain(chain_pem)
             spiffe_id = check_leaf(chain[0])
@@ -170,9 +175,9 @@ class IdentityFiles:
             raise ConfigError(
                 [f"{self.bundle_path}: {error}; put the trust domain's CA certificates in this file"]
             ) from error
-        faults = [*self._key_faults(chain[0], key_pem), *self._trust_faults(chain, bundle)]
-        if faults:
-            raise ConfigError(faults)
+        errors = [*self._key_errors(chain[0], key_pem), *self._trust_errors(chain, bundle)]
+        if errors:
+            raise ConfigError(errors)
         return Identity(
             spiffe_id=spiffe_id,
             chain_pem=chain_pem,
@@ -181,11 +186,11 @@ class IdentityFiles:
             bundle=bundle,
             not_before=chain[0].not_valid_before_utc,
             not_after=chain[0].not_valid_after_utc,
-            svid_path=place / self.svid_path.name,
-            key_path=place / self.key_path.name,
+            svid_path=data_directory / self.svid_path.name,
+            key_path=data_directory / self.key_path.name,
         )
 
-    def _key_faults(self, leaf: x509.Certificate, key_pem: bytes) -> list[str]:
+    def _key_errors(self, leaf: x509.Certificate, key_pem: bytes) -> list[str]:
         try:
             key = load_pem_private_key(key_pem, password=None)
         except (ValueError, TypeError):
@@ -194,21 +199,23 @@ class IdentityFiles:
             return [f"{self.key_path}: key does not match {self.svid_path.name}; reissue the identity"]
         return []
 
-    def _trust_faults(self, chain: list[x509.Certificate], bundle: Bundle) -> list[str]:
-        now, leaf, faults = datetime.now(UTC), chain[0], []
+    def _trust_errors(self, chain: list[x509.Certificate], bundle: Bundle) -> list[str]:
+        now = datetime.now(UTC)
+        leaf = chain[0]
+        errors = []
         if now > leaf.not_valid_after_utc:
             when = f"{leaf.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
-            faults.append(f"{self.svid_path}: expired at {when}; renew it, for example with `gtm ca issue`")
+            errors.append(f"{self.svid_path}: expired at {when}; renew it, for example with `gtm ca issue`")
         if now < leaf.not_valid_before_utc:
             when = f"{leaf.not_valid_before_utc:%Y-%m-%dT%H:%M:%SZ}"
-            faults.append(f"{self.svid_path}: valid only from {when}; check this machine's clock")
-        anchors = [load_certificate(der) for der in bundle.x509_authorities]
-        valid = [anchor for anchor in anchors if now <= anchor.not_valid_after_utc]
-        if anchors and not valid:
-            faults.append(f"{self.bundle_path}: every CA certificate has expired; update the trust bundle")
+            errors.append(f"{self.svid_path}: valid only from {when}; check this machine's clock")
+        ca_certificates = [load_certificate(der) for der in bundle.x509_authorities]
+        valid = [ca for ca in ca_certificates if now <= ca.not_valid_after_utc]
+        if ca_certificates and not valid:
+            errors.append(f"{self.bundle_path}: every CA certificate has expired; update the trust bundle")
         elif not chains_to_anchor(chain, valid):
-            faults.append(
+            errors.append(
                 f"{self.svid_path}: does not chain to a CA in {self.bundle_path.name}; get both "
                 f"files from the CA of {bundle.trust_domain}"
             )
-        return faults
+        return errors

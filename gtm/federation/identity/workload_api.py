@@ -55,15 +55,16 @@ class _Response(Protocol):
 def _response_type() -> Callable[[bytes], _Response]:
     """Build a parser for the fields of `X509SVIDResponse` (workload.proto) that this module reads."""
     file = descriptor_pb2.FileDescriptorProto(name="gtm/workload.proto", syntax="proto3")
-    svid, response = file.message_type.add(name="X509SVID"), file.message_type.add(name="X509SVIDResponse")
+    svid = file.message_type.add(name="X509SVID")
+    response = file.message_type.add(name="X509SVIDResponse")
     for number, name in enumerate(("spiffe_id", "x509_svid", "x509_svid_key", "bundle"), start=1):
-        kind = svid.field.add(name=name, number=number, label=1)
-        kind.type = kind.TYPE_STRING if number == 1 else kind.TYPE_BYTES
+        svid_field = svid.field.add(name=name, number=number, label=1)
+        svid_field.type = svid_field.TYPE_STRING if number == 1 else svid_field.TYPE_BYTES
     response.field.add(name="svids", number=1, label=3, type=11, type_name=".X509SVID")
     pool = descriptor_pool.DescriptorPool()
     pool.Add(file)
-    made = message_factory.GetMessageClass(pool.FindMessageTypeByName("X509SVIDResponse"))
-    return cast("Callable[[bytes], _Response]", made.FromString)
+    message_class = message_factory.GetMessageClass(pool.FindMessageTypeByName("X509SVIDResponse"))
+    return cast("Callable[[bytes], _Response]", message_class.FromString)
 
 
 _PARSE = _response_type()
@@ -84,7 +85,7 @@ class WorkloadSource:
 
     def __init__(self, socket: Path, folders: Mapping[Path, SvidMatcher], timeout_s: float = 30.0) -> None:
         self._socket = socket
-        self._folders = folders
+        self._matchers = folders
         self._timeout_s = timeout_s
         self._written: dict[Path, WorkloadSvid] = {}
         self._complete = asyncio.Event()
@@ -95,67 +96,67 @@ class WorkloadSource:
 
         Raises ConfigError with the reason after `timeout_s`.
         """
-        if all(map(_has_valid_svid, self._folders)):
+        if all(map(_has_valid_svid, self._matchers)):
             return
-        following = asyncio.create_task(self.run())
+        stream_task = asyncio.create_task(self.run())
         try:
             async with asyncio.timeout(self._timeout_s):
                 await self._complete.wait()
         except TimeoutError as error:
-            late = f"{self._socket}: no identity within {self._timeout_s:g} s: {self._reason}"
-            raise ConfigError([late]) from error
+            message = f"{self._socket}: no identity within {self._timeout_s:g} s: {self._reason}"
+            raise ConfigError([message]) from error
         finally:
-            await cancel_and_wait(following)
+            await cancel_and_wait(stream_task)
 
     async def run(self) -> None:
         """Write each renewed SVID until cancelled. The files are kept while the socket is unavailable."""
-        retries = Backoff(first_s=RETRY_S, cap_s=MAX_RETRY_S)
+        backoff = Backoff(first_s=RETRY_S, cap_s=MAX_RETRY_S)
         while True:
             try:
                 async for svids in fetch_svids(self._socket):
-                    retries.reset()
-                    self._take(svids)
+                    backoff.reset()
+                    self._write_svids(svids)
                 self._reason = "the server closed the stream"
             except grpc.aio.AioRpcError as error:
                 self._reason = f"{error.code().name}: {error.details()}"
             except WireError as error:
                 self._reason = str(error)
             log.warning("workload_api_lost", socket=str(self._socket), reason=self._reason)
-            await retries.wait()
+            await backoff.wait()
 
-    def _take(self, svids: Sequence[WorkloadSvid]) -> None:
-        for folder, wanted in self._folders.items():
-            chosen = next((svid for svid in svids if wanted(svid.spiffe_id)), None)
+    def _write_svids(self, svids: Sequence[WorkloadSvid]) -> None:
+        for directory, matches in self._matchers.items():
+            chosen = next((svid for svid in svids if matches(svid.spiffe_id)), None)
             if chosen is None:
-                given = ", ".join(str(svid.spiffe_id) for svid in svids) or "none"
-                self._reason = f"no identity for {folder.name} among the SVIDs received ({given})"
-                log.error("workload_identity_missing", folder=str(folder), given=given)
-            elif chosen != self._written.get(folder):
+                received = ", ".join(str(svid.spiffe_id) for svid in svids) or "none"
+                self._reason = f"no identity for {directory.name} among the SVIDs received ({received})"
+                log.error("workload_identity_missing", folder=str(directory), given=received)
+            elif chosen != self._written.get(directory):
                 try:
-                    write_identity(folder, chosen)
+                    write_identity(directory, chosen)
                 except ConfigError as error:
                     self._reason = "; ".join(error.faults)
                     log.warning("workload_identity_not_written", faults=error.faults)
                     continue
-                self._written[folder] = chosen
-                log.info("workload_identity_written", folder=str(folder), spiffe_id=str(chosen.spiffe_id))
-        if self._written.keys() == self._folders.keys():
+                self._written[directory] = chosen
+                log.info("workload_identity_written", folder=str(directory), spiffe_id=str(chosen.spiffe_id))
+        if self._written.keys() == self._matchers.keys():
             self._complete.set()
 
 
 def match_kinds(*kinds: str, name: str = "") -> SvidMatcher:
     """Return a matcher for gtm SPIFFE IDs of these kinds, optionally limited to one `name`."""
 
-    def wanted(spiffe_id: SpiffeId) -> bool:
+    def matches(spiffe_id: SpiffeId) -> bool:
         role = spiffe_id.role()
         return role is not None and role[0] in kinds and name in ("", role[1])
 
-    return wanted
+    return matches
 
 
-def _has_valid_svid(folder: Path) -> bool:
+def _has_valid_svid(directory: Path) -> bool:
     try:
-        IdentityFiles(folder).load()
+        IdentityFiles(directory).load()
     except ConfigError:
         return False
     return True
@@ -199,8 +200,8 @@ def _der_size(data: bytes) -> int:
     """Return the size in bytes of the first DER value, including its header (X.690 section 8.1.3)."""
     if len(data) < 2:
         raise WireError("a certificate is truncated")
-    short = data[1]
-    if short < 0x80:
-        return 2 + short
-    count = short & 0x7F
+    length_byte = data[1]
+    if length_byte < 0x80:
+        return 2 + length_byte
+    count = length_byte & 0x7F
     return 2 + count + int.from_bytes(data[2 : 2 + count])

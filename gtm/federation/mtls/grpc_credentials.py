@@ -23,18 +23,18 @@ def grpc_server_credentials(files: IdentityFiles, *, mutual: bool = True) -> grp
     the chain, so every method must check `peer_spiffe_ids_from_grpc`. Raises ConfigError for invalid files.
     Without `mutual`, clients need no certificate and the server must authenticate them in another way.
     """
-    shown = files.current()
+    presented = files.current()
 
     def fetch() -> grpc.ServerCertificateConfiguration | None:
-        nonlocal shown
-        fresh = files.current()
-        if fresh is shown:
+        nonlocal presented
+        current = files.current()
+        if current is presented:
             return None
-        shown = fresh
-        return _grpc_configuration(fresh)
+        presented = current
+        return _grpc_configuration(current)
 
     return grpc.dynamic_ssl_server_credentials(
-        _grpc_configuration(shown), fetch, require_client_authentication=mutual
+        _grpc_configuration(presented), fetch, require_client_authentication=mutual
     )
 
 
@@ -61,11 +61,11 @@ def peer_spiffe_ids_from_grpc(context: GrpcContext, trust_domain: str | None = N
     If `trust_domain` is set, IDs from other domains are ignored. gRPC's own `peer_spiffe_id` is not used
     because it does not validate the leaf.
     """
-    shown = list(context.auth_context().get("x509_pem_cert", ()))
-    if len(shown) != 1:
+    certificates = list(context.auth_context().get("x509_pem_cert", ()))
+    if len(certificates) != 1:
         return ()
     try:
-        peer = check_leaf(x509.load_pem_x509_certificate(shown[0]), datetime.now(UTC))
+        peer = check_leaf(x509.load_pem_x509_certificate(certificates[0]), datetime.now(UTC))
     except (WireError, ValueError):
         return ()
     return (str(peer),) if trust_domain in (None, peer.trust_domain) else ()

@@ -68,7 +68,7 @@ def server_ssl_context(
     """
     verify = ssl.CERT_REQUIRED if require_client else ssl.CERT_OPTIONAL
     return _RotatingContext(
-        files, lambda identity: _context(identity, _server_side(), identity.bundle, allowed, verify)
+        files, lambda identity: _context(identity, _new_server_context(), identity.bundle, allowed, verify)
     )
 
 
@@ -79,16 +79,18 @@ def client_ssl_context(files: IdentityFiles, *, allowed: PeerAuthorizer | None =
     """
     return _RotatingContext(
         files,
-        lambda identity: _context(identity, _client_side(), identity.bundle, allowed, ssl.CERT_REQUIRED),
+        lambda identity: _context(
+            identity, _new_client_context(), identity.bundle, allowed, ssl.CERT_REQUIRED
+        ),
     )
 
 
-def bundle_client_context(bundle_path: Path, *kinds: str) -> ssl.SSLContext:
+def bundle_client_context(bundle_path: Path, *server_kinds: str) -> ssl.SSLContext:
     """Return a context without a client certificate that accepts servers of the given kinds.
 
     `bundle_path` holds the CA certificates of one trust domain. Raises ConfigError if it is unusable.
     """
-    context = _client_side()
+    context = _new_client_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
@@ -98,7 +100,7 @@ def bundle_client_context(bundle_path: Path, *kinds: str) -> ssl.SSLContext:
 
     def of_these_kinds(peer: SpiffeId) -> bool:
         role = peer.role()
-        return role is not None and role[0] in kinds
+        return role is not None and role[0] in server_kinds
 
     context.check = _make_peer_check(of_these_kinds)
     return context
@@ -110,8 +112,11 @@ def gateway_probe_context(files: IdentityFiles, bundle: Bundle, cluster: str) ->
     `bundle` belongs to the cluster's trust domain, and an empty bundle rejects every peer. Connect with
     `server_hostname=gateway_server_name(cluster)`. Raises ConfigError for invalid files.
     """
-    only = allow_exactly(gateway_id(bundle.trust_domain, cluster))
-    return _RotatingContext(files, lambda own: _context(own, _client_side(), bundle, only, ssl.CERT_REQUIRED))
+    authorizer = allow_exactly(gateway_id(bundle.trust_domain, cluster))
+    return _RotatingContext(
+        files,
+        lambda identity: _context(identity, _new_client_context(), bundle, authorizer, ssl.CERT_REQUIRED),
+    )
 
 
 def bundle_endpoint_context(bundle: Bundle, spiffe_id: SpiffeId) -> ssl.SSLContext:
@@ -119,7 +124,7 @@ def bundle_endpoint_context(bundle: Bundle, spiffe_id: SpiffeId) -> ssl.SSLConte
 
     `bundle` belongs to the endpoint's trust domain, and an empty bundle rejects every peer.
     """
-    context = _client_side()
+    context = _new_client_context()
     _configure_verification(context, bundle, allow_exactly(spiffe_id), ssl.CERT_REQUIRED)
     return context
 
@@ -129,7 +134,10 @@ def public_server_context(files: IdentityFiles) -> ssl.SSLContext:
 
     For public servers such as a bundle endpoint. Raises ConfigError for invalid files.
     """
-    return _RotatingContext(files, lambda own: _context(own, _server_side(), own.bundle, None, ssl.CERT_NONE))
+    return _RotatingContext(
+        files,
+        lambda identity: _context(identity, _new_server_context(), identity.bundle, None, ssl.CERT_NONE),
+    )
 
 
 class _CheckedObject(ssl.SSLObject):
@@ -191,14 +199,14 @@ class _RotatingContext(_CheckedContext):
         return self._latest.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
 
 
-def _server_side() -> _CheckedContext:
+def _new_server_context() -> _CheckedContext:
     context = _CheckedContext(ssl.PROTOCOL_TLS_SERVER)
     # Session resumption skips certificate verification, so it would admit expired or untrusted clients.
     context.num_tickets = 0
     return context
 
 
-def _client_side() -> _CheckedContext:
+def _new_client_context() -> _CheckedContext:
     context = _CheckedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     return context
@@ -208,16 +216,16 @@ def _context(
     identity: Identity,
     context: _CheckedContext,
     bundle: Bundle,
-    allowed: PeerAuthorizer | None,
+    authorizer: PeerAuthorizer | None,
     verify: ssl.VerifyMode,
 ) -> ssl.SSLContext:
     context.load_cert_chain(identity.svid_path, identity.key_path)
-    _configure_verification(context, bundle, allowed, verify)
+    _configure_verification(context, bundle, authorizer, verify)
     return context
 
 
 def _configure_verification(
-    context: _CheckedContext, bundle: Bundle, allowed: PeerAuthorizer | None, verify: ssl.VerifyMode
+    context: _CheckedContext, bundle: Bundle, authorizer: PeerAuthorizer | None, verify: ssl.VerifyMode
 ) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.verify_mode = verify
@@ -227,19 +235,21 @@ def _configure_verification(
         context.load_verify_locations(cadata=der)
 
     def of_this_domain(peer: SpiffeId) -> bool:
-        return peer.trust_domain == bundle.trust_domain and (allowed is None or allowed(peer))
+        return peer.trust_domain == bundle.trust_domain and (authorizer is None or authorizer(peer))
 
     context.check = _make_peer_check(of_this_domain, optional=verify is not ssl.CERT_REQUIRED)
 
 
-def _make_peer_check(allowed: PeerAuthorizer, *, optional: bool = False) -> Callable[[ssl.SSLObject], None]:
-    """Return a handshake check that requires an `allowed` ID. `optional` also permits no certificate."""
+def _make_peer_check(
+    authorizer: PeerAuthorizer, *, optional: bool = False
+) -> Callable[[ssl.SSLObject], None]:
+    """Return a handshake check that requires an authorized ID. `optional` also permits no certificate."""
 
     def check(connection: ssl.SSLObject) -> None:
         if optional and connection.getpeercert(True) is None:
             return
         try:
-            check_peer(connection, allowed)
+            check_peer(connection, authorizer)
         except PermissionError as error:
             # asyncio aborts a handshake only on SSLError and its subclasses.
             raise ssl.SSLCertVerificationError(1, str(error)) from error

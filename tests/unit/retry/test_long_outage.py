@@ -194,7 +194,7 @@ async def etcd_stalled_watch(outage):
         etcd.watch = original
 
 
-@scenario(cap_s=informer._LONGEST_WAIT_S)
+@scenario(cap_s=informer._MAX_WAIT_S)
 async def kubernetes_informer(outage):
     api = SimpleNamespace(send=outage.raising(ConnectionRefusedError))
     await informer.Informer(api, informer.WatchedResource("pods", ("/api/v1/pods",), dict), print).run()
@@ -228,9 +228,9 @@ async def kubernetes_import_controller(outage):
         fail()
 
     controller = importer.Importer(None, tuple, print, informer.InformerMetrics(registry), registry)
-    controller._told, controller._write_service = {}, write_service
+    controller._imports, controller._write_service = {}, write_service
     controller._touch([ServiceKey("shop", "web")])
-    await controller._keep()
+    await controller._reconcile_forever()
 
 
 @scenario(cap_s=10)
