@@ -93,7 +93,7 @@ def _bind_checks(condition: Condition, bind: Binder, *, admits: bool) -> Conditi
         return bind(condition, admits) if condition.of is RequestAttribute.IDENTITY else condition
     if isinstance(condition, Not):
         return negate_condition(_bind_checks(condition.part, bind, admits=not admits))
-    parts = [_bind_checks(part, bind, admits=admits) for part in condition.parts]
+    parts = [_bind_checks(operand, bind, admits=admits) for operand in condition.parts]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 

@@ -82,7 +82,7 @@ def _tokens(text: str) -> list[tuple[str, str]]:
     while position < len(text.rstrip(_SPACE)):
         match = _TOKEN.match(text, position)
         if match is None:
-            raise ValueError(f"can't be read from {text[position:].strip(_SPACE)[:20]!r} on")
+            raise ValueError(f"can't be read; the syntax error is at {text[position:].strip(_SPACE)[:20]!r}")
         kind = str(match.lastgroup)
         tokens.append((kind, match[kind]))
         position = match.end()
@@ -184,7 +184,7 @@ class _CelParser:
     def _member(self) -> int:
         kind, name = self._tokens[self._position]
         if kind != "name" or name in (_RESERVED | _CONSTANTS):
-            raise ValueError(f"has no name after a dot, but {name!r}")
+            raise ValueError(f"has no name after a dot; found {name!r}")
         self._position += 1
         return self._call(name, _METHODS) if self._accept("(") else 0
 

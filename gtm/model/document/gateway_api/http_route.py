@@ -103,9 +103,9 @@ class PathReplacementPart(Part):
     def _check_field_of_type(self) -> Self:
         is_full_path = self.type == "ReplaceFullPath"
         if (self.replace_full_path is None) == is_full_path:
-            raise ValueError(f"replaceFullPath: {'is missing' if is_full_path else 'is of another type'}")
+            raise ValueError(f"replaceFullPath: {'is missing' if is_full_path else 'does not match type'}")
         if (self.replace_prefix_match is None) == (not is_full_path):
-            raise ValueError(f"replacePrefixMatch: {'is of another type' if is_full_path else 'is missing'}")
+            raise ValueError(f"replacePrefixMatch: {'does not match type' if is_full_path else 'is missing'}")
         return self
 
 
@@ -239,7 +239,7 @@ class FilterPart(Part):
         for kind, field in fields.items():
             alias = type(self).model_fields[field].alias
             if (getattr(self, field) is None) == (kind == self.type):
-                errors.append(f"{alias}: {'is missing' if kind == self.type else 'is of another type'}")
+                errors.append(f"{alias}: {'is missing' if kind == self.type else 'does not match type'}")
         raise_validation_errors(errors)
         return self
 
@@ -256,7 +256,7 @@ class WeightedBackendPart(BackendRefPart):
     def _allow_only_header_modifiers(self) -> Self:
         raise_validation_errors(
             [
-                f"filters: {backend_filter.type} isn't supported for one backend alone"
+                f"filters: {backend_filter.type} is not supported on a single backend"
                 for backend_filter in self.filters
                 if not backend_filter.type.endswith("HeaderModifier")
             ]

@@ -353,7 +353,7 @@ class ProviderPart(Part):
     def _one_type(self) -> Self:
         kinds = (self.envoy_file_access_log, self.envoy_otel_als, self.opentelemetry, self.zipkin)
         if sum(provider is not None for provider in (*kinds, self.prometheus)) > 1:
-            raise ValueError("is of more than one type")
+            raise ValueError("sets more than one provider type")
         return self
 
 
