@@ -243,11 +243,9 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def _serving_position(self, view: str, agent_position: Position | None) -> Position | None:
         """Return the assignment's store position, or None while it is behind the agent's position."""
         position = self._assignments.position(view) if self._assignments else None
-        return (
-            position
-            if position is not None and (agent_position is None or position >= agent_position)
-            else None
-        )
+        if position is not None and (agent_position is None or position >= agent_position):
+            return position
+        return None
 
     async def _start_http(self, stack: AsyncExitStack) -> None:
         settings = self._settings.api

@@ -60,7 +60,8 @@ class BreakGlassBackend:
         self._follower = Follower(store, registry=CollectorRegistry())
         self._cycle = Cycle()
         self._latest_world: World | None = None
-        self._wake, self._planned = asyncio.Event(), asyncio.Event()
+        self._wake = asyncio.Event()
+        self._planned = asyncio.Event()
         self._listeners: set[Callable[[object], None]] = set()
 
     @property

@@ -236,7 +236,8 @@ class PlanningNode(ABC, Generic[Settings]):
 
     async def run(self) -> None:
         """Serve until SIGTERM or SIGINT, then close everything in reverse order."""
-        loop, stop = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        stop = asyncio.Event()
         for signal_number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(signal_number, stop.set)
         try:

@@ -79,7 +79,9 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
 def observe(before: Changes, world: World, plan: RoutingPlan) -> Changes:
     """Add the changes since `before`. Returns `before` itself if there are none."""
     active, failed_since = _conditions(world, plan, before)
-    began, ended, reasons = dict(before.began), dict(before.ended), dict(before.reasons)
+    began = dict(before.began)
+    ended = dict(before.ended)
+    reasons = dict(before.reasons)
     changed = False
     for condition in {*active, *before.active, *failed_since}:
         previous, current = before.active.get(condition, _NONE), active.get(condition, _NONE)
@@ -152,7 +154,8 @@ def _message(kind: str, summary: str, cluster: str, services: list[str], details
 
 def _conditions(world: World, plan: RoutingPlan, before: Changes) -> tuple[Conditions, Conditions]:
     """Return the current conditions, and the failovers since `before`, even those that are over."""
-    active, failed = defaultdict[Condition, set[str]](set), defaultdict[Condition, set[str]](set)
+    active = defaultdict[Condition, set[str]](set)
+    failed = defaultdict[Condition, set[str]](set)
     for key, ledger in world.service_ledgers.items():
         if (name := str(key)) not in plan.services:
             continue

@@ -113,7 +113,8 @@ def with_incidents(
 
 
 def _message(event_type: str, prefix: str, incidents: Sequence[Incident]) -> Message:
-    first, other_count = incidents[0], len(incidents) - 1
+    first = incidents[0]
+    other_count = len(incidents) - 1
     more = f" (and {other_count} more of the kind {first.kind})" if other_count else ""
     return Message(type=event_type, summary=one_line(f"{prefix}: {first.summary}{more}"))
 

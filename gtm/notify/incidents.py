@@ -38,7 +38,9 @@ class IncidentAnnouncer:
     """
 
     def __init__(self, name: str, wait_s: float, quiet_s: float) -> None:
-        self._name, self._wait_s, self._quiet_s = name, wait_s, quiet_s
+        self._name = name
+        self._wait_s = wait_s
+        self._quiet_s = quiet_s
         self._seen: dict[str, tuple[float, float]] = {}
         """By id: when this manager first and last saw an incident."""
         self._unseen_since: dict[str, float] = {}
@@ -129,12 +131,14 @@ class _Draft:
         heartbeats: Mapping[str, Heartbeat],
     ) -> None:
         self._current = {incident.id: incident for incident in incidents}
-        self._name, self._heartbeats = name, heartbeats
+        self._name = name
+        self._heartbeats = heartbeats
         self.entries = {key: self._signed(entry) for key, entry in stored.items()}
 
     def add(self, incident: Incident) -> None:
         """Store a new incident if there is room. One that has become critical is announced again."""
-        entry, is_critical = self.entries.get(incident.id), incident.severity is IncidentSeverity.CRITICAL
+        entry = self.entries.get(incident.id)
+        is_critical = incident.severity is IncidentSeverity.CRITICAL
         if entry is None:
             if len(self.entries) < (2 * MAX_OPEN if is_critical else MAX_OPEN):
                 self.entries[incident.id] = self._signed(OpenIncident(incident=bounded(incident)))

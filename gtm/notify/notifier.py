@@ -59,7 +59,9 @@ class Notifier:
         name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
-        self._store, self._settings, self._is_connected = store, settings, connected
+        self._store = store
+        self._settings = settings
+        self._is_connected = connected
         self._recorder = Recorder(store, settings, name=name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
         self._replaced: deque[PlannedState] = deque(maxlen=16)

@@ -68,9 +68,12 @@ class Recorder:
         name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
-        self._store, self._settings, self._clock = store, settings, clock
+        self._store = store
+        self._settings = settings
+        self._clock = clock
         self._drills = DrillResults(store)
-        self._list_incidents, self._list_again_at = list_incidents, 0.0
+        self._list_incidents = list_incidents
+        self._list_again_at = 0.0
         self._announcer = IncidentAnnouncer(name, settings.group_wait, MAX_GROUP_WAITS * settings.group_wait)
         self._incidents: dict[str, OpenIncident] = {}
         self._head: LogHead | None = None
@@ -92,7 +95,8 @@ class Recorder:
         """
         before = await self._read_head(world)
         head, messages = await self._drills.read(before, world.clock)
-        changes, incidents = self._changes, self._incidents
+        changes = self._changes
+        incidents = self._incidents
         if world.position > head.position:
             inputs = (changes, world.service_ledgers, world.documents)
             if list(map(id, inputs)) != list(map(id, self._unchanged_inputs)):
@@ -138,7 +142,8 @@ class Recorder:
         )
 
     def _due(self, changes: Changes, *, settled: bool) -> list[str]:
-        now, wait_s = self._clock(), self._settings.group_wait
+        now = self._clock()
+        wait_s = self._settings.group_wait
         groups = {}
         for cluster, content in changes.waiting().items():
             previous_content, first_seen, last_seen = self._groups.get(cluster, (None, now, now))
@@ -169,7 +174,9 @@ class Recorder:
             operations.append(Put(INCIDENTS, msgspec.json.encode(record)))
         operations.append(Put(HEAD, msgspec.json.encode(head)))
         committed = await self._store.commit([Compare(HEAD, self._revision)], operations)
-        self._head, self._changes, self._revision = head, changes, committed.revision
+        self._head = head
+        self._changes = changes
+        self._revision = committed.revision
         self._incidents = incidents
         waiting = changes.waiting()
         self._groups = {cluster: group for cluster, group in self._groups.items() if cluster in waiting}
@@ -182,7 +189,8 @@ class Recorder:
         if self._head and [entry.mod_revision for entry in listing.entries] == [self._revision]:
             return self._head
         entry = await read_entry(self._store, HEAD)
-        head, revision = decode(entry, LogHead), entry.mod_revision if entry else 0
+        head = decode(entry, LogHead)
+        revision = entry.mod_revision if entry else 0
         cursors = {entry.key: entry for entry in (await self._store.list(CURSORS)).entries}
         puts = []
         if head is None:
@@ -209,5 +217,7 @@ class Recorder:
         changes = await asyncio.to_thread(unpack, head.changes)
         record = decode(await read_entry(self._store, INCIDENTS), OpenIncidents) or OpenIncidents()
         self._incidents = {entry.incident.id: entry for entry in record.entries}
-        self._head, self._changes, self._revision = head, changes, revision
+        self._head = head
+        self._changes = changes
+        self._revision = revision
         return head

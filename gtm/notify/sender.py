@@ -43,7 +43,10 @@ class Sender:
         outcomes: Counter,
         backoff: Backoff,
     ) -> None:
-        self._store, self._name, self._webhook, self._election = store, name, webhook, election
+        self._store = store
+        self._name = name
+        self._webhook = webhook
+        self._election = election
         self._backoff = backoff
         self._delivered, self._failed, self._dropped, self._set_aside = (
             outcomes.labels(name, result) for result in ("delivered", "failed", "dropped", "set_aside")

@@ -30,7 +30,8 @@ class NotDelivered(GtmError):
 
     def __init__(self, reason: str, *, responded: bool = False, retry_after_s: float | None = None) -> None:
         super().__init__(reason)
-        self.responded, self.retry_after_s = responded, retry_after_s
+        self.responded = responded
+        self.retry_after_s = retry_after_s
 
 
 class Rejected(NotDelivered):
@@ -43,7 +44,8 @@ class Webhook:
     def __init__(
         self, settings: DestinationSettings, allowed_networks: Sequence[str], lookup: Lookup = system_lookup
     ) -> None:
-        self._settings, self._allowed_networks = settings, allowed_networks
+        self._settings = settings
+        self._allowed_networks = allowed_networks
         self._resolver = Resolver(lookup)
 
     def wants(self, notification: Notification) -> bool:

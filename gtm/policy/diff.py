@@ -80,10 +80,8 @@ def diff(old: Sequence[Document], new: Sequence[Document]) -> list[DocumentChang
             changes.append(DocumentChange(verb=ChangeType.REMOVED, document=key))
         elif before[key] is not after[key] and before[key] != after[key]:
             field_changes = _diff_fields((), _to_json(before[key]), _to_json(after[key]))
-            fields, has_more = (
-                tuple(islice(field_changes, _MAX_FIELDS)),
-                next(field_changes, None) is not None,
-            )
+            fields = tuple(islice(field_changes, _MAX_FIELDS))
+            has_more = next(field_changes, None) is not None
             changes.append(
                 DocumentChange(verb=ChangeType.CHANGED, document=key, fields=fields, truncated=has_more)
             )

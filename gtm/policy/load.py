@@ -104,7 +104,8 @@ class LoadedManifest:
             return finding
         if finding.document not in self._lines:
             self._lines[finding.document] = {render_path(path): line for path, line in source.lines.items()}
-        lines, path = self._lines[finding.document], finding.path
+        lines = self._lines[finding.document]
+        path = finding.path
         while path and path not in lines:
             path = path[: max(path.rfind("."), path.rfind("["), 0)]
         return replace(finding, line=lines[path] if path else source.line)
@@ -239,7 +240,8 @@ def _with_default_namespace(value: dict[str, Raw]) -> dict[str, Raw]:
 
 
 def _name(value: dict[str, Raw], number: int) -> str:
-    metadata, kind = value.get("metadata"), value.get("kind")
+    metadata = value.get("metadata")
+    kind = value.get("kind")
     if not (isinstance(metadata, dict) and isinstance(kind, str) and isinstance(metadata.get("name"), str)):
         return f"document {number}"
     namespace = metadata.get("namespace")
@@ -250,7 +252,8 @@ def _name(value: dict[str, Raw], number: int) -> str:
 
 def _kind_error(value: dict[str, Raw]) -> FieldError | None:
     """Return the error in a resource's kind or apiVersion, or None if both are supported."""
-    kind, version = value.get("kind"), value.get("apiVersion")
+    kind = value.get("kind")
+    version = value.get("apiVersion")
     if kind is None:
         return FieldError(path=("kind",), reason="is missing", remedy=f"known: {', '.join(KINDS)}")
     if version is None:

@@ -48,7 +48,8 @@ class BuildQueue:
         """Queue the clusters. Those that are already queued as this kind keep their place."""
         if kind is BuildKind.BACKGROUND and not self._background:
             self._background_at_s = max(self._background_at_s, now_s + BACKGROUND_BUILD_DELAY_S)
-        added, target_queue = dict.fromkeys(clusters), self._queue_of(kind)
+        added = dict.fromkeys(clusters)
+        target_queue = self._queue_of(kind)
         for queue in (self._updates, self._first_builds, self._background):
             if queue is not target_queue:
                 for cluster in queue.keys() & added.keys():

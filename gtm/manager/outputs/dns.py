@@ -117,7 +117,8 @@ class AnswerOutput:
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a recompile if the plan, resources or endpoints have changed."""
-        before, self._cycle = self._cycle, cycle
+        before = self._cycle
+        self._cycle = cycle
         if self._local_answers:
             self._local_answers.observe(cycle.world)
         if (
@@ -196,7 +197,9 @@ class AnswerOutput:
                 and is_small_step(self._compiled_cycle, cycle),
             )
             self._queue_edited_table(cycle, table)
-            self._compiled_cycle, self._table, self.digest = cycle, table, table.digest
+            self._compiled_cycle = cycle
+            self._table = table
+            self.digest = table.digest
             self._aliases.want(self._alias_targets | table.external_targets)
         served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
         await self._pool.publish(served_table, age_s=self._state_age_s())

@@ -143,7 +143,8 @@ class PublicationOutput:
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a write if the plan or the resources have changed."""
-        before, self._cycle = self._cycle, cycle
+        before = self._cycle
+        self._cycle = cycle
         self._has_new_cycle.set()
         if (
             before is None
@@ -276,12 +277,10 @@ class _OneShotPublication:
         leases: LeaseState | None = None,
     ) -> None:
         self._leases = leases
-        self._publication, self._cycle, self._older_publication, self._is_synced = (
-            publication,
-            cycle,
-            older_publication,
-            is_synced,
-        )
+        self._publication = publication
+        self._cycle = cycle
+        self._older_publication = older_publication
+        self._is_synced = is_synced
 
     async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
         """See gtm.api.handlers.publications.Publish."""
@@ -291,7 +290,8 @@ class _OneShotPublication:
             )
         if not self._is_synced and not dry_run:
             raise PublishFault(_NOT_SYNCED)
-        world, plan = self._cycle.world, self._cycle.plan
+        world = self._cycle.world
+        plan = self._cycle.plan
         inputs = await asyncio.to_thread(publication_inputs, world, plan, self._publication)
         target = open_target(self._publication, self._leases)
         proposal = await target.publish(inputs, dry_run=dry_run, force=force, allowed=lambda: True)
@@ -318,7 +318,9 @@ class _Runner:
         self.proposal = Proposal()
         self.fault = ""
         self.task: asyncio.Task[None] | None = None
-        self._election, self._metrics, self._report_alerts = election, metrics, report_alerts
+        self._election = election
+        self._metrics = metrics
+        self._report_alerts = report_alerts
         self._is_synced = is_synced
         self._target: PublicationTarget | None = None
         self._cycle: Cycle | None = None
@@ -365,7 +367,8 @@ class _Runner:
             self._published_at_s = None
             self._report_alerts()
             return
-        recheck, self._recheck = self._recheck, False
+        recheck = self._recheck
+        self._recheck = False
         previous_error = self.fault
         with contained("publication_failed", publication=self.name) as outcome:
             outcome.fault = await self._publish(self._cycle, recheck=recheck)
@@ -377,7 +380,8 @@ class _Runner:
             if self.fault != previous_error:
                 _log.warning("not_published", publication=self.name, reason=self.fault)
         else:
-            self._failures, self._published_at_s = 0, time.monotonic()
+            self._failures = 0
+            self._published_at_s = time.monotonic()
         self._metrics.show(self.name, self.proposal)
         self._report_alerts()
 

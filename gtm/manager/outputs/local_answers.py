@@ -222,7 +222,8 @@ class LocalAnswers:
             if has_failed_gateway or _has_failure(vote)
         }
         before = self.results, self._quorum_inputs
-        self.results, self._quorum_inputs = NO_FAILURES, None
+        self.results = NO_FAILURES
+        self._quorum_inputs = None
         if votes or has_failed_gateway:
             self.results = OwnResults(votes=votes, gateways=gateways, connected=not offline)
             self._quorum_inputs = voters, world.target_votes
@@ -230,7 +231,8 @@ class LocalAnswers:
 
     async def _probe_gateways(self) -> None:
         while True:
-            began_s, world = time.monotonic(), self._world
+            began_s = time.monotonic()
+            world = self._world
             if world is not None:
                 active = {
                     name for name, cluster in world.clusters().items() if cluster.spec.state == "active"

@@ -52,7 +52,8 @@ class ObserveFilter:
         if self._documents[0] is not world.documents:
             hidden = observed_services(world, by_default=self._observe_by_default)
             if hidden != self._hidden:
-                self._hidden, self._services = hidden, (None, Map())
+                self._hidden = hidden
+                self._services = (None, Map())
             served_documents = {
                 key: document
                 for key, document in world.documents.items()

@@ -37,8 +37,6 @@ def _describe_target(spec: DnsPublicationSpec) -> str:
     endpoint = spec.dns_endpoint
     if endpoint is None:
         return f"server {spec.rfc2136.server}" if spec.rfc2136 else ""
-    return (
-        f"folder {endpoint.folder}"
-        if endpoint.kubernetes is None
-        else f"Kubernetes namespace {endpoint.namespace}"
-    )
+    if endpoint.kubernetes is None:
+        return f"folder {endpoint.folder}"
+    return f"Kubernetes namespace {endpoint.namespace}"

@@ -175,11 +175,13 @@ class AssignmentOutput:
 
     def publish(self, cycle: Cycle) -> None:
         """Queue the assignments for a rebuild if any of their inputs have changed."""
-        before, self._cycle = self._cycle, cycle
+        before = self._cycle
+        self._cycle = cycle
         if before is None or before.world.documents is not cycle.world.documents:
             self._declared = dict.fromkeys(cycle.world.clusters())  # other clusters have no agent
         connected = {name: None for name in self._declared if self._is_watched(name)}
-        maintained_before, self._maintained = self._maintained, self._clusters_to_keep(cycle, connected)
+        maintained_before = self._maintained
+        self._maintained = self._clusters_to_keep(cycle, connected)
         for cluster in maintained_before.keys() - self._maintained.keys():
             self._forget(cluster)
         if before is not None and _same_for_agents(before, cycle):
@@ -235,7 +237,9 @@ class AssignmentOutput:
                 await wait_for_event(self._wake, self._queue.idle_s(self._clock()))
                 self._wake.clear()
                 continue
-            cycle, change_count, began_s = self._cycle, self._change_count, self._clock()
+            cycle = self._cycle
+            change_count = self._change_count
+            began_s = self._clock()
             # A new cycle may make any of the clusters urgent.
             is_new = self._input_change_count != change_count
             batch = list(due if is_new else islice(due, _MAX_BATCH))
@@ -285,11 +289,9 @@ class AssignmentOutput:
             translation_input = prepare_translation(cycle.world, cycle.plan, before, client_ranges)
             if before is not None:
                 self._urgent |= clusters_that_lost_a_target(before, translation_input)
-            self._translation_input, self._input_cycle, self._input_change_count = (
-                translation_input,
-                cycle,
-                change_count,
-            )
+            self._translation_input = translation_input
+            self._input_cycle = cycle
+            self._input_change_count = change_count
             return translation_input
         return before
 

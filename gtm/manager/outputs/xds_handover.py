@@ -22,13 +22,16 @@ async def disconnect_agents_while_offline(
 ) -> None:
     """Disconnect agents at growing intervals while etcd is unreachable, until cancelled."""
     backoff = Backoff(FIRST_S, LONGEST_S, jitter=0)
-    waited_s, delay_s = 0.0, backoff.next_s()
+    waited_s = 0.0
+    delay_s = backoff.next_s()
     while True:
         await asyncio.sleep(POLL_INTERVAL_S)
         waited_s += POLL_INTERVAL_S
         if is_connected():
             backoff.reset()
-            waited_s, delay_s = 0.0, backoff.next_s()
+            waited_s = 0.0
+            delay_s = backoff.next_s()
         elif waited_s >= delay_s:
             send_away(REASON)
-            waited_s, delay_s = 0.0, backoff.next_s()
+            waited_s = 0.0
+            delay_s = backoff.next_s()

@@ -80,7 +80,8 @@ class Planner:
         self._silence_watch = SilenceWatch(silence_after_s)
         self._clock_watch = ClockWatch()
         self._offline_expiry = OfflineExpiry()
-        self._backlog, self._phase = Backlog.EMPTY, Phase.IDLE
+        self._backlog = Backlog.EMPTY
+        self._phase = Phase.IDLE
         self._due = asyncio.Event()
         """Wakes the plan loop. It is set while the backlog is due."""
         self._timers: dict[Callable[[], None], asyncio.TimerHandle] = {}
@@ -136,7 +137,8 @@ class Planner:
                     self._write_own()
                 case PlannerAction.WRITE_SOON:
                     self._start_timer(MOVED_FIRST_S, self._write_own)
-        self._backlog, self._phase = backlog, phase
+        self._backlog = backlog
+        self._phase = phase
         if backlog is Backlog.DUE:
             self._due.set()
         else:
@@ -165,7 +167,8 @@ class Planner:
 
     async def _plan_backlog(self) -> PlannerEvent:
         """Plan the latest state and classify the result."""
-        changed_keys, self._changed_keys = self._changed_keys, frozenset()
+        changed_keys = self._changed_keys
+        self._changed_keys = frozenset()
         before = self._published_cycle
         if self._latest_world is None or not await self._plan(self._latest_world, changed_keys):
             self._changed_keys |= changed_keys  # retry together with the next change
@@ -245,7 +248,8 @@ class Planner:
         while True:
             await asyncio.sleep(TICK_S)
             self._send(PlannerEvent.TICK)
-            world, now = self._follower.world, time.monotonic()
+            world = self._follower.world
+            now = time.monotonic()
             connected = self._follower.connected
             self._ledger_writer.offer(self._silence_watch.observe(world, now, connected))
             world_after_expiry = self._offline_expiry.observe(self._latest_world or world, now, connected)

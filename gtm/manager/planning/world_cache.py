@@ -177,7 +177,8 @@ class WorldSaver:
             _log.error("state_not_saved", reason=self.fault)
             return False
         self.fault = ""
-        self._saved_world, self._saved_at = world, time.monotonic()
+        self._saved_world = world
+        self._saved_at = time.monotonic()
         self._saved_revision.set(world.position.revision)
         return True
 

@@ -148,7 +148,8 @@ class AuditWatch:
             for entry in listed
             if (record := self._records.get(entry.key)) and record.mod_revision == entry.mod_revision
         }
-        records, bytes_read = dict(unchanged), 0
+        records = dict(unchanged)
+        bytes_read = 0
         start = listed[0].key if len(listed) == KEYS_PER_CHECK else ""
         async for reached_key, chunk in read_values(self._store, listed, known=unchanged):
             records |= {entry.key: _summarize(entry) for entry in chunk}

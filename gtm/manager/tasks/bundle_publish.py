@@ -27,7 +27,8 @@ async def publish_own_bundle(
     while True:
         if follower.connected:
             bundle = identity.current().bundle
-            text, stored = render_bundle(bundle), follower.world.trust.get(bundle.trust_domain)
+            text = render_bundle(bundle)
+            stored = follower.world.trust.get(bundle.trust_domain)
             if stored != text and must_publish(bundle, stored, last_published) and not bundle.trusts_nobody:
                 if await _put(store, follower, bundle.trust_domain, text):
                     last_published = text

@@ -72,7 +72,9 @@ class BundleRefresh:
         election: Election,
         registry: CollectorRegistry,
     ) -> None:
-        self._store, self._follower, self._control_domain = store, follower, control_domain
+        self._store = store
+        self._follower = follower
+        self._control_domain = control_domain
         self._election = election
         self._poll_states: dict[str, _PollState] = {}
         self._metrics = _Metrics(registry, self.standings)
@@ -85,7 +87,8 @@ class BundleRefresh:
         return served_bundles(self._follower.world, self._control_domain)
 
     def bundle(self, trust_domain: str) -> str | None:
-        own_bundle, federated = self.served().get(trust_domain), self._stored_bundle(trust_domain)
+        own_bundle = self.served().get(trust_domain)
+        federated = self._stored_bundle(trust_domain)
         bundle = own_bundle or (federated.bundle if federated else None)
         return render_bundle(bundle) if bundle else None
 
@@ -160,9 +163,11 @@ class BundleRefresh:
                 self._poll_states[name] = _PollState(federation, _now())
 
     async def _poll(self, poll_state: _PollState) -> None:
-        name, federation = poll_state.document.metadata.name, poll_state.document
+        name = poll_state.document.metadata.name
+        federation = poll_state.document
         async with poll_state.lock, self._fetch_slots:
-            previous_error, retry_after_s = poll_state.error, None
+            previous_error = poll_state.error
+            retry_after_s = None
             with contained("bundle_not_refreshed", federation=name) as outcome:
                 try:
                     await self._fetch(federation)
@@ -192,7 +197,9 @@ class BundleRefresh:
 
     async def _fetch(self, federation: Federation) -> None:
         """Adopt `spec.bundle` if it is new, fetch from the endpoint, and store the result."""
-        spec, domain, now = federation.spec, federation.spec.trust_domain, self._follower.world.clock
+        spec = federation.spec
+        domain = federation.spec.trust_domain
+        now = self._follower.world.clock
         if domain == self._control_domain:
             raise FetchFailed(
                 f"{domain} is this control plane's own trust domain; a Federation must name another"
@@ -203,14 +210,18 @@ class BundleRefresh:
                 stored = manual_bundle_record(parse_bundle(spec.bundle, domain), spec.bundle, now)
             except WireError as error:
                 raise FetchFailed(f"spec.bundle: {error}") from error
-        alert, retry_after_s, endpoint = "", None, _endpoint(federation)
+        alert = ""
+        retry_after_s = None
+        endpoint = _endpoint(federation)
         if endpoint is not None:
             try:
                 fetched = await fetch_bundle(endpoint, self._verifying_bundle(endpoint, stored))
                 outcome = apply_fetched_bundle(stored, fetched, endpoint.url, now)
-                stored, alert = outcome.stored, outcome.alarm
+                stored = outcome.stored
+                alert = outcome.alarm
             except FetchFailed as error:
-                alert, retry_after_s = str(error), error.retry_after_s
+                alert = str(error)
+                retry_after_s = error.retry_after_s
             except WireError as error:
                 alert = str(error)
         if stored is not None and stored != previous:

@@ -53,7 +53,8 @@ class DrillSchedule:
     """Runs scheduled DrillPlans one at a time. Joins the election only while any exist."""
 
     def __init__(self, manager: Manager, election: Election) -> None:
-        self._manager, self._election = manager, election
+        self._manager = manager
+        self._election = election
 
     async def run(self) -> None:
         campaign: asyncio.Task[None] | None = None
@@ -89,7 +90,8 @@ class DrillSchedule:
         A drill that fails a safety check is retried within its window. The rejection is recorded once a day.
         """
         for plan in plans:
-            name, schedule = plan.metadata.name, plan.spec.schedule
+            name = plan.metadata.name
+            schedule = plan.spec.schedule
             if schedule is None or not is_due(schedule, now, None):
                 continue
             attempts_today = await self._attempts(name, now.date())

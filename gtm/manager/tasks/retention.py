@@ -39,7 +39,9 @@ class DrillRetention:
     def __init__(
         self, store: Store, retention: RetentionSettings, clock: Callable[[], float] = time.time
     ) -> None:
-        self._store, self._retention, self._clock = store, retention, clock
+        self._store = store
+        self._retention = retention
+        self._clock = clock
         self._index = DrillIndex(store)
         self._newest_key = ""
         """The last drill key when the limits were last met; empty while there is a backlog."""

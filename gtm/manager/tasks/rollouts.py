@@ -38,7 +38,8 @@ async def advance_rollouts(manager: Manager, supervisor: TaskSupervisor | None =
     locked = False
     if any(record.active for record in manager.world.rollouts.values()):
         locked = bool((await manager.store.list(keys.OVERRIDES_LOCK, keys_only=True)).entries)
-    world, plan = manager.world, manager.plan
+    world = manager.world
+    plan = manager.plan
     for service, before in world.rollouts.items():
         key = keys.rollout(service)
         # A record that the store has lost is not written back. An unreadable one may be a newer release's.

@@ -65,7 +65,9 @@ class ChangeTraces:
     """Traces a planner's changes. `is_served` returns whether all local consumers have the latest plan."""
 
     def __init__(self, planner: Planning, served: Callable[[], bool], exporter: Exporter) -> None:
-        self._planner, self._is_served, self._exporter = planner, served, exporter
+        self._planner = planner
+        self._is_served = served
+        self._exporter = exporter
         self._gateways: _Gateways = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
         self._open_changes: list[TracedChange] = []
@@ -105,7 +107,8 @@ class ChangeTraces:
             for change in self._open_changes:
                 change.look(self._gateways, planned_ns)
             self._previous_cycle = cycle
-        now_ns, is_served = time.time_ns(), self._is_served()
+        now_ns = time.time_ns()
+        is_served = self._is_served()
         for change in self._open_changes:
             if is_served and not change.published_ns:
                 change.published_ns = now_ns

@@ -73,7 +73,8 @@ class Exporter:
     """Sends spans of the process `instance` to `url`."""
 
     def __init__(self, url: str, instance: str) -> None:
-        self._url, self._instance = url, instance
+        self._url = url
+        self._instance = instance
         self._last_send_succeeded = True
 
     async def send(self, spans: Sequence[TraceSpan]) -> None:

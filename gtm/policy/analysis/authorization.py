@@ -46,7 +46,9 @@ def check_policy_bypasses(
     """Report removed JWT headers, mirrors that policies suppress, and routes that bypass rate limits."""
     documents = tuple(documents)
     yield from _check_rate_limit_bypasses(documents, directory, services)
-    policy_index, jwt_index, peer_index = by_target(policies), by_target(tokens), by_target(peers)
+    policy_index = by_target(policies)
+    jwt_index = by_target(tokens)
+    peer_index = by_target(peers)
     yield from _check_plugin_mirrors(documents, directory, services, plugins)
 
     @cache
@@ -103,11 +105,9 @@ def _unmirrored_requests(
     ):
         return "requests"
     is_internal = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
-    return (
-        "clients' requests"
-        if public and not is_internal and not all(map(mirror_security.admits_all_of, destinations))
-        else ""
-    )
+    if public and not is_internal and not all(map(mirror_security.admits_all_of, destinations)):
+        return "clients' requests"
+    return ""
 
 
 def _check_plugin_mirrors(
@@ -198,16 +198,10 @@ def _mirrors(document: VirtualService | RouteDocument, host_index: HostIndex) ->
         return
     for index, rule in enumerate(document.spec.rules):
         destinations = tuple(host_index.backend_key(document, backend) for backend in rule.backend_refs)
-        for request_mirror in (
-            route_filter.request_mirror
-            for route_filter in rule.filters
-            if route_filter.request_mirror is not None
-        ):
-            yield (
-                f"spec.rules[{index}].filters",
-                host_index.backend_key(document, request_mirror.backend_ref),
-                destinations,
-            )
+        for route_filter in rule.filters:
+            if route_filter.request_mirror is not None:
+                mirror_key = host_index.backend_key(document, route_filter.request_mirror.backend_ref)
+                yield f"spec.rules[{index}].filters", mirror_key, destinations
 
 
 def _replaced_headers(change: HeaderOperationsPart) -> frozenset[str]:

@@ -74,9 +74,9 @@ def _patched_listeners(document: EnvoyFilter, context: str) -> set[str]:
     listeners = {listener for name, listener in _LISTENER_BY_CONTEXT.items() if context in {name, "ANY"}}
     if spec.workload_selector is not None and spec.workload_selector.labels:
         selected = listener_for_labels(spec.workload_selector.labels)
-        return (
-            {selected} if selected is not None and (context == "GATEWAY" or selected in listeners) else set()
-        )
+        if selected is not None and (context == "GATEWAY" or selected in listeners):
+            return {selected}
+        return set()
     if spec.target_refs:
         return listeners & {"public"} if all(ref.kind in GATEWAY_KINDS for ref in spec.target_refs) else set()
     return listeners

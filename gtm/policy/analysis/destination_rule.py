@@ -67,7 +67,8 @@ def traffic_policies(rule: DestinationRule) -> Iterator[tuple[str, EndpointPolic
 def _check_policy(policy: EndpointPolicyPart) -> Iterator[tuple[str, str, str]]:
     yield from _check_load_balancer(policy.load_balancer)
     yield from _check_connection_pool(policy.connection_pool or ConnectionPoolPart())
-    outlier, tls = policy.outlier_detection, policy.tls
+    outlier = policy.outlier_detection
+    tls = policy.tls
     if outlier is not None:
         max_percent = outlier.max_ejection_percent
         if max_percent is not None and max_percent < 100:
@@ -139,13 +140,12 @@ def _check_protocols(
 ) -> Iterator[DestinationRuleFinding]:
     """Report HTTP settings on services without HTTP, and TLS origination on TLS or passthrough services."""
     for service in services:
-        protocol, protocols = service.spec.ports[0].protocol, {port.protocol for port in service.spec.ports}
+        protocol = service.spec.ports[0].protocol
+        protocols = {port.protocol for port in service.spec.ports}
         for path, policy in traffic_policies(rule):
-            tls, pool, consistent_hash = (
-                policy.tls,
-                policy.connection_pool,
-                policy.load_balancer.consistent_hash,
-            )
+            tls = policy.tls
+            pool = policy.connection_pool
+            consistent_hash = policy.load_balancer.consistent_hash
             originates_tls = tls is not None and tls.mode in {"SIMPLE", "MUTUAL"}
             if originates_tls and protocols == {"TLS"}:
                 message = f"{service.service} already uses TLS, so gateways don't originate TLS"

@@ -35,7 +35,8 @@ def check_host_zones(
     for service in services:
         namespace = service.service.namespace
         for index, host in enumerate(service.spec.hosts):
-            path, zone = f"spec.hosts[{index}]", zone_of(host, zones)
+            path = f"spec.hosts[{index}]"
+            zone = zone_of(host, zones)
             if zone is None:
                 if any(is_within(host, publication.spec.zone) for publication in publications):
                     continue  # External DNS servers answer for this host.
@@ -69,7 +70,8 @@ def check_records_at_service_hosts(
             service = steered.get(name)
             if service is None or zone_of(name, zones) is not zone:
                 continue
-            kind, path = record.type.upper(), f"spec.records[{index}]"
+            kind = record.type.upper()
+            path = f"spec.records[{index}]"
             if kind in {"A", "AAAA"}:
                 message = f"{name} is a host of {service.service}, so this {kind} record is never served"
                 yield Severity.WARNING, zone, path, message, "remove the record, or the host"
@@ -108,7 +110,8 @@ def check_address_families(services: Sequence[GlobalService]) -> Iterator[ZoneFi
     Only IP addresses in `targets` are known here. DNS nodes report the other cases.
     """
     for service in services:
-        spec, families = service.spec, defaultdict[str, set[str]](set)
+        spec = service.spec
+        families = defaultdict[str, set[str]](set)
         if spec.routing.strategy not in (Strategy.WEIGHTED, Strategy.SPRAY, Strategy.ZONE):
             continue
         clusters_with_names = {target.cluster for target in spec.targets or () if not target.is_ip}
@@ -147,7 +150,8 @@ def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
     for record in spec.records:
         kinds[_absolute(record.name, spec.origin)].add(record.type.upper())
     for index, record in enumerate(spec.records):
-        path, name = f"spec.records[{index}]", _absolute(record.name, spec.origin)
+        path = f"spec.records[{index}]"
+        name = _absolute(record.name, spec.origin)
         if not is_within(name, spec.origin):
             yield f"{path}.name", f"{name} is outside {spec.origin}", "a name without a final dot is relative"
         if record.type.upper() == "CNAME" and (len(kinds[name]) > 1 or name == spec.origin):
@@ -209,7 +213,8 @@ def conflicting_publications(publications: Iterable[DnsPublication]) -> dict[str
     owners: dict[tuple[str, ...], str] = {}
     conflicts = {}
     for document in publications:
-        spec, name = document.spec, document.metadata.name
+        spec = document.spec
+        name = document.metadata.name
         if spec.rfc2136 is not None:
             target = ("server", spec.rfc2136.server.lower(), spec.zone, spec.owner, spec.registry_label)
         elif spec.route53 is not None:

@@ -31,7 +31,8 @@ def check_federations(
     domains = {document.spec.trust_domain for document in federations}
     owners: dict[str, str] = {}
     for document in federations:
-        domain, name = document.spec.trust_domain, document.metadata.name
+        domain = document.spec.trust_domain
+        name = document.metadata.name
         owner = owners.setdefault(domain, name)
         if domain in cluster_by_domain:
             message = (

@@ -75,10 +75,8 @@ def check_http_routes(
                 field_path = f"{path}.backendRefs[{number}]"
                 yield from _check_backend(document, backend, field_path, directory)
             for number, route_filter in enumerate(rule.filters):
-                mirror, field_path = (
-                    route_filter.request_mirror,
-                    f"{path}.filters[{number}].requestMirror.backendRef",
-                )
+                mirror = route_filter.request_mirror
+                field_path = f"{path}.filters[{number}].requestMirror.backendRef"
                 if mirror is not None:
                     yield from _check_backend(
                         document, mirror.backend_ref, field_path, directory, copies=True
@@ -124,7 +122,8 @@ def _rule_by_rule(document: RouteDocument) -> Iterator[RouteDocument]:
 
 
 def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> Iterator[HttpRouteFinding]:
-    spec, namespace = document.spec, document.metadata.namespace or ""
+    spec = document.spec
+    namespace = document.metadata.namespace or ""
     if not spec.parent_refs:
         yield Severity.WARNING, document, "spec.parentRefs", "is empty, so the route is ignored", ""
     for index, parent in enumerate(spec.parent_refs):

@@ -15,7 +15,8 @@ from gtm.policy.analysis.dns import is_within, zone_of
 
 def check_ingress_hosts(world: World) -> Iterator[str]:
     """Yield a message for each host that DNS doesn't serve, or that a cluster with traffic doesn't serve."""
-    services, zones = world.global_services(), world.dns_zones()
+    services = world.global_services()
+    zones = world.dns_zones()
     published_zones = [document.spec.zone for document in world.dns_publications()]
     for key, reports in sorted(world.services.items()):
         exposed = {name: report for name, report in reports.items() if report.exposure}

@@ -118,7 +118,8 @@ def _check_binding(
 
 def _format_limit(limit: Limit, index: int) -> str:
     """Format a limit as a `rateLimits` rule, without its conditions."""
-    per_s, burst = limit.per_s * limit.cost, max(limit.burst // limit.cost, 1)
+    per_s = limit.per_s * limit.cost
+    burst = max(limit.burst // limit.cost, 1)
     parts = [f"name: quota-{index}", f"requests: {limit.requests}", f"per: {render_duration(per_s)}"]
     if burst != limit.requests:
         parts.append(f"burst: {burst}")

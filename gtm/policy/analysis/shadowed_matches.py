@@ -131,20 +131,17 @@ def _subsets(conditions: Conditions) -> Iterator[Conditions]:
 def _implies(premise: tuple[str, FieldMatch], conclusion: tuple[str, FieldMatch]) -> bool:
     if premise == conclusion:
         return True
-    (kind, narrow), (wide_kind, wide) = premise, conclusion
+    kind, narrow = premise
+    wide_kind, wide = conclusion
     if (kind, narrow.name) != (wide_kind, wide.name) or narrow.invert or wide.invert:
         return False
     if wide.text.kind == "present":
         return True
-    (narrow_match, narrow_value), (wide_match, wide_value) = (
-        _over_approximate(narrow.text),
-        _under_approximate(wide.text),
-    )
-    return (
-        narrow_value.startswith(wide_value)
-        if wide_match == "prefix"
-        else narrow_match == wide_match == "exact" and narrow_value == wide_value
-    )
+    narrow_match, narrow_value = _over_approximate(narrow.text)
+    wide_match, wide_value = _under_approximate(wide.text)
+    if wide_match == "prefix":
+        return narrow_value.startswith(wide_value)
+    return narrow_match == wide_match == "exact" and narrow_value == wide_value
 
 
 def _ignores_case(match: Match) -> bool:

@@ -103,7 +103,8 @@ def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch: str)
 def _check_metrics(document: Telemetry, labels: Sequence[str]) -> Iterator[TelemetryFinding]:
     for index, metrics in enumerate(document.spec.metrics):
         for position, override in enumerate(metrics.overrides):
-            path, match = f"spec.metrics[{index}].overrides[{position}]", override.match
+            path = f"spec.metrics[{index}].overrides[{position}]"
+            match = override.match
             if match.custom_metric or match.metric not in {"ALL_METRICS", *METRICS}:
                 name = match.custom_metric or match.metric
                 hint = f"known: {', '.join(METRICS)}"

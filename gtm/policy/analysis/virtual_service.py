@@ -146,9 +146,9 @@ def _check_hosts(
 def _hint(host: str, host_index: HostIndex) -> str:
     if "*" in host:
         return ""
-    return (
-        suggest_name(host, sorted(host_index.by_name)) if host_index.by_name else "create the GlobalService"
-    )
+    if host_index.by_name:
+        return suggest_name(host, sorted(host_index.by_name))
+    return "create the GlobalService"
 
 
 def _check_route(

@@ -31,9 +31,11 @@ def _identity_policies(
 
     `peer_authentications` must be sorted oldest first.
     """
-    policy_index, peer_index = by_target(policies), by_target(peer_authentications)
+    policy_index = by_target(policies)
+    peer_index = by_target(peer_authentications)
     for service in services:
-        selected, modes = policy_index.of(service), peer_index.of(service)
+        selected = policy_index.of(service)
+        modes = peer_index.of(service)
         if not selected and not modes:
             continue
         for single_port in service.by_port():

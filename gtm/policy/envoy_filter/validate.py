@@ -64,7 +64,8 @@ def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[Fi
     from gtm.policy.envoy_filter.proto_constraints import violations
     from gtm.policy.envoy_filter.type_registry import message_type
 
-    value, name = patch.patch.value, PATCH_MESSAGE_TYPES.get(patch.apply_to)
+    value = patch.patch.value
+    name = PATCH_MESSAGE_TYPES.get(patch.apply_to)
     message_class = message_type(name) if name is not None else None
     if value is None or message_class is None:
         return None, []
@@ -121,7 +122,9 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
     """Report patches that have no effect on gateways, or less effect than in Istio."""
     for index, patch in enumerate(document.spec.config_patches):
         patch_path: Path = ("spec", "configPatches", index)
-        operation, context, proxy = patch.patch.operation, patch.match.context, patch.match.proxy
+        operation = patch.patch.operation
+        context = patch.match.context
+        proxy = patch.match.proxy
         if operation not in OPERATIONS[patch.apply_to] and patch.apply_to != "BOOTSTRAP":
             remedy = f"supported: {', '.join(sorted(OPERATIONS[patch.apply_to]))}"
             reason = f"{operation} has no effect on {patch.apply_to}, as in Istio"
@@ -145,7 +148,8 @@ def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:
 
 def patch_has_effect(patch: ConfigPatchPart) -> bool:
     """Return whether a patch can have any effect. `find_ineffective_patches` reports the reasons why not."""
-    proxy, match = patch.match.proxy, patch.match
+    proxy = patch.match.proxy
+    match = patch.match
     for_waypoint = match.context == "WAYPOINT" or match.waypoint is not None
     for_istio = proxy is not None and bool(proxy.proxy_version or proxy.metadata)
     return patch.patch.operation in OPERATIONS[patch.apply_to] and not for_waypoint and not for_istio

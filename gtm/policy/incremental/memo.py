@@ -77,7 +77,8 @@ class Memo:
         For dict and `TrackedTables` arguments, an item depends only on the keys looked up for it. The
         function must not rely on the order of those dicts or keep a reference to them.
         """
-        flat_arguments, table = tuple(flatten_arguments(arguments)), cast("Table", items)
+        flat_arguments = tuple(flatten_arguments(arguments))
+        table = cast("Table", items)
         previous_arguments, previous_state = self._previous_calls.get(
             (function, name), (flat_arguments, _MapState({}, {}, {}))
         )
@@ -127,11 +128,9 @@ class Memo:
                     invalidated.update(invalidated_lookups(number, old, new, self._changed(old, new)))
                 elif not _same(old, new):
                     return set(before.items)
-        return (
-            {key for key, lookups in before.asked.items() if not invalidated.isdisjoint(lookups)}
-            if invalidated
-            else invalidated
-        )
+        if invalidated:
+            return {key for key, lookups in before.asked.items() if not invalidated.isdisjoint(lookups)}
+        return invalidated
 
     def _changed(self, old: Table, new: Table) -> set[Hashable]:
         """Return the keys that were added, removed or changed. Each pair of tables is compared once."""
@@ -178,7 +177,8 @@ def _updated(table: Table, values: Table) -> tuple[Table, set[Hashable]]:
     if not table:
         initial = {key: value for key, value in values.items() if value is not None}
         return initial or table, set(initial)
-    changed, updated = set(), _copy(table)
+    changed = set()
+    updated = _copy(table)
     for key, value in values.items():
         old = table.get(key)
         if old is value or (old is not None and _same(old, value)):

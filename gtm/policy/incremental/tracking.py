@@ -54,8 +54,10 @@ class _TrackingMapping(Table):
     """Records keys without their table. That is cheap, and at worst causes extra recomputation."""
 
     def __init__(self, table: Table, lookups: list[Hashable], table_number: int) -> None:
-        self._table, self._record_lookup = table, lookups.append
-        self._all, self._any = _TableDependency(table_number, "all"), _TableDependency(table_number, "any")
+        self._table = table
+        self._record_lookup = lookups.append
+        self._all = _TableDependency(table_number, "all")
+        self._any = _TableDependency(table_number, "any")
 
     def __getitem__(self, key: Hashable) -> object:
         self._record_lookup(key)

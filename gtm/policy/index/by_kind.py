@@ -21,7 +21,8 @@ class DocumentsByKind:
     """All resources by kind. With a memo, an unchanged kind returns the same mapping object."""
 
     def __init__(self, world: World, memo: Memo | None = None) -> None:
-        self._world, self._memo = world, memo or Memo()
+        self._world = world
+        self._memo = memo or Memo()
 
     def of(self, *kinds: type[Kind]) -> list[Kind]:
         """Return the resources of the given kinds, oldest first, then by key."""

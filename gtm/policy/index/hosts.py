@@ -94,7 +94,8 @@ class HostIndex(TrackedTables):
         key = self.find(host, namespace)
         if key is None:
             return {}
-        names, internal = self.hosts[key], self.inner.get(key, frozenset())
+        names = self.hosts[key]
+        internal = self.inner.get(key, frozenset())
         if host in internal:
             return {key: internal}
         return {key: frozenset({host}) if host in names else names}
@@ -246,7 +247,8 @@ def index_service_hosts(
     memo: Memo,
 ) -> HostIndex:
     """Build the index without the hosts that no service owns."""
-    names, keys = memo.each(_authorities, services, hosts), list(services)
+    names = memo.each(_authorities, services, hosts)
+    keys = list(services)
     by_name = {f"{gateway.metadata.namespace}/{gateway.metadata.name}": gateway for gateway in gateways}
     return HostIndex(
         hosts=names,

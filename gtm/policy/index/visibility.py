@@ -59,8 +59,9 @@ def entry_declarations(entries: Iterable[ServiceEntry]) -> dict[str, list[Declar
 def read_egress_hosts(documents: Iterable[Document]) -> dict[str, EgressHosts]:
     """Return the hosts that any workload of a namespace may call, for each namespace that has a Sidecar."""
     by_namespace: dict[str, list[Sidecar]] = {_ANY_OTHER: []}
-    for sidecar in (document for document in documents if isinstance(document, Sidecar)):
-        by_namespace.setdefault(sidecar.metadata.namespace or "", []).append(sidecar)
+    for document in documents:
+        if isinstance(document, Sidecar):
+            by_namespace.setdefault(document.metadata.namespace or "", []).append(document)
     defaults = [sidecar for sidecar in by_namespace.get(ROOT_NAMESPACE, ()) if not sidecar.spec.labels]
     by_caller = {}
     for namespace, sidecars in by_namespace.items():

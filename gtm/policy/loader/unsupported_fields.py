@@ -186,7 +186,8 @@ def _strip_fields(
     if not isinstance(value, dict):
         return value
     supported: dict[str, Raw] = {}
-    ignored, rejected = IGNORED_FIELDS.get(kind, {}), REJECTED_FIELDS.get(kind, {})
+    ignored = IGNORED_FIELDS.get(kind, {})
+    rejected = REJECTED_FIELDS.get(kind, {})
     for key, item in value.items():
         field_path, field_pattern = (*path, key), (*pattern, key)
         if item is None and (field_pattern in ignored or field_pattern in rejected):

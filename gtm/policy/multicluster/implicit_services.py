@@ -74,7 +74,9 @@ def add_implicit_services(world: World, before: ImplicitServices) -> ImplicitSer
         exported.pop(key, None)
     exported.update(_exported(world, changed, before.found))
     if has_same_documents and exported == before.found:
-        implicit, documents, created = before.made, before.documents, before.created
+        implicit = before.made
+        documents = before.documents
+        created = before.created
     else:
         implicit = dict(_documents(world, exported, before.made))
         implied = {key: service.document for key, service in implicit.items()}
@@ -105,7 +107,8 @@ def _exported(
 ) -> Iterator[tuple[ServiceKey, _ExportedService]]:
     """Yield those services that are exported and have no GlobalService. Reuse unchanged results."""
     for key in keys:
-        reports, previous = world.services.get(key), before.get(key)
+        reports = world.services.get(key)
+        previous = before.get(key)
         if reports is None or DocumentKey("GlobalService", key.namespace, key.name) in world.documents:
             continue
         if previous is not None and previous.reports is reports:
@@ -171,7 +174,8 @@ def _documents(
             for port in service.ports
         )
         document_key = DocumentKey("GlobalService", key.namespace, key.name)
-        inputs, previous = (service.clusters, service.headless, ports), before.get(document_key)
+        inputs = (service.clusters, service.headless, ports)
+        previous = before.get(document_key)
         if previous is not None and previous.says == inputs:
             yield document_key, previous
             continue

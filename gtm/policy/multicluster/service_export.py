@@ -103,11 +103,9 @@ def _property_conflicts(ordered: Exports) -> Iterator[Conflict]:
 
     def families(export: Export) -> str:
         """Return the IP families if the service is headless. Otherwise gateways reach any family."""
-        return (
-            " and ".join(sorted(export.ip_families or oldest_export.ip_families))
-            if oldest_export.headless
-            else ""
-        )
+        if oldest_export.headless:
+            return " and ".join(sorted(export.ip_families or oldest_export.ip_families))
+        return ""
 
     properties: tuple[tuple[str, str, Callable[[Export], object]], ...] = (
         ("TypeConflict", "type", lambda export: "Headless" if export.headless else "ClusterSetIP"),

@@ -144,7 +144,8 @@ def by_target(
 
 def selector_index_keys(document: SelectingDocument) -> list[IndexKeys]:
     """Return a resource's alternative sets of index keys. A service must have every key in one set."""
-    namespace, spec = document.metadata.namespace, document.spec
+    namespace = document.metadata.namespace
+    spec = document.spec
     refs = _targets(spec) if isinstance(spec, TargetedSpec) else ()
     if refs:
         return [[(namespace, ref.name)] for ref in refs]
@@ -288,7 +289,8 @@ def check_security_policies(
     own_domains = {cluster.spec.trust_domain for cluster in clusters}
     partners = {federation.spec.trust_domain for federation in federations} - own_domains
     documents: list[Policy] = [*policies, *tokens]
-    policy_index, jwt_index = by_target(policies), by_target(tokens)
+    policy_index = by_target(policies)
+    jwt_index = by_target(tokens)
     namespaces = {service.service.namespace for service in services}
     for document, matched in by_target(documents).among(services):
         if not selects_ingress_gateway(document) and not matched:

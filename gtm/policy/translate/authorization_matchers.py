@@ -24,11 +24,9 @@ def match_string(attribute: RequestAttribute, text: str, key: tuple[str, ...]) -
         return Check(attribute, "present", "", key)
     if text.endswith("*"):
         return Check(attribute, "prefix", text[:-1], key)
-    return (
-        Check(attribute, "suffix", text[1:], key)
-        if text.startswith("*")
-        else Check(attribute, "exact", text, key)
-    )
+    if text.startswith("*"):
+        return Check(attribute, "suffix", text[1:], key)
+    return Check(attribute, "exact", text, key)
 
 
 def _glob(text: str, wildcard: str) -> str:

@@ -51,7 +51,8 @@ def check_connection_policies(
     tokens: Sequence[RequestAuthentication],
 ) -> Iterator[SecurityFinding]:
     """Report HTTP-only security settings that apply to a service without an HTTP port."""
-    policy_index, jwt_index = by_target(policies), by_target(tokens)
+    policy_index = by_target(policies)
+    jwt_index = by_target(tokens)
     for service in services:
         protocol = service.spec.ports[0].protocol
         if service.has_requests:

@@ -40,7 +40,8 @@ def remove_egress_hop(document: VirtualService, names: set[str]) -> VirtualServi
     """Remove the hop through the Gateways in `names` from one VirtualService."""
     if not names:
         return document
-    namespace, spec = document.metadata.namespace or "", document.spec
+    namespace = document.metadata.namespace or ""
+    spec = document.spec
 
     def is_egress(name: str) -> bool:
         return (name if "/" in name else f"{namespace}/{name}") in names

@@ -242,7 +242,8 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, host_ind
     rule = document.spec.rules[index]
     filters = {route_filter.type: route_filter for route_filter in rule.filters}
     redirect = filters.get("RequestRedirect")
-    rewrite, cors = filters.get("URLRewrite"), filters.get("CORS")
+    rewrite = filters.get("URLRewrite")
+    cors = filters.get("CORS")
     destinations = tuple(
         Destination(
             service=(key := host_index.resolve_backend(document, backend)),
@@ -382,9 +383,10 @@ def _retry(rule: HttpRouteRulePart) -> Retry | None:
 def _mirrors(
     filters: Sequence[FilterPart], document: RouteDocument, host_index: HostIndex
 ) -> Iterator[Mirror]:
-    for mirror in (
-        route_filter.request_mirror for route_filter in filters if route_filter.request_mirror is not None
-    ):
+    for route_filter in filters:
+        mirror = route_filter.request_mirror
+        if mirror is None:
+            continue
         key = host_index.resolve_backend(document, mirror.backend_ref)
         if key is not None:
             port = host_index.port_of(key, mirror.backend_ref.port)

@@ -221,9 +221,9 @@ def handler_quotas(handler: MixerHandler | MemQuota | RedisQuota) -> tuple[Quota
 
 
 def dimensions(instance: MixerInstance | MixerQuota) -> dict[str, str]:
-    return (
-        instance.spec.params.dimensions if isinstance(instance, MixerInstance) else instance.spec.dimensions
-    )
+    if isinstance(instance, MixerInstance):
+        return instance.spec.params.dimensions
+    return instance.spec.dimensions
 
 
 def _charges(

@@ -115,7 +115,8 @@ def check_peer_authentications(
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[PeerAuthenticationFinding]:
     """Report PeerAuthentications that have no effect, and those that allow plaintext."""
-    peer_index, policy_index = by_target(peers), by_target(policies)
+    peer_index = by_target(peers)
+    policy_index = by_target(policies)
     oldest = {peer.metadata.namespace: peer for peer in reversed(peers) if not _has_selector(peer)}
     for document, matched in peer_index.among(services):
         if not _has_selector(document):

@@ -146,7 +146,8 @@ def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
 ) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
-    owners, external = _owners(services), translate_service_entries(entries, services)
+    owners = _owners(services)
+    external = translate_service_entries(entries, services)
     gateway_ports, keys = port_owners([*services, *external.values()]), {key.name: key for key in external}
     definitions: dict[tuple[str, int], ServiceEntry] = {}
     for entry in entries:

@@ -39,7 +39,9 @@ def inbound_ports(
     peers: Sequence[PeerAuthentication],
 ) -> dict[ServiceKey, tuple[InboundPort, ...]]:
     """Return the inbound ports of the services that have any. `sidecars` and `peers` must be oldest first."""
-    policy_index, jwt_index, peer_index = by_target(policies), by_target(tokens), by_target(peers)
+    policy_index = by_target(policies)
+    jwt_index = by_target(tokens)
+    peer_index = by_target(peers)
     ports: dict[ServiceKey, tuple[InboundPort, ...]] = {}
     for service, sidecar in _applied(services, sidecars):
         for ingress in sidecar.spec.ingress:
@@ -71,7 +73,8 @@ def _applied(
     for sidecar in sidecars:
         by_namespace.setdefault(sidecar.metadata.namespace, []).append(sidecar)
     for service in services:
-        local, labels = by_namespace.get(service.metadata.namespace, []), service.labels.items()
+        local = by_namespace.get(service.metadata.namespace, [])
+        labels = service.labels.items()
         selecting = [
             sidecar for sidecar in local if sidecar.spec.labels and sidecar.spec.labels.items() <= labels
         ]

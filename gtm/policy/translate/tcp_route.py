@@ -150,7 +150,8 @@ def check_tcp_and_tls_routes(
                 message = f"the older {owner.key} already routes the connections of {port_key[0]}"
                 yield Severity.ERROR, document, "spec.parentRefs", message, "merge them into one"
         for index, backend in enumerate(document.spec.rules[0].backend_refs):
-            path, key = f"spec.rules[0].backendRefs[{index}]", directory.backend_key(document, backend)
+            path = f"spec.rules[0].backendRefs[{index}]"
+            key = directory.backend_key(document, backend)
             if not backend.has_known_kind:
                 message = f"gateways can't route to a {backend.kind}: {_CLOSED}"
                 yield undefined_destination(document, f"{path}.kind", message, "use kind: Service")

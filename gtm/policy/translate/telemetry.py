@@ -120,11 +120,9 @@ def _log(provider: ProviderPart) -> Log | None:
 
 
 def _log_format(log_format: LogFormatPart | None) -> Format:
-    return (
-        Format(text=log_format.text or "", labels=tuple(sorted(log_format.labels.items())))
-        if log_format
-        else Format()
-    )
+    if log_format:
+        return Format(text=log_format.text or "", labels=tuple(sorted(log_format.labels.items())))
+    return Format()
 
 
 def _host(service: str) -> str:
@@ -209,7 +207,8 @@ def _intern(told: ServiceTelemetry) -> ServiceTelemetry:
 def _settings_for(
     documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> ListenerTelemetry:
-    configured, active = set[Record](), set[Record]()
+    configured = set[Record]()
+    active = set[Record]()
     for log, is_enabled in _logs(documents, providers, listener_mode):
         configured.add(log)
         if is_enabled:

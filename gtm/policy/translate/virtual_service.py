@@ -65,7 +65,8 @@ def host_rules(
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `documents` are ranked by age, and `owners` is derived from them."""
-    ranked, memo = key_by_rank(documents), memo or Memo()
+    ranked = key_by_rank(documents)
+    memo = memo or Memo()
     by_service = memo.gather(
         _by_service, ranked, directory, owners or assign_host_owners(ranked, directory, memo)
     )
@@ -352,7 +353,8 @@ def _retry(retries: RetriesPart) -> Retry:
 
 
 def _fault(fault: FaultPart) -> InjectedHttpFault:
-    delay, abort = fault.delay, fault.abort or AbortPart(http_status=503)
+    delay = fault.delay
+    abort = fault.abort or AbortPart(http_status=503)
     return InjectedHttpFault(
         delay_s=delay.fixed_delay if delay is not None else 0.0,
         delay_parts=parts_per_million(delay.percentage, delay.percent or 0) if delay is not None else 0,

@@ -64,7 +64,8 @@ def check_delegates(documents: Sequence[VirtualService]) -> Iterator[VirtualServ
         for index, route in enumerate(document.spec.http):
             if route.delegate is None:
                 continue
-            path, name = f"spec.http[{index}].delegate", _delegate_key(document, route)
+            path = f"spec.http[{index}].delegate"
+            name = _delegate_key(document, route)
             delegate = delegates.get(name)
             if not document.spec.hosts:
                 message = "a delegate can't delegate, so this route is ignored"

@@ -76,11 +76,9 @@ class HostOwners(TrackedTables):
 
     def _sorted_claims(self, name: str) -> list[_HostClaim]:
         claims = self.bids.get(name, {})
-        return (
-            sorted(sort_by_rank(claims), key=lambda claim: claim.breadth)
-            if len(claims) > 1
-            else [*claims.values()]
-        )
+        if len(claims) > 1:
+            return sorted(sort_by_rank(claims), key=lambda claim: claim.breadth)
+        return [*claims.values()]
 
     def owner(self, name: str, *, inside: bool, breadth: tuple[bool, int]) -> VirtualService | None:
         """Return the VirtualService that overrides Gateway API routes for an authority, if any.

@@ -187,7 +187,8 @@ def _check_route(
     matched = matched_services(document, host_index)
     ports = [port for key in matched for port in services[key].spec.ports if route in _routes(document, port)]
     for index, target in enumerate(route.route):
-        destination, field_path = target.destination, f"{path}.route[{index}].destination"
+        destination = target.destination
+        field_path = f"{path}.route[{index}].destination"
         if not ports and host_index.find(destination.host, document.metadata.namespace or ""):
             continue  # The unused route is already reported, and its destination is valid.
         if not any(_destination_port(destination, document, port, host_index, services) for port in ports):
