@@ -62,7 +62,8 @@ class Backoff:
         self._step = tenacity.wait_exponential(first_s, cap_s, exp_base=2.0)
         self._jitter = jitter
         self._state = tenacity.RetryCallState(tenacity.Retrying(), None, (), {})
-        self._sleep, self._clock = sleep, clock
+        self._sleep = sleep
+        self._clock = clock
         self.failures = 0
         """The number of failures since the last reset."""
 

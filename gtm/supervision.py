@@ -94,7 +94,7 @@ class TaskSupervisor:
         return [failure.alert(name, with_message=True) for name, failure in self._recent().items()]
 
     def heartbeat_alerts(self) -> list[str]:
-        """Return `faults` without the errors' messages, which may be long or quote a secret."""
+        """Return `alerts` without the errors' messages, which may be long or quote a secret."""
         return [failure.alert(name, with_message=False) for name, failure in self._recent().items()]
 
     @property

@@ -29,7 +29,8 @@ class AddressState:
     last_failed_at: float = float("-inf")
 
     def confirm(self, *, healthy: bool) -> None:
-        self.confirmed, self.streak = healthy, 0
+        self.confirmed = healthy
+        self.streak = 0
         self.health = AddressHealth(healthy, self.health.reason if healthy else self.failure)
 
 

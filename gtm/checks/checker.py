@@ -52,8 +52,10 @@ class AddressCheck:
     """The checks of one IP address of a target. The caller must call `close`."""
 
     def __init__(self, checker: Checker, target: CheckTarget, address: str) -> None:
-        self._checker, self._check = checker, target.check
-        self._address, self._port = address, target.port
+        self._checker = checker
+        self._check = target.check
+        self._address = address
+        self._port = target.port
         self._forbidden = why_forbidden(address, checker.settings.allowed_networks)
         self._authority = _authority(target)
         host = _host_of(self._authority)
@@ -97,7 +99,8 @@ class AddressCheck:
         checker = self._checker
         if checker.free_connections <= 0:
             raise LocalCheckError(NO_DESCRIPTORS)
-        headers, stalls = self._headers(), checker.stalls.long_stalls
+        headers = self._headers()
+        stalls = checker.stalls.long_stalls
         checker.free_connections -= 1
         try:
             async with checker.stalls.timeout(self._check.timeout):

@@ -88,7 +88,8 @@ class Connection:
     def pause(self) -> None:
         """Stay open and idle until the next check."""
         self._stop_reading()
-        self._received_bytes, self._waiter = 0, None
+        self._received_bytes = 0
+        self._waiter = None
 
     def close(self) -> None:
         """Close without waiting for the peer."""

@@ -119,7 +119,8 @@ class HealthCall:
         return False
 
     def _require_serving(self) -> None:
-        code, http_status = self._headers.get(b"grpc-status"), self._headers.get(b":status", b"")
+        code = self._headers.get(b"grpc-status")
+        http_status = self._headers.get(b":status", b"")
         if code is None and http_status != b"200" and http_status.isdigit() and len(http_status) == 3:
             raise CheckFailedError(f"HTTP {int(http_status)}")
         if code not in {None, b"0"}:
@@ -137,7 +138,8 @@ def _is_graceful_goaway(frame: bytes) -> bool:
     h2 must not see such a frame, because it rejects every frame after a GOAWAY.
     """
     payload = frame[_FRAME_HEADER_BYTES:]
-    last_stream_id, error_code = int.from_bytes(payload[:4]) & 0x7FFF_FFFF, payload[4:8]
+    last_stream_id = int.from_bytes(payload[:4]) & 0x7FFF_FFFF
+    error_code = payload[4:8]
     return frame[3] == _GOAWAY and last_stream_id >= _STREAM_ID and error_code == bytes(4)
 
 

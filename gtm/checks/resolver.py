@@ -43,7 +43,8 @@ def system_resolve(name: str, known: tuple[str, ...]) -> Resolution:
     A lookup of both families hides the failure of one, so a family that has disappeared is looked up alone.
     Always doing that would bypass /etc/hosts, and could mix the addresses of two search domains.
     """
-    addresses, error = system_lookup(name), ""
+    addresses = system_lookup(name)
+    error = ""
     for family, family_name in _FAMILIES.items():
         last_known = _of_family(known, family)
         if addresses and last_known and not _of_family(addresses, family):

@@ -218,7 +218,8 @@ class CheckScheduler(Generic[Key]):
         name = self._names.get(target.spec.host) if target else None
         if target is None or name is None or name.resolution is None:
             return
-        before, old = self.results(key), target.addresses
+        before = self.results(key)
+        old = target.addresses
         addresses, error = name.resolution
         if addresses:
             # A name that moves between addresses while it is down must not look healthy after each move.
@@ -270,7 +271,8 @@ class CheckScheduler(Generic[Key]):
     def _record_result(self, key: Key, state: _Address, failure: str | None, now: float) -> None:
         check = self._targets[key].spec.check
         thresholds = Thresholds(rise=check.rise, fall=check.fall)
-        before, changed = (state.health, state.confirmed), []
+        before = (state.health, state.confirmed)
+        changed = []
         if self._group_of is None:
             apply_result(state, failure, thresholds)
         else:

@@ -34,7 +34,8 @@ class SecretFiles:
 
     def _cached(self, name: str, max_bytes: int, validate: Callable[[str], str]) -> str:
         if (now := time.monotonic()) >= self._expires:
-            self._values, self._expires = {}, now + _CACHE_S
+            self._values = {}
+            self._expires = now + _CACHE_S
         if (name, max_bytes) not in self._values:
             try:
                 self._values[name, max_bytes] = validate(self._read(name, max_bytes))

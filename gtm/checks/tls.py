@@ -48,7 +48,8 @@ class TlsClient:
         self._cheapest = (
             Offer.P256 if any(header.value_file for header in check.headers) else Offer.TLS12_P256
         )
-        self._offer, self._offer_until = self._cheapest, 0.0
+        self._offer = self._cheapest
+        self._offer_until = 0.0
         self._session: tuple[ssl.SSLContext, ssl.SSLSession] | None = None
         self._session_until = 0.0
         self._new_session: ssl.SSLSocket | None = None
@@ -77,7 +78,8 @@ class TlsClient:
             reason = _VERIFY_FAILURES.get(error.verify_code)
             raise CheckFailedError(reason or f"certificate not trusted: {error.verify_message}") from None
         if busy and (offer != self._offer or now >= self._offer_until):
-            self._offer, self._offer_until = offer, now + _RETRY_CHEAPER_OFFER_S
+            self._offer = offer
+            self._offer_until = now + _RETRY_CHEAPER_OFFER_S
         if tls.session_reused:
             self._session = saved_session
             return

@@ -102,7 +102,8 @@ def _is_data(cells: Sequence[str]) -> bool:
 
 
 def _rate_column(titles: Sequence[str], rows: Sequence[_Row], time_column: int, requested_title: str) -> int:
-    lowered, known_titles = [title.lower() for title in titles], ", ".join(filter(None, titles)) or "none"
+    lowered = [title.lower() for title in titles]
+    known_titles = ", ".join(filter(None, titles)) or "none"
     accepted_titles = (requested_title.lower(),) if requested_title else _RATE_TITLES
     for title in accepted_titles:
         if lowered.count(title) == 1:

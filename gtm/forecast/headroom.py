@@ -62,7 +62,8 @@ class Headroom:
         names = {target.cluster for _, route in routes for target in route.targets}
         names |= {fallback.cluster for _, route in routes for fallback in route.fallbacks}
         index = {name: number for number, name in enumerate(sorted(names))}
-        shares, moved = np.zeros((len(routes), len(index))), np.zeros((len(index), len(index)))
+        shares = np.zeros((len(routes), len(index)))
+        moved = np.zeros((len(index), len(index)))
         for row, (rate, route) in enumerate(routes):
             for target in route.targets:
                 shares[row, index[target.cluster]] = target.weight / 100

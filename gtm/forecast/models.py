@@ -57,7 +57,8 @@ class Prediction:
 
 def predict(series: Series, steps: Steps) -> Prediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
-    models, end = _Models(series.values), len(series.values) - 1
+    models = _Models(series.values)
+    end = len(series.values) - 1
     steps_ahead = np.maximum(steps - series.last, 1)
     horizons = _HORIZONS[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
     candidates = models.run(np.full(len(steps), end), steps_ahead)
@@ -66,7 +67,8 @@ def predict(series: Series, steps: Steps) -> Prediction:
     longest = end // 2 + 1  # a short history ranks the models at a shorter horizon
     backtest = cache(models.backtest)
     for horizon in np.unique(horizons).tolist():
-        at_horizon, tested = horizons == horizon, backtest(horizon)
+        at_horizon = horizons == horizon
+        tested = backtest(horizon)
         weights = _weights(backtest(min(horizon, longest)), backtest(min(HOUR, longest)))
         expected[at_horizon] = _blend(candidates[:, at_horizon], weights)
         best[at_horizon] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, at_horizon]), axis=0)
@@ -126,7 +128,8 @@ class _Models:
         steps_ahead = horizon - targets * 7 % (horizon // 2 if horizon > 12 * HOUR else 1)
         origins = np.maximum(targets - steps_ahead, 0)
         known = (targets >= steps_ahead) & ~np.isnan(self._values[targets] + self._values[origins])
-        predicted, actual = self.run(origins[known], steps_ahead[known]), self._values[targets[known]]
+        predicted = self.run(origins[known], steps_ahead[known])
+        actual = self._values[targets[known]]
         errors = np.abs(predicted - actual)
         usable = np.where(np.sum(~np.isnan(errors), axis=1) >= _MIN_SCORED, 1.0, np.nan)
         # A model that lacks data in a step gets the median error, so that all are compared on the same steps.
@@ -139,7 +142,8 @@ class _Models:
 
 def _moving_mean(values: Values, window: int) -> Values:
     known = ~np.isnan(values)
-    sums, counts = np.cumsum(np.where(known, values, 0.0)), np.cumsum(known)
+    sums = np.cumsum(np.where(known, values, 0.0))
+    counts = np.cumsum(known)
     sums[window:], counts[window:] = sums[window:] - sums[:-window], counts[window:] - counts[:-window]
     means: Values = np.maximum(sums, 0.0) / np.where(counts, counts, np.nan)
     return means
@@ -150,7 +154,8 @@ def _median(rows: Values) -> Values:
     if len(rows) == 1:
         return rows.ravel()
     ranked = np.sort(rows, axis=0)  # NaN sorts last
-    known, columns = np.sum(~np.isnan(rows), axis=0), np.arange(rows.shape[1])
+    known = np.sum(~np.isnan(rows), axis=0)
+    columns = np.arange(rows.shape[1])
     median: Values = (ranked[(known - 1) // 2, columns] + ranked[known // 2, columns]) / 2
     return median
 
@@ -182,7 +187,8 @@ def _interval(expected: Values, predicted: Values, actual: Values) -> tuple[Valu
     """Return the bounds around `expected` that held in the backtest, with errors relative to the level."""
     if len(actual) < _MIN_SCORED:
         return np.full_like(expected, np.nan), np.full_like(expected, np.nan)
-    floor, tail = actual.mean() / 4 + _EPSILON, (100 - INTERVAL_PERCENT) / 2
+    floor = actual.mean() / 4 + _EPSILON
+    tail = (100 - INTERVAL_PERCENT) / 2
     below, above = np.percentile((actual - predicted) / (predicted + floor), (tail, 100 - tail))
     scale = expected + floor
     return np.maximum(0.0, expected + min(below, 0.0) * scale), expected + max(above, 0.0) * scale

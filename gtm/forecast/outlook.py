@@ -40,7 +40,8 @@ def fleet_overloads(room: Headroom, total: Prediction, now_s: float) -> list[Pre
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
     if not room.limits:
         return []
-    total_limit, largest = sum(room.limits.values()), max(room.limits, key=room.limits.__getitem__)
+    total_limit = sum(room.limits.values())
+    largest = max(room.limits, key=room.limits.__getitem__)
     overloads = [PredictedOverload("fleet", "", total_limit, *_crossings(total, 1.0, total_limit, now_s))]
     if len(room.limits) > 1:
         remaining_limit = total_limit - room.limits[largest]

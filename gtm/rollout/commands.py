@@ -29,7 +29,8 @@ def start(
     plan: ServicePlan | None = None,
 ) -> RolloutRecord:
     """Begin the first step. The result replaces the service's finished record, if it has one."""
-    spec, previous = rollout.spec, world.rollouts.get(rollout.service)
+    spec = rollout.spec
+    previous = world.rollouts.get(rollout.service)
     if previous is not None and previous.active:
         raise GuardRefused(
             f"rollout {previous.name} of {rollout.service} is {previous.phase}; wait for it or abort it"

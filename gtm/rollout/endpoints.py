@@ -25,7 +25,8 @@ def track_failures(
     world: World, service: ServiceKey, record: RolloutRecord, serving: Iterable[str]
 ) -> dict[str, EndpointFailures]:
     """Return the updated `endpoint_failures` of the waves so far, and of the clusters `serving` this wave."""
-    now, updated = world.clock, {}
+    now = world.clock
+    updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures
     for cluster, is_failing in _comparable_clusters(world, service, record, serving):
         failures = previous.get(cluster) or EndpointFailures(count=0, is_failing=False, changed_at=now)

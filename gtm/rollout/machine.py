@@ -32,7 +32,8 @@ def advance(
     `plan` is the service's plan for `world`. `locked` means that an operator has locked the overrides, which
     stops the steps but not a rollback.
     """
-    record, now = world.rollouts[service], world.clock
+    record = world.rollouts[service]
+    now = world.clock
     resource = world.documents.get(DocumentKey("Rollout", service.namespace, record.name))
     deleted = not isinstance(resource, Rollout) or resource.service != service
     if not record.active:
@@ -98,7 +99,8 @@ def _decide(
     record: RolloutRecord, observation: RolloutObservation, now: float, *, locked: bool
 ) -> RolloutRecord:
     """Pause, resume, or end the step."""
-    step, wave = record.steps[record.step], record.waves[record.wave]
+    step = record.steps[record.step]
+    wave = record.waves[record.wave]
     if locked:
         return _pause(record, now, PauseCause.LOCKED, "overrides are locked")
     if observation.unavailable:
@@ -172,5 +174,6 @@ def _is_routed_to(world: World, service: ServiceKey, subset: str) -> bool:
 
 
 def _describe_rollback(record: RolloutRecord) -> str:
-    position, weight = describe_step(record).partition(":")[0], record.steps[record.step].weight
+    position = describe_step(record).partition(":")[0]
+    weight = record.steps[record.step].weight
     return f"rolled back at {position}, where {record.new_version} had {weight} % of the traffic"

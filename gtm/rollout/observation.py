@@ -66,10 +66,8 @@ def observe(
 
     def compare(label: str, names: Collection[str]) -> VersionComparison:
         baseline_clusters = [name for name in names if name in baselines] or list(live_baselines or baselines)
-        new_sample, old_sample = (
-            add_samples(new[name] for name in names),
-            add_samples(baselines[name] for name in baseline_clusters),
-        )
+        new_sample = add_samples(new[name] for name in names)
+        old_sample = add_samples(baselines[name] for name in baseline_clusters)
         regression = find_regression(new_sample, old_sample, record.limits)
         if (
             live_baselines

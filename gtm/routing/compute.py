@@ -265,7 +265,9 @@ def _assemble(
 
 def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[ServiceKey]:
     """Return, in order, the services whose plan or proposed write may differ from `memory`."""
-    old_fleet, world, old_world = memory.scene, scene.world, memory.scene.world
+    old_fleet = memory.scene
+    world = scene.world
+    old_world = memory.scene.world
     if not world.clock >= old_world.clock or old_fleet.fleet.keys() != scene.fleet.keys():
         return scene.services
     if old_fleet.prices is not scene.prices and old_fleet.prices.rows != scene.prices.rows:
@@ -276,12 +278,14 @@ def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[Se
     new_demand = changed_services(old_fleet.demand, scene.demand)
     cost_changes = _CostChanges(old_fleet.prices, scene.prices)
     overridden = changed_overrides(old_fleet, scene)
-    new_votes, new_voters = world.target_votes is not old_world.target_votes, old_fleet.voters != scene.voters
+    new_votes = world.target_votes is not old_world.target_votes
+    new_voters = old_fleet.voters != scene.voters
     is_fleet_wide = updated_clusters or overridden or old_fleet.prices is not scene.prices
     dirty = []
     keys_to_check = scene.services if is_fleet_wide else _services_to_check(memory, scene, new_demand)
     for key in keys_to_check:
-        resource, planned = scene.services[key], memory.planned.get(key)
+        resource = scene.services[key]
+        planned = memory.planned.get(key)
         if (
             planned is None
             or not planned.whole
@@ -311,7 +315,8 @@ def _services_to_check(
     memory: PlanMemory, scene: FleetInputs, new_demand: Iterable[str]
 ) -> Iterable[ServiceKey]:
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
-    old_fleet, world = memory.scene, scene.world
+    old_fleet = memory.scene
+    world = scene.world
     keys = {*memory.pending, *changed_keys(scene.services, old_fleet.services)}
     for field_name in _PER_SERVICE_FIELDS:
         keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
@@ -327,7 +332,8 @@ def _has_gray_failure_step(
     scene: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, new_demand: bool
 ) -> bool:
     """Return whether signals or time lead to another ledger write. If not, the service is not replanned."""
-    world, resource = scene.world, scene.services[key]
+    world = scene.world
+    resource = scene.services[key]
     ledger = world.service_ledgers.get(key)
     recorded = ledger.impaired if ledger is not None and ledger.impaired else {}
     has_changed = new_demand or world.signals.get(key) is not old_world.signals.get(key)
@@ -365,7 +371,8 @@ class _CostChanges:
     """The cost changes between two states with the same sources and clusters."""
 
     def __init__(self, before: CostMatrix, after: CostMatrix) -> None:
-        self._before, self._after = before, after
+        self._before = before
+        self._after = after
         entries = [] if before is after else changed_costs(before, after).tolist()
         self._rows = {row for row, _ in entries}
         self._columns = {column for _, column in entries}

@@ -113,7 +113,8 @@ def build_candidates(case: ServiceInputs) -> dict[tuple[str, Access], CandidateC
 
 def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     """Return whether a cluster is certain to be fully in rotation on every access path."""
-    view, counts = service.fleet[cluster_name], service.counts[cluster_name]
+    view = service.fleet[cluster_name]
+    counts = service.counts[cluster_name]
     if (
         service.is_eventful
         or service.intents[cluster_name] is not NO_OVERRIDES
@@ -152,7 +153,8 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
 
 def build_candidate(case: ServiceInputs, name: str, access: Access, source: str | None) -> CandidateCluster:
     """Return one member as the cluster `source` sees it. None stands for a source with no failed links."""
-    view, overrides = case.view(name, access), case.overrides_for(name, access)
+    view = case.view(name, access)
+    overrides = case.overrides_for(name, access)
     status = _apply_policy(case, view, rotation_status(case, name, access, source))
     ledger_key = f"{name}/{access}"
     phase, percent, because = _phase(case, view, ledger_key, status, overrides)
@@ -203,7 +205,8 @@ def _apply_shift(
 
 def rotation_status(case: ServiceInputs, name: str, access: Access, source: str | None) -> RotationStatus:
     """Return whether a cluster's health and overrides put it in rotation on one access path."""
-    view, overrides = case.view(name, access), case.intents[name]
+    view = case.view(name, access)
+    overrides = case.intents[name]
     destinations = case.destinations.get(name) if access is Access.PUBLIC else None
     if destinations is not None and destinations.are_targets:
         return evaluate_targets(view, destinations, overrides)
@@ -316,7 +319,8 @@ def failback_blocker(
 
 def dwell_until(case: ServiceInputs, key: str) -> float | None:
     """Return when an excluded cluster's dwell time ends, or None if none applies."""
-    absence, dwell = case.ledger.out.get(key), case.spec.routing.dwell
+    absence = case.ledger.out.get(key)
+    dwell = case.spec.routing.dwell
     return absence.at + dwell if absence is not None and dwell is not None else None
 
 

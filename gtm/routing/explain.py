@@ -136,7 +136,8 @@ def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
     if not isinstance(resource, GlobalService):
         return {}
     egress = read_egress_hosts(world.documents_of(Sidecar).values())
-    lines, declaration = {}, service_declaration(resource)
+    lines = {}
+    declaration = service_declaration(resource)
     for name, cluster in world.clusters().items():
         if reason := cluster_scope(cluster, egress).why_hidden(
             declaration, is_exporter=name in service.reports
@@ -398,7 +399,8 @@ def _describe_liveness(verdict: ClusterVerdict, now: float) -> str:
 def _timing_lines(
     service_plan: ServicePlan, world: World, key: ServiceKey, now: float, source: Source | None
 ) -> tuple[ExplanationLine, ...]:
-    change_at, service = service_plan.next_change_at, str(key)
+    change_at = service_plan.next_change_at
+    service = str(key)
     changes = []
     if change_at is not None:
         share_changes = "; ".join(_next_shares(world, key, change_at, source)[:MOST_CHANGES])

@@ -42,7 +42,8 @@ def detector_of(spec: GlobalServiceSpec) -> GrayFailureDetector:
 
 def needs_review(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool:
     """Return False if `review_impairments` is certain to find nothing. This is much cheaper."""
-    ledger, detector = world.service_ledgers.get(key), detector_of(spec)
+    ledger = world.service_ledgers.get(key)
+    detector = detector_of(spec)
     if ledger is not None and ledger.impaired:
         return True
     if key not in world.signals or detector.settings.action == "ignore":
@@ -90,15 +91,18 @@ def review_impairments(
 
 def describe_traffic(case: ServiceInputs, signals: Mapping[str, Signal]) -> Iterator[tuple[str, str, str]]:
     """Yield (step, cluster, text) for `gtm explain`: each cluster's signal, limits and impairment."""
-    detector, records = detector_of(case.spec), case.ledger.impaired or {}
+    detector = detector_of(case.spec)
+    records = case.ledger.impaired or {}
     if not signals and not records:
         return
     for name in case.names:
-        signal, impairment = signals.get(name), records.get(name)
+        signal = signals.get(name)
+        impairment = records.get(name)
         yield "traffic", name, _describe_signal(signal) if signal is not None else "no data"
         if impairment is None or impairment.state in (ImpairmentState.BASELINE, ImpairmentState.RECOVERED):
             continue
-        evidence, age = impairment.evidence, humanize_duration(case.now - impairment.since)
+        evidence = impairment.evidence
+        age = humanize_duration(case.now - impairment.since)
         yield "impairment", name, f"{impairment.state} for {age}; {impairment.effect}"
         detector = GrayFailureDetector(detector.settings, impairment.usual_latency_ms)
         limits = f"{100 * detector.error_limit(evidence.peer_error_ratio):.1f} % errors"
@@ -226,7 +230,8 @@ class _ServiceView:
 
         DNS and then the cluster's gateway both reduce public requests, unless other gateways send some back.
         """
-        signal, public_fraction = self.signals.get(name), 0.0
+        signal = self.signals.get(name)
+        public_fraction = 0.0
         sources = [route.source for route in self._routes_to(name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         gateways = sum(source.kind is SourceKind.CLUSTER and source.name in self.levels for source in sources)
@@ -238,7 +243,8 @@ class _ServiceView:
         return 100
 
     def utilisation_without(self, name: str, shifted: Collection[str]) -> float:
-        service, routes = self.case, self._routes_to(name)
+        service = self.case
+        routes = self._routes_to(name)
         allowed = {target.cluster for route in routes for target in route.targets}
         allowed.update(fallback.cluster for route in routes for fallback in route.fallbacks)
         sharing = [cluster for cluster in self.levels if cluster == name or cluster in allowed or not routes]

@@ -256,7 +256,8 @@ def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, key:
 
 def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
-    service, overrides = draft.case, draft.case.overrides_for(candidate.cluster, candidate.access)
+    service = draft.case
+    overrides = draft.case.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)

@@ -60,7 +60,8 @@ def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalRes
     in_use = {
         target.cluster for route in shared_plan.routes if _is_client_route(route) for target in route.targets
     }
-    routes, clusters = dict(enumerate(shared_plan.routes)), dict(shared_plan.clusters)
+    routes = dict(enumerate(shared_plan.routes))
+    clusters = dict(shared_plan.clusters)
     pending_rows = {row for row, route in routes.items() if _is_client_route(route)}
     # Only if nothing in rotation passes may a cluster return before its recovery is recorded.
     for allow_recovery in (False, True):

@@ -118,7 +118,8 @@ def _moved_routes(
     routes: Sequence[Route],
 ) -> tuple[Route, ...]:
     """Return the routes under a rollout between clusters."""
-    context, capacity = _service_context(service, candidates, fleet), service.spec.capacity
+    context = _service_context(service, candidates, fleet)
+    capacity = service.spec.capacity
     ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), range(len(routes)))
     requests = [
         _route_request(service, context, fleet.origins[row], members, None)
@@ -228,8 +229,10 @@ def _routes(
 def _partition_sources(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
 ) -> _PartitionedSources:
-    context, costs = _service_context(service, candidates, fleet), costs_of(service, fleet)
-    capacity, all_rows = service.spec.capacity, range(len(fleet.origins))
+    context = _service_context(service, candidates, fleet)
+    costs = costs_of(service, fleet)
+    capacity = service.spec.capacity
+    all_rows = range(len(fleet.origins))
     if capacity is None or not context.demand:
         _, routes = _route_each_source(
             service, candidates, fleet, context, rank_candidates(service, candidates, fleet, costs, all_rows)
@@ -263,7 +266,8 @@ def _route_each_source(
     routes: dict[int, Route] = {}
     for row, members in ranked.seen.items():
         origin = fleet.origins[row]
-        caller, all_eligible = origin.cluster, setting.is_calm and origin.cluster not in fleet.cut
+        caller = origin.cluster
+        all_eligible = setting.is_calm and origin.cluster not in fleet.cut
         if row in setting.demand:
             request = _route_request(
                 service, setting, origin, members, ranked.chains[row] if all_eligible else None
@@ -383,11 +387,9 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
 
 
 def _service_cluster(service: ServiceInputs, name: str) -> ServiceCluster:
-    view, report, destinations = (
-        service.fleet[name],
-        service.reports.get(name),
-        service.destinations.get(name),
-    )
+    view = service.fleet[name]
+    report = service.reports.get(name)
+    destinations = service.destinations.get(name)
     cluster = _cached_service_cluster(
         service.counts[name] if report is not None or destinations is None else _health_counts(destinations),
         usable_gateways(view, report, Side.INGRESS) if report is not None else (),

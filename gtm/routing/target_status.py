@@ -67,7 +67,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 def target_statuses(world: World, case: ServiceInputs) -> list[TargetStatus]:
     """Return the health of every destination, by cluster and in configured order."""
-    voters, votes = target_voters(world), sorted(world.target_votes.get(case.key, Map()).items())
+    voters = target_voters(world)
+    votes = sorted(world.target_votes.get(case.key, Map()).items())
 
     def votes_on(destination: TargetAddress) -> tuple[WitnessVote, ...]:
         return tuple(

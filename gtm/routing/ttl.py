@@ -82,7 +82,8 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
             yield from (drain_ramp(overrides, index).end for index in range(len(overrides.drains)))
     if service.ledger.returned:
         for candidate in candidates.values():
-            ramp, due_at = recovery_ramp(service, candidate.key), failback_at(service, candidate.key)
+            ramp = recovery_ramp(service, candidate.key)
+            due_at = failback_at(service, candidate.key)
             if ramp is not None:
                 yield ramp.end
             if due_at is not None:

@@ -52,7 +52,8 @@ async def announce(instance: Instance) -> asyncio.Server:
 
 def instance_at(state_dir: Path) -> Instance | None:
     try:
-        owner, resolved_path = state_dir.stat().st_uid, str(state_dir.resolve())
+        owner = state_dir.stat().st_uid
+        resolved_path = str(state_dir.resolve())
     except OSError:
         return None
     instances = _instances(_PREFIX, lambda user: user in (owner, os.geteuid()))

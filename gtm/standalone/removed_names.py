@@ -23,7 +23,8 @@ class RemovedNamesSaver:
     """Restores `names` from `store`, and saves their changes there."""
 
     def __init__(self, store: Store, names: RemovedNames) -> None:
-        self._store, self._names = store, names
+        self._store = store
+        self._names = names
         self._saved: list[tuple[bytes, int, float]] = []
 
     async def restore(self, table: AnswerTable | None) -> None:

@@ -148,7 +148,8 @@ class SyncController:
                 except (ConfigError, GuardRefused) as error:
                     rejections[name] = "; ".join(str(error).splitlines())
         for cache, manifest in objects:
-            key, name = key_of(manifest), rollout_name(manifest)
+            key = key_of(manifest)
+            name = rollout_name(manifest)
             status = render_rollout_status(
                 manifest,
                 results[key],

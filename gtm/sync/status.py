@@ -76,9 +76,7 @@ def service_state(clusters: Mapping[str, Tree]) -> Tree:
         )
         for name, row in clusters.items()
     )
-    healthy, total = (
-        sum(cluster.healthy for cluster in cluster_shares),
-        sum(cluster.total for cluster in cluster_shares),
-    )
+    healthy = sum(cluster.healthy for cluster in cluster_shares)
+    total = sum(cluster.total for cluster in cluster_shares)
     shown = " ".join(f"{cluster.name}={cluster.share}" for cluster in cluster_shares if shares[cluster.name])
     return {"clusters": cluster_shares, "shares": shown, "healthy": f"{healthy}/{total}"}

@@ -20,7 +20,8 @@ GatewayResults = Mapping[str, Mapping[str, AddressVote]]
 
 def clusters_without_quorum(world: World) -> set[str]:
     """Return the active clusters that too few witnesses can vote out, unless most of them reach it."""
-    all_witnesses, clusters = electorate(world), set()
+    all_witnesses = electorate(world)
+    clusters = set()
     for name, cluster in world.clusters().items():
         if cluster.spec.state != "active" or name not in world.profiles:
             continue
@@ -85,7 +86,8 @@ class LocalGatewayProbes:
             for target, outcome in sorted(outcomes.items(), key=lambda item: item[1].ok)
             if isinstance(target, ListenerTarget)
         }
-        states, results = {}, dict[str, dict[str, AddressVote]]()
+        states = {}
+        results = dict[str, dict[str, AddressVote]]()
         for target in self._prober.local_errors:
             if isinstance(target, ListenerTarget) and target.gateway in self.results.get(target.cluster, ()):
                 cluster, gateway = key = target.cluster, target.gateway
@@ -101,12 +103,14 @@ class LocalGatewayProbes:
                 last = self.results.get(cluster, {}).get(gateway, AddressVote(True))
                 reason = "" if state.up else outcome.reason or last.reason
                 results.setdefault(cluster, {})[gateway] = AddressVote(state.up, reason)
-        self._states, self.results = states, results
+        self._states = states
+        self.results = results
 
     def _has_route(self, world: World, key: tuple[str, str]) -> bool:
         """Return whether an external load balancer is at this node's site or has responded to it before."""
         witnesses = world.witnesses()
-        own_witness, cluster_witness = witnesses.get(self._name), witnesses.get(key[0])
+        own_witness = witnesses.get(self._name)
+        cluster_witness = witnesses.get(key[0])
         is_same_site = (
             own_witness is not None
             and cluster_witness is not None

@@ -73,7 +73,8 @@ class WitnessLoop:
         self._store = store
         self._world = world
         self._settings = settings
-        self._identity, self._other_identities = identity, beside
+        self._identity = identity
+        self._other_identities = beside
         self.tenure = HeartbeatLease(name, store, settings.lease_ttl_s, registry)
         self.tenure.roles = roles
         self._record_identity()

@@ -102,7 +102,8 @@ class TargetChecker:
         return self._votes
 
     async def run(self) -> None:
-        self._inputs, self._lookups = None, {}
+        self._inputs = None
+        self._lookups = {}
         async with self._scheduler, asyncio.TaskGroup() as group:
             while True:
                 world = self._world()

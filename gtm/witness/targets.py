@@ -106,7 +106,8 @@ def gateway_listener_targets(
 
 
 def _cluster_listener_targets(world: World, resource: Cluster) -> list[ListenerTarget]:
-    name, trust_domain = resource.metadata.name, resource.spec.trust_domain
+    name = resource.metadata.name
+    trust_domain = resource.spec.trust_domain
     profile = world.profiles.get(name)
     bundle = world.trust.get(trust_domain) or world.bundles.get(name) or ""
     gateways = profile.gateways if profile else ()

@@ -151,7 +151,10 @@ def load_by_cluster(now: ForecastBaseline) -> dict[str, float]:
 
 
 def compute_impact(now: ForecastBaseline, after: World, new: RoutingPlan, changes: Comparison) -> Impact:
-    world, old_plan, demand, traffic_totals = now.ground.world, now.ground.now.plan, now.asked, now.ways
+    world = now.ground.world
+    old_plan = now.ground.now.plan
+    demand = now.asked
+    traffic_totals = now.ways
     is_same = (
         after.documents is world.documents
         and demand_of(after, now.ground.now.demand) is now.ground.now.demand
@@ -161,9 +164,9 @@ def compute_impact(now: ForecastBaseline, after: World, new: RoutingPlan, change
         demand = _forecast_demand(after, new)
         traffic_totals = _totals_by_service(world, old_plan, demand)
     is_same = is_same and after.vantages is world.vantages and after.profiles is world.profiles
-    old_totals, new_totals = (
-        _sum_totals(traffic_totals),
-        _sum_totals(_totals_by_service(after, new, demand, (old_plan, traffic_totals) if is_same else None)),
+    old_totals = _sum_totals(traffic_totals)
+    new_totals = _sum_totals(
+        _totals_by_service(after, new, demand, (old_plan, traffic_totals) if is_same else None)
     )
     return Impact(
         over_limit=tuple(
@@ -237,13 +240,15 @@ class _PathCache:
     """Caches round-trip times and egress prices from each source to each cluster."""
 
     def __init__(self, world: World) -> None:
-        self.fleet, self._regions = view_fleet(world), Regions(world.region_table())
+        self.fleet = view_fleet(world)
+        self._regions = Regions(world.region_table())
         self.places = {str(origin.source): origin for origin in traffic_sources(world, self.fleet)}
         self._paths: dict[tuple[str, str], tuple[float, float | None]] = {}
 
     def road(self, source: str, cluster: str) -> tuple[float, float | None]:
         if (source, cluster) not in self._paths:
-            origin, view = self.places[source], self.fleet[cluster]
+            origin = self.places[source]
+            view = self.fleet[cluster]
             price = self._regions.egress_price(origin.locality, view.locality)
             trip_ms = 0.0 if origin.cluster == cluster else round_trip_ms(origin, view, self._regions)
             self._paths[source, cluster] = trip_ms, price
@@ -256,11 +261,13 @@ def _service_totals(
     total_round_trip_ms = timed_requests = cross_cluster_requests = cluster_requests = hourly_cost = 0.0
     for route in routes:
         source = _source_name(route)
-        rate, origin = rates.get((service, source), 0.0), paths.places.get(source)
+        rate = rates.get((service, source), 0.0)
+        origin = paths.places.get(source)
         if not rate:
             continue
         for target in route.targets:
-            target_rate, name = rate * target.weight / 100, target.cluster
+            target_rate = rate * target.weight / 100
+            name = target.cluster
             if route.source.kind is SourceKind.CLUSTER:
                 cluster_requests += target_rate
                 cross_cluster_requests += target_rate if name != route.source.name else 0.0

@@ -42,7 +42,8 @@ def after_loss(
 
     `connected` says whether etcd is reachable.
     """
-    fleet, after = planned.memory.scene, world
+    fleet = planned.memory.scene
+    after = world
     sites = {fleet.fleet[name].site for name in lost}
     undetected = {
         (key, name): reason
@@ -84,7 +85,8 @@ def _undetected(
     no_quorum = {name for name in lost_clusters if not _has_quorum(world, fleet, name, sites)}
     checks_locally = any(voters.sites[name] not in sites for name in world.planners())
     for key, resource in fleet.services.items():
-        spec, reports = resource.spec, world.services.get(key, Map())
+        spec = resource.spec
+        reports = world.services.get(key, Map())
         for name in sorted(involved_clusters(world, key, resource).intersection(lost_clusters)):
             reason = None
             if any(target.cluster == name for target in spec.targets or ()):
@@ -103,7 +105,8 @@ def _undetected(
 
 def _has_quorum(world: World, fleet: FleetInputs, name: str, sites: Collection[str]) -> bool:
     """Return whether the witnesses that outlive these sites could vote an agent's cluster out."""
-    view, all_witnesses = fleet.fleet[name], electorate(world)
+    view = fleet.fleet[name]
+    all_witnesses = electorate(world)
     lost_witnesses = frozenset(
         witness.name for witness in all_witnesses.registered.values() if witness.site in sites
     )

@@ -106,7 +106,8 @@ def with_drain(world: World, cluster: str) -> World:
 
 def with_override_changes(world: World, ended: Iterable[str], added: Iterable[Override]) -> World:
     """Return the settled state after ending these override ids and adding others, with all ramps complete."""
-    overrides, returning = world.overrides, set()
+    overrides = world.overrides
+    returning = set()
     for name in ended:
         if name in overrides:
             returning.add(overrides[name].cluster)

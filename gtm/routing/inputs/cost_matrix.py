@@ -55,7 +55,8 @@ def build_cost_matrix(
     reused_rows: dict[int, int] = {}
     reused_columns: set[str] = set()
     if previous is not None:
-        old_origins, old = {origin.source: origin for origin in previous[0]}, previous[1]
+        old_origins = {origin.source: origin for origin in previous[0]}
+        old = previous[1]
         reused_rows = {
             index: old.rows[str(origin.source)]
             for index, origin in enumerate(origins)

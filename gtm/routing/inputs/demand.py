@@ -52,7 +52,8 @@ def demand_of(world: World, previous: Demand | None = None) -> Demand:
     previous_demand = previous or {}
     demand = {}
     for cluster, reports in sorted(world.loads.items()):
-        demand_has_moved, old = _demand_has_moved(world, cluster), previous_demand.get(cluster)
+        demand_has_moved = _demand_has_moved(world, cluster)
+        old = previous_demand.get(cluster)
         if old is not None and old.reports is reports and old.landed == demand_has_moved:
             demand[cluster] = old
         elif reports:

@@ -82,7 +82,8 @@ class ServiceInputs:
 
     def overrides_for(self, name: str, access: Access) -> ActiveOverrides:
         """Return a cluster's overrides on one access path. Draining all its healthy targets drains it."""
-        active, targets = self.intents[name], self.targets_of(name, access)
+        active = self.intents[name]
+        targets = self.targets_of(name, access)
         drain = targets.drain if targets is not None and self.overrides else None
         return active if drain is None else dataclasses.replace(active, drains=(*active.drains, drain))
 
@@ -106,7 +107,8 @@ def all_service_inputs(
     world: World, fleet: Mapping[str, ClusterView], without: Container[str] = ()
 ) -> tuple[ServiceInputs, ...]:
     """Return the inputs of each GlobalService that is not in `without`, sorted by service."""
-    overrides, voters = overrides_by_cluster(world), target_voters(world)
+    overrides = overrides_by_cluster(world)
+    voters = target_voters(world)
     return tuple(
         service_inputs_of(world, fleet, overrides, key, resource, voters)
         for key, resource in world.global_services().items()
@@ -121,7 +123,8 @@ def ledger_key(cluster: str, access: Access) -> str:
 
 def involved_clusters(world: World, key: ServiceKey, document: GlobalService) -> set[str]:
     """Return the clusters that export a service or that it names, even if undeclared."""
-    routing, targets = document.spec.routing, document.spec.targets or ()
+    routing = document.spec.routing
+    targets = document.spec.targets or ()
     return {
         *world.services.get(key, ()),
         *routing.weights,
@@ -144,12 +147,14 @@ def service_inputs_of(
     service_name = str(key)
     ledger = world.service_ledgers.get(key, ServiceLedger())
     reports = {name: _drop_invalid_counts(reported[name]) for name in cluster_names if name in reported}
-    spec, destinations = document.spec, {}
+    spec = document.spec
+    destinations = {}
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
     counts = {name: _counts(reports.get(name), factor) for name in cluster_names}
     subjects = list(cluster_names) if overrides else []
     if spec.targets or spec.health_check is not None:
-        votes, failed = world.target_votes.get(key, Map()), frozenset(ledger.failed or ())
+        votes = world.target_votes.get(key, Map())
+        failed = frozenset(ledger.failed or ())
         drains = address_drains(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock
         )

@@ -54,14 +54,14 @@ class UniformSources:
         binding = {**binding, **self.told}
         limited_targets = {name: (_target(name, TOTAL, because),) for name, because in binding.items()}
         chosen = flows.argmax(axis=1)
-        target_counts, columns = (flows > 0).sum(axis=1).tolist(), chosen.tolist()
-        fallbacks_by_source, nearest_columns = (
-            self._single_target_fallbacks(chosen),
-            self.order[:, 0].tolist(),
-        )
+        target_counts = (flows > 0).sum(axis=1).tolist()
+        columns = chosen.tolist()
+        fallbacks_by_source = self._single_target_fallbacks(chosen)
+        nearest_columns = self.order[:, 0].tolist()
         routes = {}
         for index, origin in enumerate(self.origins):
-            name, fallbacks = self.clusters[columns[index]], fallbacks_by_source[index]
+            name = self.clusters[columns[index]]
+            fallbacks = fallbacks_by_source[index]
             if target_counts[index] == 1:
                 targets = limited_targets.get(name) or single_target(
                     name, _reason(name, self.clusters[nearest_columns[index]], origin)
@@ -91,7 +91,8 @@ class UniformSources:
         self, index: int, flow: Matrix, binding_limits: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
-        origin, usable_columns = self.origins[index], self.order[index, : self.counts[index]]
+        origin = self.origins[index]
+        usable_columns = self.order[index, : self.counts[index]]
         order = [self.clusters[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
@@ -183,7 +184,8 @@ def _clusters_in_rotation(
 
     Returns no clusters if any is in a more complex state.
     """
-    in_rotation, local_only = [], {}
+    in_rotation = []
+    local_only = {}
     for name in service.names:
         local, *remote = [
             candidates[name, access] for access in (Access.LOCAL, Access.INGRESS, Access.PUBLIC)

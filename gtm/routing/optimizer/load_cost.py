@@ -42,7 +42,8 @@ def load_limits_of(
     case: ServiceInputs, capacity: CapacityPart, rate: float, name: str, percent: int
 ) -> LoadLimits:
     """Return a cluster's limits at this ramp or drain percentage. `rate` is requests/s per endpoint."""
-    counts, target_rate = case.counts[name], rate * capacity.target_utilisation
+    counts = case.counts[name]
+    target_rate = rate * capacity.target_utilisation
     is_forced_up = case.intents[name].force_up is not None
     bounds = capacity.limits.get(name)
     limit = (counts.total if is_forced_up else counts.healthy) * target_rate * percent / 100

@@ -67,12 +67,10 @@ class _Arcs:
             self._refresh(i, j)
 
     def _refresh(self, i: Matrix, j: Matrix) -> None:
-        flow, settled, soft_cap, base = (
-            self.flow[i, j],
-            self._settled[i, j],
-            self._soft_caps[i, j],
-            self._base[i, j],
-        )
+        flow = self.flow[i, j]
+        settled = self._settled[i, j]
+        soft_cap = self._soft_caps[i, j]
+        base = self._base[i, j]
         discounted, penalized = base - self._settled_discount, base + self._over_cap_cost
         self.more[i, j] = np.where(flow < settled, discounted, np.where(flow < soft_cap, base, penalized))
         self.less[i, j] = np.where(flow <= settled, discounted, np.where(flow <= soft_cap, base, penalized))
@@ -97,7 +95,8 @@ def solve_flow_in_python(instance: FlowInstance) -> Matrix:
 
 def _fill(arcs: _Arcs, supply: Matrix) -> None:
     """Put every source's supply on its cheapest arcs, ignoring cluster limits."""
-    remaining, rows = supply.copy(), np.arange(len(supply))
+    remaining = supply.copy()
+    rows = np.arange(len(supply))
     while len(rows):
         nearest = arcs.more[rows].argmin(axis=1)
         units = np.minimum(remaining[rows], arcs.room(rows, nearest))
@@ -188,7 +187,8 @@ class _ResidualGraph:
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
-        costs, predecessor = np.full(len(self.excess), BARRED), np.full(len(self.excess), origin)
+        costs = np.full(len(self.excess), BARRED)
+        predecessor = np.full(len(self.excess), origin)
         costs[origin] = 0
         improved = np.array([origin])
         while len(improved):

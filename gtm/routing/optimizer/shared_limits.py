@@ -45,7 +45,8 @@ class _ServiceFlows:
         self.prices[self._rows(ceiling), self._column(ceiling)] += change
 
     def cut(self, ceiling: Ceiling, part: float) -> None:
-        rows, column = self._rows(ceiling), self._column(ceiling)
+        rows = self._rows(ceiling)
+        column = self._column(ceiling)
         allowed = np.floor(self.flows[rows, column] * part).astype(np.int64)
         self.easy[rows, column] = np.minimum(self.easy[rows, column], allowed)
 

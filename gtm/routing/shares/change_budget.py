@@ -61,7 +61,8 @@ def within_budget(
     case: ServiceInputs, routes: tuple[Route, ...], demand: Mapping[int, float]
 ) -> BudgetedRoutes:
     """Return the routes that may be published now. `demand` (requests/s by row) weights each route."""
-    budget, settled = case.spec.routing.change_budget, case.ledger.settled
+    budget = case.spec.routing.change_budget
+    settled = case.ledger.settled
     if budget is None:
         return BudgetedRoutes(routes=routes, settled=None if settled is msgspec.UNSET else msgspec.UNSET)
     desired_shares = {
@@ -78,7 +79,8 @@ def within_budget(
         if str(route.source) in settled.shares
     }
     rows = [_row(case, route, settled_by_source.get(str(route.source))) for route in routes]
-    moved_fraction, max_fraction = _moved_fraction(rows, demand), budget.most
+    moved_fraction = _moved_fraction(rows, demand)
+    max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
     next_shares = {
         str(route.source): _step_towards(row, fraction)
@@ -130,7 +132,8 @@ def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None
     }
     current: Shares = {}
     for name in sorted(usable & (settled.keys() | exempt)):
-        share, goal = max(0, min(FULL_SHARE, settled.get(name, 0))), desired.get(name, 0)
+        share = max(0, min(FULL_SHARE, settled.get(name, 0)))
+        goal = desired.get(name, 0)
         counts = service.counts.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
         if name in exempt:

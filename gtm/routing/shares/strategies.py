@@ -180,7 +180,8 @@ def _split_by_cost(
 def _split_in_order(
     request: RouteRequest, ordered: Sequence[CandidateCluster], in_rotation: Sequence[CandidateCluster]
 ) -> Route:
-    shares, first_choice = waterfall(apply_weight_overrides(request, in_rotation)), in_rotation[0].cluster
+    shares = waterfall(apply_weight_overrides(request, in_rotation))
+    first_choice = in_rotation[0].cluster
     return route_of(
         request, ordered, shares, lambda candidate: share_reason(request, candidate, first_choice)
     )
