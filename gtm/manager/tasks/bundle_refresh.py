@@ -62,7 +62,7 @@ class _PollState:
 
 
 class BundleRefresh:
-    """Polls all Federations. `standings` and `faults` are always available. `election` is for ROLE."""
+    """Polls all Federations. Statuses and alerts are available on every manager. `election` is for ROLE."""
 
     def __init__(
         self,
