@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Combines all resources that affect a service into one ServicePolicy for each of its ports.
+"""Combines all resources that affect a service into one `Service` of the IR (gtm.xds.ir).
 
 Also decides which service owns a host or gateway port that several request. Performs no I/O.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -35,7 +35,7 @@ from gtm.model.document.istio.destination_rule import (
     rule_index_keys,
 )
 from gtm.model.document.istio.mixer_quota import MixerDocument
-from gtm.model.document.istio.traffic_policy import ConsistentHashPart
+from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rate_limit import Limit
 from gtm.model.security import ServiceSecurity
@@ -72,11 +72,14 @@ from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
 from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
 from gtm.policy.translate.virtual_service_owners import assign_host_owners
 from gtm.policy.translate.virtual_service_tcp import connection_rules
-from gtm.xds.resources import names
-from gtm.xds.resources.service_policy import ServicePolicy, partial_service_policy
-from gtm.xds.resources.session_policies import add_sessions
+from gtm.xds.ir.port import Backend, Port, PortProtocol, Security, ServiceTimeouts
+from gtm.xds.ir.service import Callers, Hosts, Service
+from gtm.xds.resources.route_destinations import add_destination_settings
+from gtm.xds.resources.session_policies import add_session_persistence
 
 _NO_SECURITY = ServiceSecurity()
+PORT_PROTOCOLS: Mapping[str, PortProtocol] = {"TCP": "tcp", "TLS": "tls"}
+"""The port protocols that gateways do not proxy as HTTP."""
 
 
 def count_gateways(world: World) -> int:
@@ -142,10 +145,10 @@ class _Claims(NamedTuple):
     conflicts: list[str]
 
 
-def read_policies(
+def translate_services(
     world: World, localities: tuple[str, ...] = (), memo: Memo | None = None
-) -> tuple[list[ServicePolicy], list[str]]:
-    """Return all services' policies, sorted, and the host and port conflicts. `memo` caches across calls."""
+) -> tuple[list[Service], list[str]]:
+    """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls."""
     memo = memo or Memo()
     shelf = DocumentsByKind(world, memo)
     documents = services_of(shelf, memo)
@@ -156,10 +159,10 @@ def read_policies(
     subsets, doors, grants = memo.each(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
     directory = index_service_hosts(documents, public, subsets, doors, grants, memo)
     routed = _read_routes(shelf, documents, directory, memo)
-    alone = memo.each(_policy, documents, own, routed, shared, public, claims.taken)
-    policies = memo.each(_add_destination_settings, alone, alone)
-    policies = add_sessions(policies, routed.traffic, world.clusters(), memo)
-    return [policies[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
+    services = memo.each(_build_service, documents, own, routed, shared, public, claims.taken)
+    services = memo.each(add_destination_settings, services, services)
+    services = add_session_persistence(services, routed.traffic, world.clusters(), memo)
+    return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
 
 
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
@@ -253,108 +256,105 @@ def _subsets(own: _ServiceResources) -> frozenset[str] | None:
     return frozenset(part.name for rule in own.rules for part in rule.spec.subsets or ()) or None
 
 
-def _policy(
+def _build_service(
     document: GlobalService,
-    picked: Mapping[ServiceKey, _ServiceResources],
-    routed: _TranslatedRoutes,
-    shared: _FleetSettings,
-    hosts: Mapping[ServiceKey, tuple[str, ...]],
-    taken: Mapping[ServiceKey, tuple[int, ...]],
-) -> ServicePolicy:
-    own = picked[key := document.service]
-    limits = translate_rate_limits(document, shared.gateways, own.quotas)
-    told = telemetry_of(own.telemetries, shared.providers, document)
-    callers = tuple(caller for partner in shared.partners for caller in partner.callers_of(key))
-    opened, guests = plaintext_ports(document, own.peers), routed.guests.get(key, {})
+    resources_by_service: Mapping[ServiceKey, _ServiceResources],
+    routes: _TranslatedRoutes,
+    fleet: _FleetSettings,
+    public_hosts: Mapping[ServiceKey, tuple[str, ...]],
+    lost_ports: Mapping[ServiceKey, tuple[int, ...]],
+) -> Service:
+    """Build a service's IR without the settings that depend on other services."""
+    key = document.service
+    resources = resources_by_service[key]
+    public, attached = public_hosts[key], routes.guests.get(key, {})
+    plaintext = plaintext_ports(document, resources.peers)
 
-    def at_port(alone: GlobalService) -> ServicePolicy:
-        # Ingress gateway policies apply to every backend. Other policies do not apply to ServiceEntry hosts.
-        port, ours = alone.spec.ports[0], not isinstance(alone, ExternalHostService)
-        http, connects = port.is_http, ours and (not port.is_http or alone.spec.passthrough)
-        security = security_of(alone, own.access, own.tokens) if ours and http else _NO_SECURITY
-        connections = connection_security(alone, own.access) if connects else _NO_SECURITY
-        if ours and shared.identity and shared.identity.enforce and is_strict(document, port.port, own.peers):
-            security, connections = replace(security, strict=http), replace(connections, strict=not http)
-        return partial_service_policy(alone, hosts[key], shared.localities, taken.get(key, ()))(
-            further=port is not document.spec.ports[0],
-            unnamed=listeners_without_sni(document, port),
-            treatment=merge_traffic_policies(alone, own.rules),
-            traffic=routed.traffic.get(key, ()),
-            guests=tuple(guests),
-            strays=frozenset(filter(guests.get, guests)),
-            ways=routed.ways.get((key, port.port), ()),
-            longest_s=routed.longest_s.get(key),
-            limits=limits,
-            telemetry=told,
-            partners=callers,
-            forwarded_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
-            plaintext=port.port in opened,
-            security=security,
-            entrance=ingress_gateway_security(alone, shared.access, shared.tokens) if http else _NO_SECURITY,
-            connections=connections,
-            identity=shared.identity,
+    def build_port(single_port: GlobalService) -> Port:
+        spec = single_port.spec.ports[0]
+        return Port(
+            number=spec.port,
+            protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
+            is_additional=spec is not document.spec.ports[0],
+            gateway_port=0 if spec.listens_at in lost_ports.get(key, ()) else spec.listens_at,
+            listeners_without_sni=listeners_without_sni(document, spec),
+            tls_passthrough=bool(document.spec.passthrough),
+            http_routes=routes.traffic.get(key, ()),
+            tcp_routes=routes.ways.get((key, spec.port), ()),
+            timeouts=build_timeouts(document),
+            backend=_build_backend(single_port, resources),
+            security=_build_security(document, single_port, resources, fleet, spec.port in plaintext),
         )
 
-    first, *others = map(at_port, document.by_port())
-    return replace(first, others=tuple(others)) if others else first
-
-
-def _add_destination_settings(
-    policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy]
-) -> ServicePolicy:
-    """Add the security, hash and timeout settings of the services that the policy's rules route to."""
-    if policy.identity is not None and not policy.only_http:
-        first, *others = (_add_closed_ports(each, known) for each in (policy, *policy.others))
-        policy = replace(first, others=tuple(others))
-    rules = [rule for group in policy.traffic for rule in group.rules]
-    ways = {way.service for rule in rules for way in rule.destinations if way.service is not None}
-    copies = {copy.service for rule in rules for copy in rule.mirrors}
-    if ways <= {policy.service} and not copies and not policy.others:
-        return policy
-    elsewhere, copied = (
-        tuple((key, known[key].security) for key in sorted(keys) if known[key].security != _NO_SECURITY)
-        for keys in (ways - {policy.service}, copies)
-    )
-    hashes = tuple(each for key in sorted(ways - {policy.service}) for each in _hashes(known[key]))
-    patience = tuple(
-        ((key, each.beyond), each.waits)
-        for key in sorted(ways - {policy.service})
-        for each in (known[key], *known[key].others)
-        if any(each.waits != mine.waits for mine in (policy, *policy.others))
-    )
-    by_port = tuple(each for key in sorted(ways) if known[key].others for each in _by_port(known[key]))
-    if not (elsewhere or copied or by_port or hashes or patience):
-        return policy
-    first, *others = (
-        replace(each, elsewhere=elsewhere, copied=copied, by_port=by_port, hashes=hashes, patience=patience)
-        for each in (policy, *policy.others)
-    )
-    return replace(first, others=tuple(others))
-
-
-def _add_closed_ports(policy: ServicePolicy, known: Mapping[ServiceKey, ServicePolicy]) -> ServicePolicy:
-    """List the ports of the service and of its TCP and TLS destinations that fail closed."""
-    keys = {way.service for rule in policy.ways for way in rule.destinations if way.service is not None}
-    ports = (each for key in {policy.service, *keys} for each in (known[key], *known[key].others))
-    return replace(
-        policy, closed=frozenset((each.service, each.beyond) for each in ports if each.fails_closed)
+    return Service(
+        key=key,
+        hosts=Hosts(
+            domains=(*document.inner_hosts, *public),
+            public=public,
+            attached=tuple(attached),
+            without_backend=frozenset(filter(attached.get, attached)),
+        ),
+        ports=tuple(map(build_port, document.by_port())),
+        callers=Callers(
+            workload_trust=fleet.identity,
+            partner_ids=tuple(caller for partner in fleet.partners for caller in partner.callers_of(key)),
+            client_localities=fleet.localities if public else (),
+        ),
+        rate_limits=translate_rate_limits(document, fleet.gateways, resources.quotas),
+        telemetry=telemetry_of(resources.telemetries, fleet.providers, document),
+        longest_route_timeout_s=routes.longest_s.get(key),
+        wildcard_target_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
     )
 
 
-def _by_port(policy: ServicePolicy) -> Iterator[tuple[str, ServiceSecurity]]:
-    """Yield the security policy of each Envoy cluster if it differs between the service's ports."""
-    if any(each.security != policy.security for each in policy.others):
-        for each in (policy, *policy.others):
-            for subset in ("", *policy.subsets):
-                yield names.egress_cluster(policy.service, subset, each.beyond), each.security
+def build_timeouts(document: GlobalService) -> ServiceTimeouts:
+    timeouts = document.spec.timeouts
+    hedge_methods = frozenset(timeouts.hedge_methods or SAFE_METHODS)
+    return ServiceTimeouts(timeouts.request or 0.0, timeouts.per_try, timeouts.idle, hedge_methods)
 
 
-def _hashes(policy: ServicePolicy) -> Iterator[tuple[str, ConsistentHashPart]]:
-    """Yield the consistent hash settings of each of the service's Envoy clusters."""
-    for each in (policy, *policy.others):
-        for subset in ("", *policy.subsets):
-            if (part := each.hash_on(subset)) is not None:
-                yield names.egress_cluster(policy.service, subset, each.beyond), part
+def _build_backend(single_port: GlobalService, resources: _ServiceResources) -> Backend:
+    """Build the backend of `single_port`, a copy of a service with only one of its ports."""
+    spec, port = single_port.spec, single_port.spec.ports[0]
+    return Backend(
+        fail_open=spec.routing.all_down == "failOpen",
+        use_http2=port.protocol in {"GRPC", "HTTP2"},
+        traffic_policy=merge_traffic_policies(single_port, resources.rules),
+        retry_budget=spec.retry_budget,
+        adaptive_concurrency=spec.adaptive_concurrency,
+        external_endpoints=single_port.sites[port.port]
+        if isinstance(single_port, ExternalHostService)
+        else None,
+    )
+
+
+def _build_security(
+    document: GlobalService,
+    single_port: GlobalService,
+    resources: _ServiceResources,
+    fleet: _FleetSettings,
+    accepts_plaintext: bool,
+) -> Security:
+    """Build the security policies of `single_port`, a copy of `document` with only one of its ports."""
+    port = single_port.spec.ports[0]
+    requests = connections = ingress_gateway = _NO_SECURITY
+    if port.is_http:
+        ingress_gateway = ingress_gateway_security(single_port, fleet.access, fleet.tokens)
+    # Ingress gateway policies apply to every backend. Other policies do not apply to ServiceEntry hosts.
+    if not isinstance(document, ExternalHostService):
+        if port.is_http:
+            requests = security_of(single_port, resources.access, resources.tokens)
+        if not port.is_http or document.spec.passthrough:
+            connections = connection_security(single_port, resources.access)
+        if fleet.identity and fleet.identity.enforce and is_strict(document, port.port, resources.peers):
+            requests = replace(requests, strict=port.is_http)
+            connections = replace(connections, strict=not port.is_http)
+    return Security(
+        requests=requests,
+        connections=connections,
+        ingress_gateway=ingress_gateway,
+        accepts_plaintext=accepts_plaintext,
+    )
 
 
 def services_of(shelf: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, GlobalService]:

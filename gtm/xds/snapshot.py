@@ -30,7 +30,7 @@ from gtm.xds.resource import (
     XdsSnapshot,
     updated_digest,
 )
-from gtm.xds.resources import federation, names, wildcard_hosts
+from gtm.xds.resources import federation, names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import listeners, tcp_proxy, workload_identity
 from gtm.xds.resources.listener.drain import drained_listener
@@ -38,7 +38,6 @@ from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
-from gtm.xds.service_policies import read_policies
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.shared_resources import Catalog, ServiceParts
@@ -59,7 +58,6 @@ __all__ = [
     "check_snapshot",
     "clusters_that_lost_a_target",
     "prepare_translation",
-    "read_policies",
 ]
 
 Named = Mapping[str, Resource]
@@ -229,12 +227,12 @@ def _resources_without_endpoints(
     public_security = [security for parts in services for security in parts.entered]
     telemetry = catalog.telemetry
     envoy_clusters = _envoy_clusters(catalog, cluster, exported, [*service_security, *public_security])
-    local_domains = frozenset(host for parts in services if catalog.partners for host in parts.policy.domains)
+    local_domains = frozenset(
+        host for parts in services if catalog.partners for host in parts.policy.hosts.domains
+    )
     partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
     tcp_ports = [port for parts in services for port in parts.entrances]
     egress_listener = memo.call("", listeners.build_egress_listener, cluster, service_security, telemetry)
-    # These filters are idle without a wildcard host, and adding them later would drain the listener.
-    egress_listener = memo.call("", wildcard_hosts.with_target_filters, egress_listener)
     public_listener = memo.call(
         "", listeners.build_public_listener, cluster, catalog.clients, public_security, telemetry
     )
@@ -248,7 +246,7 @@ def _resources_without_endpoints(
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
     if catalog.anchors.pem:
-        plaintext = any(parts.policy.takes_plaintext for parts in exported)
+        plaintext = any(parts.policy.accepts_plaintext for parts in exported)
         ingress_listener = listeners.build_ingress_listener(
             cluster, catalog.callers, service_security, telemetry, catalog.partners, plaintext=plaintext
         )

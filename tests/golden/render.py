@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Computes the plan, Envoy resources and zone for each golden case.
+"""Computes the plan, IR, Envoy resources and zone for each golden case.
 
 A case is a directory in `cases`. Its `input.yaml` holds manifests and `Records` (agent reports and overrides,
 by store key), which add to or replace those of `cases/base`. Only the base case shows the whole output.
 The others show what differs from it: lists of named items become maps, and `(removed)` marks a missing value.
+The IR (gtm.xds.ir) omits every field that has its default value.
 """
 
+import dataclasses
 import json
+from collections.abc import Mapping
+from enum import Enum
 from functools import cache
 from pathlib import Path
 
@@ -14,6 +18,7 @@ import msgspec
 import yaml
 from envoy.service.discovery.v3 import discovery_pb2
 from google.protobuf.json_format import MessageToDict
+from pydantic import BaseModel
 
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.table import compile_table
@@ -21,6 +26,7 @@ from gtm.dns.tools.export_zone import zone_text
 from gtm.dns.zone import zone_from_document
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
+from gtm.model.security import All, AnyOf, Not
 from gtm.model.world import World
 from gtm.policy.envoy_filter.type_registry import message_type, type_name_from_url
 from gtm.policy.load import load_documents
@@ -39,6 +45,7 @@ from gtm.xds.patches.wasm_placeholders import with_extension_configs
 from gtm.xds.resource import SIDECAR, Resource, make_snapshot
 from gtm.xds.resources.http_filters.wasm import build_module_config
 from gtm.xds.snapshot import build_snapshot
+from gtm.xds.translator.shared_resources import read_catalog
 
 CASES = Path(__file__).parent / "cases"
 CLUSTER = "eu"
@@ -69,10 +76,57 @@ def read_input(case):
 
 
 @cache
+def world_of(case):
+    return restore_world(World(clock=1000.0), read_input("base")[0] | read_input(case)[0])
+
+
+@cache
+def ir_of(case):
+    """Return the IR of each service as plain data."""
+    return {str(key): to_plain(parts.policy) for key, parts in read_catalog(world_of(case)).services.items()}
+
+
+def to_plain(value):
+    """Convert a part of the IR to data that YAML can hold. Sets are sorted, and defaults are omitted."""
+    if isinstance(value, ServiceKey):
+        return str(value)
+    if isinstance(value, Enum):
+        return value.name
+    if isinstance(value, BaseModel):
+        return value.model_dump(mode="json", exclude_defaults=True)
+    if (defaults := field_defaults(value)) is not None:
+        fields = {name: getattr(value, name) for name in defaults}
+        plain = {name: to_plain(field) for name, field in fields.items() if field != defaults[name]}
+        # Only its type says how a condition combines its operands.
+        return (
+            {type(value).__name__: next(iter(plain.values()), [])}
+            if isinstance(value, All | AnyOf | Not)
+            else plain
+        )
+    if isinstance(value, Mapping):
+        return {str(key): to_plain(item) for key, item in value.items()}
+    if isinstance(value, set | frozenset):
+        return sorted(map(to_plain, value), key=repr)
+    return list(map(to_plain, value)) if isinstance(value, tuple | list) else value
+
+
+def field_defaults(value):
+    """Return the default of each field of a dataclass or named tuple, or None for any other value."""
+    if dataclasses.is_dataclass(value):
+        return {
+            field.name: field.default_factory() if callable(field.default_factory) else field.default
+            for field in dataclasses.fields(value)
+        }
+    if hasattr(value, "_fields"):
+        return dict.fromkeys(value._fields, dataclasses.MISSING) | value._field_defaults
+    return None
+
+
+@cache
 def outputs(case):
     """Return the whole plan, the Envoy resources and the zone file."""
-    records, gateway = read_input(case)
-    world = restore_world(World(clock=1000.0), read_input("base")[0] | records)
+    _, gateway = read_input(case)
+    world = world_of(case)
     plan, _ = compute_plan(world)
     snapshot = build_snapshot(world, plan, CLUSTER)
     if gateway:
@@ -153,11 +207,13 @@ class Dumper(yaml.CSafeDumper):
 def render(case):
     """Return the expected files of a case by name. An output that equals the base case's has no file."""
     plan, envoy, zone = outputs(case)
+    ir = ir_of(case)
     if case != "base":
+        ir = difference(ir_of("base"), ir)
         base_plan, base_envoy, base_zone = outputs("base")
         plan, envoy = difference(base_plan, plan), difference(base_envoy, envoy)
         zone = "" if zone == base_zone else zone
-    files = {"plan.yaml": plan, "envoy.yaml": envoy}
+    files = {"plan.yaml": plan, "ir.yaml": ir, "envoy.yaml": envoy}
     texts = {name: yaml.dump(value, Dumper=Dumper, width=110) for name, value in files.items() if value}
     return texts | ({"zone.txt": zone} if zone else {})
 

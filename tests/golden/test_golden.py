@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each case's plan, Envoy resources and zone match its golden files."""
+"""Each case's plan, IR, Envoy resources and zone match its golden files."""
 
 import pytest
 

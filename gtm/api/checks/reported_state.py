@@ -29,11 +29,11 @@ from gtm.model.world import World
 from gtm.policy.analysis.shadowed_matches import MatchIndex
 from gtm.policy.finding import Finding, Severity, rule_id
 from gtm.policy.translate.service_entry import translate_service_entries
+from gtm.xds.ir.service import Service
 from gtm.xds.nack import revert_jwt
 from gtm.xds.resource import CLUSTER
 from gtm.xds.resources.names import service_of, subset_of
-from gtm.xds.resources.service_policy import ServicePolicy
-from gtm.xds.service_policies import read_policies
+from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.shared_resources import missing_subset_or_port
 
 _MAX_NAMES = 3
@@ -69,48 +69,48 @@ class ReportedState:
 def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[Finding]:
     """Check the resources of `wanted` against the reports in `stored`. `connected`: etcd is reachable."""
     documents = wanted.global_services()
-    policies, _ = read_policies(wanted)
+    ir_services, _ = translate_services(wanted)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
     routes_by_service: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
-    for policy in policies:
-        if policy.service in observed:
+    for ir_service in ir_services:
+        if ir_service.key in observed:
             continue
-        for route, destination in _route_destinations(policy):
+        for route, destination in _route_destinations(ir_service):
             routes_by_service[destination.service].append((route, destination))
     rules = index_rules_by_host(wanted.destination_rules())
     services = [
         ReportedService(
-            document=documents[policy.service],
-            rules=rules.of(documents[policy.service]),
-            subsets=policy.treatment.subsets,
-            reports=stored.services.get(policy.service, {}),
-            ways=routes_by_service[policy.service],
+            document=documents[ir_service.key],
+            rules=rules.of(documents[ir_service.key]),
+            subsets=ir_service.ports[0].backend.traffic_policy.subsets,
+            reports=stored.services.get(ir_service.key, {}),
+            ways=routes_by_service[ir_service.key],
         )
-        for policy in policies
-        if policy.service in documents  # no cluster reports on external hosts
+        for ir_service in ir_services
+        if ir_service.key in documents  # no cluster reports on external hosts
     ]
     fleet = ReportedState(stored=stored, wanted=wanted, services=services, connected=connected)
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
 
 
-def _route_destinations(policy: ServicePolicy) -> Iterator[RouteDestination]:
+def _route_destinations(service: Service) -> Iterator[RouteDestination]:
     """Yield the destinations of a service's routes, except mirrors and routes that are shadowed."""
-    ports = (policy, *policy.others)
+    ports = service.ports
     for port in ports:
-        route = f"a route for connections to {policy.service}:{port.port}"
+        route = f"a route for connections to {service.key}:{port.number}"
         yield from (
             (route, destination)
-            for rule in port.ways
+            for rule in port.tcp_routes
             for destination in rule.destinations
             if destination.weight
         )
-    if not any(port.speaks == "http" for port in ports):
+    if not any(port.protocol == "http" for port in ports):
         return
-    for group in policy.traffic:
+    for group in ports[0].http_routes:
         seen = MatchIndex()
         for rule in group.rules:
             if not all(map(seen.covers, rule.matches)):
-                route = f"route {rule.name} of {policy.service}"
+                route = f"route {rule.name} of {service.key}"
                 yield from ((route, destination) for destination in rule.destinations if destination.weight)
             for match in rule.matches:
                 seen.add(match, rule.name)

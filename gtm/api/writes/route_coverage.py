@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from gtm.model.ids import ServiceKey
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, rule_id
-from gtm.xds.resources.service_policy import ServicePolicy
-from gtm.xds.service_policies import read_policies
+from gtm.xds.ir.service import Service
+from gtm.xds.service_policies import translate_services
 
 
 def routes_to_fewer_clusters(world: World) -> Iterator[Finding]:
@@ -15,13 +15,13 @@ def routes_to_fewer_clusters(world: World) -> Iterator[Finding]:
     over to the other clusters.
     """
     services = world.global_services()
-    policies, _ = read_policies(world)
-    for policy in policies:
-        service = services.get(policy.service)
+    ir_services, _ = translate_services(world)
+    for ir_service in ir_services:
+        service = services.get(ir_service.key)
         if service is None or service.spec.mode == "observe":
             continue
-        clusters = set(world.services.get(policy.service, ()))
-        for destination in sorted(_destinations(policy)):
+        clusters = set(world.services.get(ir_service.key, ()))
+        for destination in sorted(_destinations(ir_service)):
             exporters = set(world.services.get(destination, ()))
             if not 0 < len(exporters) < len(clusters):
                 continue
@@ -39,10 +39,9 @@ def routes_to_fewer_clusters(world: World) -> Iterator[Finding]:
             )
 
 
-def _destinations(policy: ServicePolicy) -> set[ServiceKey]:
+def _destinations(service: Service) -> set[ServiceKey]:
     """Return the services that get a share of this service's requests or connections."""
-    http_rules = [rule for group in policy.traffic for rule in group.rules]
-    tcp_rules = [rule for port in (policy, *policy.others) for rule in port.ways]
-    destinations = [destination for rule in http_rules for destination in rule.destinations]
+    tcp_rules = [rule for port in service.ports for rule in port.tcp_routes]
+    destinations = [destination for rule in service.http_rules for destination in rule.destinations]
     destinations += [destination for rule in tcp_rules for destination in rule.destinations]
     return {destination.service for destination in destinations if destination.service and destination.weight}

@@ -266,7 +266,9 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, host_ind
         matches=(translated_redirect.narrowed(match) if translated_redirect is not None else match,),
         destinations=destinations,
         redirect=translated_redirect,
-        answer=FixedResponse(status=no_backend_status, body="no backend has a weight\n")
+        answer=FixedResponse(
+            status=no_backend_status, body="this route has no backend with a weight above 0\n"
+        )
         if lacks_backend
         else None,
         rewrite=_rewrite(rewrite.url_rewrite, path) if rewrite and rewrite.url_rewrite else None,

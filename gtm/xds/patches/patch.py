@@ -16,9 +16,10 @@ from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.document.istio.envoy_filter import ConfigPatchPart, EnvoyFilter, FilterChainMatchPart
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.policy.index.gateway_sides import GATEWAY_KINDS, listener_for_labels
+from gtm.xds.resources.http_filters.cors import CORS_FILTER
+from gtm.xds.resources.http_filters.fault import FAULT_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route.route_actions import CORS_FILTER, FAULT_FILTER
 
 ALL_LISTENERS = frozenset(ListenerName)
 CONTEXTS: Mapping[str, frozenset[ListenerName]] = {

@@ -24,11 +24,12 @@ from google.protobuf.message import Message
 
 from gtm.policy.envoy_filter.parse import child_messages
 from gtm.xds.resources import names
+from gtm.xds.resources.http_filters.cors import CORS_FILTER
+from gtm.xds.resources.http_filters.fault import FAULT_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
 from gtm.xds.resources.http_filters.peer_rbac import CALLERS_FILTER
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route.route_actions import CORS_FILTER, FAULT_FILTER
 from gtm.xds.resources.route.virtual_hosts import clusters_of
 from gtm.xds.resources.tls.secrets import is_external_sds_secret
 

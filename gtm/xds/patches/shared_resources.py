@@ -12,6 +12,7 @@ from envoy.config.route.v3 import route_components_pb2, route_pb2
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
 from gtm.policy.incremental.memo import Memo
+from gtm.xds.ir.service import Service
 from gtm.xds.patches.apply import record_applied_patches
 from gtm.xds.patches.clusters import added_clusters
 from gtm.xds.patches.listeners import added_listeners, patch_listener
@@ -22,7 +23,6 @@ from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import listeners
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route.client_locality import CountedLocalities
-from gtm.xds.resources.service_policy import ServicePolicy
 
 _PROTECTED_FIELDS = (
     "name",
@@ -57,7 +57,7 @@ class SharedPatches:
 
 def patch_shared_resources(
     patches: Patches,
-    policies: Sequence[ServicePolicy],
+    policies: Sequence[Service],
     secured: Sequence[ServiceSecurity],
     entered: Sequence[ServiceSecurity],
     memo: Memo,
@@ -66,7 +66,10 @@ def patch_shared_resources(
     if not patches.ordered:
         return SharedPatches(patches=patches, routes={}, tally=PatchResults())
     brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered)
-    authorities = {host for policy in policies if brings for host in (*policy.domains, *policy.guests)}
+    authorities: set[str] = set()
+    if brings:
+        for service in policies:
+            authorities.update(service.hosts.domains, service.hosts.attached)
     tally = PatchResults()
     tally.add(memo.call("", _validate_on_listeners, patches.on_listeners, secured, entered))
     taken = {resource.name for resource in jwt_authn_rbac.build_jwks_clusters([*secured, *entered])}

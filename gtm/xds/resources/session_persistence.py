@@ -24,11 +24,11 @@ from gtm.model.ids import ClusterName
 from gtm.model.plan import Route
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Reason
 from gtm.model.traffic import FieldMatch, Session, TextMatch
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.endpoints import FULL_WEIGHT
 from gtm.xds.resources.route import route_actions
-from gtm.xds.resources.service_policy import ServicePolicy
 
 _METADATA = "gtm.session"
 
@@ -107,15 +107,15 @@ def clusters_keeping_sessions(route: Route | None) -> set[ClusterName]:
 
 
 def session_assignments(
-    assignment: Resource, policy: ServicePolicy, local: ClusterName, keeping: Collection[ClusterName]
+    assignment: Resource, policy: Service, local: ClusterName, keeping: Collection[ClusterName]
 ) -> Iterator[Resource]:
     """Yield the load assignment for new sessions, and then its pinned copies."""
-    for pinned in ("", *policy.session_clusters):
+    for pinned in ("", *policy.session_persistence.clusters):
         message = endpoint_pb2.ClusterLoadAssignment.FromString(assignment.body)
         for group in message.endpoints:
             cluster = local if group.locality.zone == names.LOCAL_ZONE else group.locality.sub_zone[1:]
             if cluster != pinned:
-                _add_session_values(group, policy.sessions, cluster)
+                _add_session_values(group, policy.session_persistence.sessions, cluster)
             if cluster == pinned and cluster in keeping:
                 group.priority, group.load_balancing_weight.value = 0, FULL_WEIGHT
             else:

@@ -7,26 +7,29 @@ from dataclasses import replace
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.traffic import HostRules, Session
 from gtm.policy.incremental.memo import Memo
-from gtm.xds.resources.service_policy import ServicePolicy
+from gtm.xds.ir.service import Service, SessionPersistence
 
 
-def add_sessions(
-    policies: Mapping[ServiceKey, ServicePolicy],
-    traffic: Mapping[ServiceKey, tuple[HostRules, ...]],
+def add_session_persistence(
+    services: Mapping[ServiceKey, Service],
+    http_routes: Mapping[ServiceKey, tuple[HostRules, ...]],
     clusters: Iterable[ClusterName],
     memo: Memo,
-) -> Mapping[ServiceKey, ServicePolicy]:
-    """Return the policies with `sessions` and `session_clusters` set. `traffic` has each service's rules."""
-    destinations = memo.gather(_sessions_by_destination, traffic)
+) -> Mapping[ServiceKey, Service]:
+    """Return the services with `session_persistence` set."""
+    destinations = memo.gather(_sessions_by_destination, http_routes)
     if not destinations:
-        return policies
-    changed, names = {}, tuple(sorted(clusters))
-    for key in destinations.keys() | {home for homes in destinations.values() for home in homes}:
-        sessions = {each for found in destinations.get(key, {}).values() for each in found}
-        if policies[key].outside is not None:
+        return services
+    cluster_names = tuple(sorted(clusters))
+    route_owners = {owner for owners in destinations.values() for owner in owners}
+    changed = {}
+    for key in destinations.keys() | route_owners:
+        sessions = set[Session]().union(*destinations.get(key, {}).values())
+        if services[key].is_external:
             sessions.clear()  # a ServiceEntry host is in no cluster
-        changed[key] = replace(policies[key], sessions=tuple(sorted(sessions)), session_clusters=names)
-    return {**policies, **changed}
+        persistence = SessionPersistence(sessions=tuple(sorted(sessions)), clusters=cluster_names)
+        changed[key] = replace(services[key], session_persistence=persistence)
+    return {**services, **changed}
 
 
 def _sessions_by_destination(groups: tuple[HostRules, ...]) -> dict[ServiceKey, set[Session]]:

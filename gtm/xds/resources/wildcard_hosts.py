@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Forwards traffic for a wildcard ServiceEntry host to the name that the caller asked for.
 
-Envoy's dynamic forward proxy connects to any name and port, so this module confines it. Only the wildcard's
+Envoy's dynamic forward proxy connects to any name and port, so this module restricts it. Only the wildcard's
 own routes on the egress listener can use it. They accept only names below the wildcard, and fix the name and
 the port before a route can rewrite the authority.
 """
@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from envoy.config.cluster.v3 import cluster_pb2
-from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.clusters.dynamic_forward_proxy.v3 import cluster_pb2 as forward_proxy_pb2
 from envoy.extensions.common.dynamic_forward_proxy.v3 import dns_cache_pb2
@@ -24,11 +23,12 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import Destination, FieldMatch, PortChoice, Rule, TextMatch
-from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
 from gtm.xds.resources import names
+from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature
 from gtm.xds.resources.proto import pack, uint32
 from gtm.xds.resources.route import route_actions
-from gtm.xds.resources.service_policy import ServicePolicy
 
 MAX_NAMES = 1024
 """The most names that a gateway keeps for one wildcard and port. Envoy drops a name after 5 idle minutes."""
@@ -39,29 +39,37 @@ def is_wildcard(service: ServiceKey | None) -> bool:
     return service is not None and service.name.startswith("*")
 
 
-def confine_destination(way: Destination, policy: ServicePolicy, *, is_egress: bool = True) -> Destination:
+def restrict_destination(
+    destination: Destination, service: Service, port: Port, *, is_egress: bool = True
+) -> Destination:
     """Replace a wildcard destination, unless it is the wildcard's own route on the egress listener.
 
     A rule for a wildcard also applies to the services below it. Their requests stay with them.
     """
-    if way.service is None or not is_wildcard(way.service) or (is_egress and way.service == policy.service):
-        return way
-    is_below = any(domain.endswith(way.service.name[1:]) for domain in policy.domains)
-    if is_below and (is_egress or not is_wildcard(policy.service)):
-        return replace(way, service=policy.service, subset="", port=PortChoice(policy.beyond))
-    return replace(way, service=None)
+    if (
+        destination.service is None
+        or not is_wildcard(destination.service)
+        or (is_egress and destination.service == service.key)
+    ):
+        return destination
+    is_below = any(domain.endswith(destination.service.name[1:]) for domain in service.hosts.domains)
+    if is_below and (is_egress or not is_wildcard(service.key)):
+        return replace(destination, service=service.key, subset="", port=PortChoice(port.id))
+    return replace(destination, service=None)
 
 
-def confine_rule(rule: Rule, policy: ServicePolicy, *, is_egress: bool) -> Rule:
-    """Confine a rule's destinations, and remove its mirrors to wildcards."""
-    ways = rule.destinations
-    if not ways and not is_egress and is_wildcard(policy.service):
-        ways = (Destination(service=policy.service),)
-    if not any(is_wildcard(each.service) for each in ways) and not rule.mirrors:
+def restrict_rule(rule: Rule, service: Service, port: Port, *, is_egress: bool) -> Rule:
+    """Restrict a rule's destinations, and remove its mirrors to wildcards."""
+    destinations = rule.destinations
+    if not destinations and not is_egress and is_wildcard(service.key):
+        destinations = (Destination(service=service.key),)
+    if not any(is_wildcard(each.service) for each in destinations) and not rule.mirrors:
         return rule
     return replace(
         rule,
-        destinations=tuple(confine_destination(each, policy, is_egress=is_egress) for each in ways),
+        destinations=tuple(
+            restrict_destination(each, service, port, is_egress=is_egress) for each in destinations
+        ),
         mirrors=tuple(each for each in rule.mirrors if not is_wildcard(each.service)),
     )
 
@@ -78,7 +86,7 @@ def make_forward_proxy(cluster: cluster_pb2.Cluster) -> None:
         cluster.ClearField(field)
     cluster.ClearField("common_lb_config")
     cluster.lb_policy = cluster_pb2.Cluster.CLUSTER_PROVIDED
-    # `verify_requested_name` or a DestinationRule's `sni` selects the name that certificates must have.
+    # `require_requested_name` or a DestinationRule's `sni` selects the name that certificates must have.
     config = forward_proxy_pb2.ClusterConfig(
         dns_cache_config=_dns_cache(cluster.name), allow_insecure_cluster_options=True
     )
@@ -86,27 +94,28 @@ def make_forward_proxy(cluster: cluster_pb2.Cluster) -> None:
     cluster.cluster_type.typed_config.CopyFrom(pack(config))
 
 
-def verify_requested_name(
-    options: http_protocol_options_pb2.HttpProtocolOptions, policy: ServicePolicy, subset: str
+def require_requested_name(
+    options: http_protocol_options_pb2.HttpProtocolOptions, service: Service, port: Port, subset: str
 ) -> None:
     """Use the request's authority as SNI and require it in the certificate, unless the rule names others."""
-    tls = policy.endpoints(subset).tls
-    if is_wildcard(policy.service) and tls is not None and tls.mode in {"SIMPLE", "MUTUAL"} and not tls.sni:
+    tls = port.backend.endpoint_policy(subset).tls
+    if is_wildcard(service.key) and tls is not None and tls.mode in {"SIMPLE", "MUTUAL"} and not tls.sni:
         options.upstream_http_protocol_options.auto_sni = True
         verifies = not (tls.subject_alt_names or tls.insecure_skip_verify)
         options.upstream_http_protocol_options.auto_san_validation = verifies
 
 
-def confine_routes(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
+def configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
     """Limit the routes of one port to valid names below the wildcard, and pin where they connect to."""
-    if not is_wildcard(policy.service):
+    service, port = context.service, context.port
+    if not is_wildcard(service.key):
         return
-    name = r"(?:[a-z0-9_-]+[.])+" + policy.service.name.removeprefix("*.").replace(".", "[.]")
-    valid = FieldMatch(":authority", TextMatch("regex", f"(?i:{name})(?::{policy.port})?"))
+    name = r"(?:[a-z0-9_-]+[.])+" + service.key.name.removeprefix("*.").replace(".", "[.]")
+    valid = FieldMatch(":authority", TextMatch("regex", f"(?i:{name})(?::{port.number})?"))
     ports = {
-        names.egress_cluster(policy.service, subset, beyond): port
-        for beyond, port in policy.forwarded_ports
-        for subset in ("", *policy.subsets)
+        names.egress_cluster(service.key, subset, port_id): target_port
+        for port_id, target_port in service.wildcard_target_ports
+        for subset in ("", *port.backend.subset_names)
     }
     for route in host.routes:
         if not route.HasField("route"):
@@ -138,29 +147,31 @@ def _set_target() -> set_filter_state_pb2.Config:
     return config
 
 
-def with_target_filters(resource: Resource) -> Resource:
-    """Add the filters that `confine_routes` configures to the egress listener, just before the router."""
-    listener = listener_pb2.Listener.FromString(resource.body)
-    filters = ((_READ_FILTER, header_to_metadata_pb2.Config()), (_SET_FILTER, set_filter_state_pb2.Config()))
-    for part in (part for chain in listener.filter_chains for part in chain.filters):
-        manager = hcm_pb2.HttpConnectionManager()
-        if part.typed_config.Unpack(manager):
-            for name, config in filters:
-                added = hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=True)
-                manager.http_filters.insert(len(manager.http_filters) - 1, added)
-            part.typed_config.CopyFrom(pack(manager))
-    return make_resource(LISTENER, resource.name, listener)
+def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+    """Build the filters that routes enable. They always exist, as adding them would drain the listener."""
+    configs = {_READ_FILTER: header_to_metadata_pb2.Config(), _SET_FILTER: set_filter_state_pb2.Config()}
+    return [
+        hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=True)
+        for name, config in configs.items()
+    ]
 
 
-def server_name_resolver(
-    policy: ServicePolicy, destinations: Iterable[Destination]
+def build_sni_resolver(
+    service: Service, port: Port, destinations: Iterable[Destination]
 ) -> sni_dynamic_forward_proxy_pb2.FilterConfig | None:
     """Return the filter that resolves a connection's SNI, if the connection goes to the wildcard itself."""
-    ports = dict(policy.forwarded_ports)
-    for way in (confine_destination(each, policy) for each in destinations):
-        if way.service == policy.service and way.port.number in ports:
-            cache = _dns_cache(names.egress_cluster(policy.service, way.subset, way.port.number))
+    ports = dict(service.wildcard_target_ports)
+    for destination in (restrict_destination(each, service, port) for each in destinations):
+        if destination.service == service.key and destination.port.number in ports:
+            cache = _dns_cache(names.egress_cluster(service.key, destination.subset, destination.port.number))
             return sni_dynamic_forward_proxy_pb2.FilterConfig(
-                dns_cache_config=cache, port_value=ports[way.port.number]
+                dns_cache_config=cache, port_value=ports[destination.port.number]
             )
     return None
+
+
+FEATURE = HttpFeature(
+    listeners=frozenset({names.ListenerName.EGRESS}),
+    build_filters=_build_filters,
+    configure_virtual_host=configure_virtual_host,
+)

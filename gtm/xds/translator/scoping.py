@@ -25,9 +25,9 @@ from gtm.policy.index.visibility import (
     read_egress_hosts,
     service_declaration,
 )
+from gtm.xds.ir.service import Service
 from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
-from gtm.xds.resources.service_policy import ServicePolicy
 from gtm.xds.translator.service_imports import Imports
 from gtm.xds.translator.shared_resources import Catalog, Reports, ServiceParts, read_catalog
 from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
@@ -194,25 +194,28 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
     found = {key for key, parts in services.items() if parts.hosts.guests}
-    with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.policy.public_domains)}
+    with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.policy.hosts.public)}
     for key in with_hosts:
         spec = scopes.documents[key].spec
         named = (*spec.routing.order, *spec.routing.weights, *(each.cluster for each in spec.targets or ()))
         if scope.imports_namespace(key.namespace) or scope.name in {*services[key].exporters, *named}:
             found.add(key)
     # Otherwise a wildcard would route a missing host's clients to the wrong service.
-    served = (host for key in found for host in (*with_hosts.get(key, ()), *services[key].policy.guests))
+    served = (
+        host for key in found for host in (*with_hosts.get(key, ()), *services[key].policy.hosts.attached)
+    )
     wildcards = [host for host in served if "*" in host]
     return found | {key for key, own in with_hosts.items() if matches_host(wildcards, own)}
 
 
-def _destinations(policy: ServicePolicy) -> Iterator[ServiceKey]:
+def _destinations(service: Service) -> Iterator[ServiceKey]:
     """Yield the services that a service's rules route or mirror to."""
-    for rule in (rule for group in policy.traffic for rule in group.rules):
+    for rule in service.http_rules:
         yield from (each.service for each in rule.destinations if each.service)
         yield from (each.service for each in rule.mirrors)
-    for way in (way for port in (policy, *policy.others) for way in port.ways):
-        yield from (each.service for each in way.destinations if each.service)
+    for port in service.ports:
+        for tcp_rule in port.tcp_routes:
+            yield from (destination.service for destination in tcp_rule.destinations if destination.service)
 
 
 def _routes(own: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool) -> VirtualHosts:

@@ -17,9 +17,9 @@ from gtm.model.report import ClusterProfile, EndpointShard, ServiceReport
 from gtm.model.world import World
 from gtm.policy.multicluster.service_export import merge_exports
 from gtm.xds.assignment.receiver import make_import
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.cluster.endpoints import is_valid_endpoint
-from gtm.xds.resources.service_policy import ServicePolicy
 
 Shards = Map[tuple[ClusterName, str], EndpointShard]
 _NO_SHARDS: Shards = Map()
@@ -30,7 +30,7 @@ class _ImportInputs:
     name: str
     reports: Map[ClusterName, ServiceReport]
     shards: Shards
-    policy: ServicePolicy | None
+    policy: Service | None
     forbidden: frozenset[ClusterName]
 
 
@@ -46,14 +46,14 @@ class Imports:
     declared: frozenset[ClusterName] = frozenset()
     lost: frozenset[ClusterName] = frozenset()
     bases: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
-    policies: Mapping[ServiceKey, ServicePolicy] = field(default_factory=dict)
+    policies: Mapping[ServiceKey, Service] = field(default_factory=dict)
     reports: Mapping[ServiceKey, object] = field(default_factory=dict)
     endpoints: Mapping[ServiceKey, object] = field(default_factory=dict)
 
 
 def next_imports(
     world: World,
-    policies: Mapping[ServiceKey, ServicePolicy],
+    policies: Mapping[ServiceKey, Service],
     declared: frozenset[ClusterName],
     lost: frozenset[ClusterName],
     before: Imports,
@@ -132,7 +132,7 @@ def _import(
         for port in merged.ports
     )
     first = merged.first
-    public = basis.policy is not None and basis.policy.public_domains
+    public = basis.policy is not None and basis.policy.hosts.public
     told = Import(
         clusters=merged.clusters,
         ports=ports,
@@ -150,13 +150,13 @@ def _import(
     return make_import(key, told)
 
 
-def _gateway_ports(policy: ServicePolicy) -> Iterator[tuple[int, int]]:
+def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
     """Yield (service port, gateway port) for local callers. 0 means the egress listener, routed by name."""
-    for one in (policy, *policy.others):
-        if one.speaks == "http" or (one.speaks == "tls" and "egress" not in one.unnamed):
-            yield one.port, 0
-        elif one.listens_at:
-            yield one.port, one.listens_at
+    for port in service.ports:
+        if port.protocol == "http" or (port.protocol == "tls" and "egress" not in port.listeners_without_sni):
+            yield port.number, 0
+        elif port.gateway_port:
+            yield port.number, port.gateway_port
 
 
 def _direct(

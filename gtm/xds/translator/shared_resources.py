@@ -21,6 +21,7 @@ from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
+from gtm.xds.ir.service import Service
 from gtm.xds.patches.clusters import patch_cluster
 from gtm.xds.patches.parse import Patches, PatchProblem, patch_problems, read_patches
 from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
@@ -30,7 +31,8 @@ from gtm.xds.resource import Resource
 from gtm.xds.resources import names, session_persistence
 from gtm.xds.resources.cluster import clusters
 from gtm.xds.resources.federation import Partner, partner_validators, read_partners
-from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts, build_tcp_listener_parts
+from gtm.xds.resources.http_filters.security import public_jwt_policies
+from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts, build_tcp_listeners
 from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.client_locality import (
     ClientAddressRanges,
@@ -38,10 +40,9 @@ from gtm.xds.resources.route.client_locality import (
     read_client_localities,
 )
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
-from gtm.xds.resources.service_policy import ServicePolicy
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
-from gtm.xds.service_policies import count_gateways, read_policies
+from gtm.xds.service_policies import count_gateways, translate_services
 from gtm.xds.translator.sidecars import FleetSidecars, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
 
@@ -67,7 +68,7 @@ class SubsetOrPortParts:
 class ServiceParts:
     """The parts of one service that are the same in every assignment.
 
-    - `name`: the service key as text. `written`: the policy derived from the documents alone.
+    - `name`: the service key as text. `written`: the IR derived from the documents alone.
     - `peers`: the exporters that can be authenticated, sorted.
     - `egress`, `local`: the Envoy clusters for all peers and for local endpoints only.
     - `entrances`: the non-HTTP entry points, by port. `narrower`: the subsets and additional ports.
@@ -77,8 +78,8 @@ class ServiceParts:
     """
 
     name: str
-    written: ServicePolicy
-    policy: ServicePolicy
+    written: Service
+    policy: Service
     exporters: frozenset[ClusterName]
     peers: tuple[ClusterName, ...]
     egress: Resource
@@ -198,17 +199,19 @@ def _rebuild_catalog(
     memo, anchors = before.memo.following() if before else Memo(), read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), anchors.federated)
     clients = read_client_localities(world.client_map(), territory, before.clients if before else None)
-    policies, conflicts = read_policies(world, clients.localities, memo)
+    ir_services, conflicts = translate_services(world, clients.localities, memo)
     silent = [
         name for name in world.clusters() if name not in anchors.domains and name not in sources.dns_only
     ]
     unproved = [f"{name}: excluded from all routes because it has no trust bundle" for name in silent]
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
-    services = _all_parts(map(plugins.close_passthrough, policies), patches, world, anchors, before, changed)
+    services = _all_parts(
+        map(plugins.close_passthrough, ir_services), patches, world, anchors, before, changed
+    )
     secured = [held for parts in services.values() for held in parts.secured]
     entered = [held for parts in services.values() for held in parts.entered]
-    shared = patch_shared_resources(patches, policies, secured, entered, memo)
+    shared = patch_shared_resources(patches, ir_services, secured, entered, memo)
     return Catalog(
         services=services,
         places={name: _place(document) for name, document in world.clusters().items()},
@@ -221,7 +224,7 @@ def _rebuild_catalog(
         idle=_idle(services),
         shared=shared,
         outcomes=_outcomes(shared, services),
-        telemetry=_read_telemetry(world, policies),
+        telemetry=_read_telemetry(world, ir_services),
         sources=sources,
         memo=memo,
         identity=world.workload_identity(),
@@ -232,7 +235,7 @@ def _rebuild_catalog(
 
 
 def _all_parts(
-    policies: Iterable[ServicePolicy],
+    ir_services: Iterable[Service],
     patches: Patches,
     world: World,
     anchors: GatewayTrustBundles,
@@ -241,12 +244,12 @@ def _all_parts(
 ) -> dict[ServiceKey, ServiceParts]:
     known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
     if before is not None and before.callers != anchors.gateways:
-        known, changed = {key: parts for key, parts in known.items() if parts.policy.only_http}, set(known)
+        known, changed = {key: parts for key, parts in known.items() if parts.policy.is_http_only}, set(known)
     services = {}
-    for policy in policies:
-        parts = known.get(key := policy.service)
-        if parts is None or key in changed or (parts.written, parts.patches) != (policy, patches.of(key)):
-            parts = _parts(policy, patches, world, anchors, parts)
+    for service in ir_services:
+        parts = known.get(key := service.key)
+        if parts is None or key in changed or (parts.written, parts.patches) != (service, patches.of(key)):
+            parts = _parts(service, patches, world, anchors, parts)
         services[key] = parts
     return services
 
@@ -275,12 +278,11 @@ def _same_inputs(before: Catalog, sources: CatalogInputs, territory: ClientAddre
     )
 
 
-def _read_telemetry(world: World, policies: Iterable[ServicePolicy]) -> FleetTelemetry:
+def _read_telemetry(world: World, services: Iterable[Service]) -> FleetTelemetry:
     providers = read_providers(world.telemetry_providers())
-    told = {
-        id(policy.telemetry): policy.telemetry for policy in policies
-    }  # dedupe by identity: hashing is slow
-    return fleet_telemetry(world.telemetries(), providers, told.values())
+    # Deduplicate by identity, because hashing is slow.
+    distinct = {id(service.telemetry): service.telemetry for service in services}
+    return fleet_telemetry(world.telemetries(), providers, distinct.values())
 
 
 def _missing(parts: ServiceParts) -> Iterator[str]:
@@ -310,7 +312,7 @@ def _services_with_changed_exports(before: Catalog, seen: Reports, now: Reports)
         if parts is not None and (
             parts.exporters != frozenset(reports or ())
             or any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower)
-            or parts.policy.numbered != _has_several_ports(parts.policy, reports or {})
+            or parts.policy.has_multi_port_endpoints != _has_several_ports(parts.policy, reports or {})
         ):
             yield key
 
@@ -336,85 +338,85 @@ def _lacks(port: int, report: ServiceReport) -> bool:
     return bool(report.ports) and all(each.port != port for each in report.ports)
 
 
-def _has_several_ports(policy: ServicePolicy, reports: Mapping[ClusterName, ServiceReport]) -> bool:
-    """Return whether the service has several ports, in its policy or in any cluster's report."""
-    return bool(policy.others) or any(len(report.ports) > 1 for report in reports.values())
+def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceReport]) -> bool:
+    """Return whether the service has several ports, in its manifest or in any cluster's report."""
+    return len(service.ports) > 1 or any(len(report.ports) > 1 for report in reports.values())
 
 
 def _parts(
-    written: ServicePolicy,
+    written: Service,
     patches: Patches,
     world: World,
     anchors: GatewayTrustBundles,
     before: ServiceParts | None,
 ) -> ServiceParts:
-    reports = world.services.get(written.service, Map())
+    reports = world.services.get(written.key, Map())
     exporters = frozenset(reports)
-    policy = _numbered(written) if _has_several_ports(written, reports) else written
-    ports = (policy, *policy.others)
+    service = (
+        replace(written, has_multi_port_endpoints=True) if _has_several_ports(written, reports) else written
+    )
     peers = tuple(sorted(anchors.domains.keys() & exporters))
-    unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _subsets_and_ports(policy)}
-    own = patches.of(policy.service)
-    if before is not None and before.policy == policy and before.patches == own:
+    unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _subsets_and_ports(service)}
+    own = patches.of(service.key)
+    if before is not None and before.policy == service and before.patches == own:
         same = before.exporters == exporters and before.peers == peers
         if same and {(part.subset, part.port): part.unfit for part in before.narrower} == unfit:
             return before
-    if before is not None and before.policy == policy and not before.patches:
+    if before is not None and before.policy == service and not before.patches:
         hosts = before.hosts
     else:
-        hosts = virtual_hosts.virtual_hosts(policy)
+        hosts = virtual_hosts.build_virtual_hosts(service)
     # The socket match for the local cluster is unused, but it makes `egress` identical in all assignments.
-    egress, local = clusters.egress_and_local_clusters(policy, peers)
+    egress, local = clusters.build_egress_and_local_clusters(service, service.ports[0], peers)
     parts = ServiceParts(
-        name=str(policy.service),
+        name=str(service.key),
         written=written,
-        policy=policy,
+        policy=service,
         exporters=exporters,
         peers=peers,
         egress=egress,
         local=local,
         hosts=hosts,
-        secured=tuple(each.security for each in ports if each.security.tokens),
-        entered=policy.public_jwt_policies,
+        secured=tuple(port.security.requests for port in service.ports if port.security.requests.tokens),
+        entered=public_jwt_policies(service),
         entrances=tuple(
-            build_tcp_listener_parts(each, anchors.gateways) for each in ports if each.has_connections
+            build_tcp_listeners(service, port, anchors.gateways)
+            for port in service.ports
+            if port.proxies_connections
         ),
-        narrower=tuple(_narrower_parts(policy, peers, unfit)),
+        narrower=tuple(_narrower_parts(service, peers, unfit)),
     )
-    parts = _patched(parts, own, patches.subjects[policy.service]) if own else parts
-    return _with_pinned_clusters(parts) if policy.sessions else parts
+    parts = _patched(parts, own, patches.subjects[service.key]) if own else parts
+    return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
     originals, fleet = (
         (parts.egress, *(each.egress for each in parts.narrower)),
-        parts.policy.session_clusters,
+        parts.policy.session_persistence.clusters,
     )
     pinned = (copy for each in originals for copy in session_persistence.pinned_clusters(each, fleet))
     return replace(parts, pinned=tuple(pinned))
 
 
 def _narrower_parts(
-    policy: ServicePolicy,
+    service: Service,
     peers: tuple[ClusterName, ...],
     unfit: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
-    policies = {each.beyond: each for each in (policy, *policy.others)}
-    for (subset, port), without in unfit.items():
-        egress, local = clusters.egress_and_local_clusters(policies[port], peers, subset)
-        yield SubsetOrPortParts(subset=subset, port=port, unfit=without, egress=egress, local=local)
+    ports = {port.id: port for port in service.ports}
+    for (subset, port_id), unfit_clusters in unfit.items():
+        egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
+        yield SubsetOrPortParts(subset=subset, port=port_id, unfit=unfit_clusters, egress=egress, local=local)
 
 
-def _subsets_and_ports(policy: ServicePolicy) -> Iterator[tuple[str, int]]:
+def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
     """Yield each (subset, port) that has its own Envoy clusters, except the whole service's first port."""
-    yield from ((subset, 0) for subset in policy.subsets)
-    for other in policy.others:
-        yield from ((subset, other.port) for subset in ("", *other.subsets))
-
-
-def _numbered(policy: ServicePolicy) -> ServicePolicy:
-    others = tuple(replace(each, numbered=True) for each in policy.others)
-    return replace(policy, numbered=True, others=others)
+    for port in service.ports:
+        if port.is_additional:
+            yield "", port.id
+        for subset in port.backend.subset_names:
+            yield subset, port.id
 
 
 def _patched(parts: ServiceParts, patches: tuple[Patch, ...], subject: PatchTarget) -> ServiceParts:

@@ -11,10 +11,11 @@ from dataclasses import dataclass, field, replace
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan, SubsetSplit
 from gtm.model.traffic import Destination, HostRules, PortChoice, Rule
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
 from gtm.xds.patches.patch import PatchResults
 from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
-from gtm.xds.resources.route.virtual_hosts import VirtualHosts, virtual_hosts
-from gtm.xds.resources.service_policy import ServicePolicy
+from gtm.xds.resources.route.virtual_hosts import VirtualHosts, build_virtual_hosts
 from gtm.xds.translator.shared_resources import Catalog, ServiceParts
 
 _MAX_TOTAL_WEIGHT = (1 << 32) - 1
@@ -68,44 +69,47 @@ def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits
     return SubsetSplits(catalog=catalog, splits=splits, affected=affected)
 
 
-def _with_defined_subsets(split: SubsetSplit, policy: ServicePolicy) -> SubsetSplit | None:
-    has_old, has_new = split.old in policy.subsets, split.new in policy.subsets
+def _with_defined_subsets(split: SubsetSplit, service: Service) -> SubsetSplit | None:
+    subsets = service.ports[0].backend.subset_names
+    has_old, has_new = split.old in subsets, split.new in subsets
     if has_old == has_new:
         return split if has_old else None
     weight = 100 if has_new else 0
     return SubsetSplit(old=split.old, new=split.new, weights=dict.fromkeys(split.weights, weight))
 
 
-def _destinations(policy: ServicePolicy) -> set[ServiceKey]:
-    rules = (rule for group in policy.traffic for rule in group.rules)
-    return {policy.service, *(each.service for rule in rules for each in rule.destinations if each.service)}
+def _destinations(service: Service) -> set[ServiceKey]:
+    destinations = [destination for rule in service.http_rules for destination in rule.destinations]
+    return {service.key, *(destination.service for destination in destinations if destination.service)}
 
 
 def _build(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHosts:
-    others = tuple(_split_policy(each, weights) for each in parts.policy.others)
-    hosts = virtual_hosts(replace(_split_policy(parts.policy, weights), others=others))
+    service = parts.policy
+    hosts = build_virtual_hosts(
+        service.with_ports(_split_port(service, port, weights) for port in service.ports)
+    )
     if not parts.patches:
         return hosts
-    subject = catalog.shared.patches.subjects[parts.policy.service]
+    subject = catalog.shared.patches.subjects[service.key]
     first = subject.at(subject.port)
     patches = [patch for patch in parts.patches if patch.covers(first)]
     return patch_virtual_hosts(hosts, first, patches, PatchResults())
 
 
-def _split_policy(policy: ServicePolicy, weights: Weights) -> ServicePolicy:
-    """Return one port's policy with split rules. The last group stands for the default route."""
-    groups = (*policy.traffic, HostRules(hosts=frozenset(policy.domains), rules=(Rule(name=""),)))
-    traffic = tuple(
-        replace(group, rules=tuple(_split_rule(rule, policy, weights) for rule in group.rules))
+def _split_port(service: Service, port: Port, weights: Weights) -> Port:
+    """Return the port with split rules. The last group stands for the default route."""
+    groups = (*port.http_routes, HostRules(hosts=frozenset(service.hosts.domains), rules=(Rule(name=""),)))
+    http_routes = tuple(
+        replace(group, rules=tuple(_split_rule(rule, service, port, weights) for rule in group.rules))
         for group in groups
     )
-    return replace(policy, traffic=traffic)
+    return replace(port, http_routes=http_routes)
 
 
-def _split_rule(rule: Rule, policy: ServicePolicy, weights: Weights) -> Rule:
+def _split_rule(rule: Rule, service: Service, port: Port, weights: Weights) -> Rule:
     if rule.redirect is not None or rule.answer is not None:
         return rule
-    written = rule.destinations or (Destination(service=policy.service, port=PortChoice(policy.beyond)),)
+    written = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
     split = [part for each in written for part in _split_destination(each, weights)]
     if [each.subset for each in split] == [each.subset for each in written]:
         return rule

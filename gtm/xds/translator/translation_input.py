@@ -129,7 +129,7 @@ def _resolve_peers(
         found, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, same.plan.services))
     for key in keys:
         parts = catalog.services.get(key)
-        if parts is None or parts.policy.outside is not None:
+        if parts is None or parts.policy.is_external:
             continue
         planned, was = plan.services.get(parts.name), old.get(key)
         routing = catalog.routing.get(key, DEFAULT_ROUTING)

@@ -26,6 +26,7 @@ from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.translate.authorization import by_target, selects_ingress_gateway
+from gtm.xds.ir.service import Service
 from gtm.xds.memo import SizeBoundedMemo
 from gtm.xds.patches.scoped_filters import connection_managers
 from gtm.xds.resource import LISTENER, ROUTE, Resource, make_resource, resource_from_bytes
@@ -37,7 +38,6 @@ from gtm.xds.resources.http_filters.wasm import PluginSettings
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route.virtual_hosts import clusters_of
-from gtm.xds.resources.service_policy import ServicePolicy
 
 _PHASES = ("AUTHN", "AUTHZ", "STATS", "UNSPECIFIED_PHASE")
 _Plugins = frozenset[PluginSettings]
@@ -65,15 +65,17 @@ class WasmPlugins:
         enabled = self._enabled_parts[resource.name == ListenerName.PUBLIC]
         return resource_from_bytes(ROUTE, resource.name, [enabled[part] for part in resource.parts])
 
-    def close_passthrough(self, policy: ServicePolicy) -> ServicePolicy:
+    def close_passthrough(self, policy: Service) -> Service:
         """Deny TLS passthrough to the HTTP ports of a service, if it would bypass a fail-closed plugin."""
-        if not policy.passes or not _fail_closed(self.by_service.get(policy.service, _NONE)):
+        if not policy.ports[0].tls_passthrough or not _fail_closed(self.by_service.get(policy.key, _NONE)):
             return policy
-        first, *others = (
-            replace(each, connections=ServiceSecurity(allow=())) if each.speaks == "http" else each
-            for each in (policy, *policy.others)
+        deny_all = ServiceSecurity(allow=())
+        return policy.with_ports(
+            replace(port, security=replace(port.security, connections=deny_all))
+            if port.protocol == "http"
+            else port
+            for port in policy.ports
         )
-        return replace(first, others=tuple(others))
 
     def of_cluster(self, name: str) -> _Plugins:
         """Return the plugins of the service that an Envoy cluster belongs to."""

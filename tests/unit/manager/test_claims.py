@@ -15,7 +15,7 @@ from gtm.store.codec import Epoch
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.protocol import Change, Entry, Listing
 from gtm.store.state_file import dump_world, load_world
-from gtm.xds.snapshot import read_policies
+from gtm.xds.service_policies import translate_services
 from tests.support.records import service
 
 HOST = "web.example.org"
@@ -63,8 +63,8 @@ def test_the_older_service_has_the_host_everywhere(world: World) -> None:
     table = compile_table(zones, compute_plan(world)[0], services=service_dns(services.values(), created))
     assert [finding for finding in table.findings if "shop/alpha" in finding]
     assert not [finding for finding in table.findings if finding.startswith("shop/zeta")]
-    policies, conflicts = read_policies(world)
-    assert [str(policy.service) for policy in policies] == ["shop/alpha", "shop/zeta"]
+    ir_services, conflicts = translate_services(world)
+    assert [str(service.key) for service in ir_services] == ["shop/alpha", "shop/zeta"]
     assert conflicts == [f"GlobalService/shop/alpha: hosts: {HOST} is ignored; it belongs to shop/zeta"]
     errors = [str(finding) for finding in analyze(list(world.documents.values()), world.created)]
     assert any("shop/alpha" in error and "belongs to shop/zeta" in error for error in errors)

@@ -10,28 +10,28 @@ from immutables import Map
 from gtm.model.document import Document
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
+from gtm.xds.ir.service import Service
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
-from gtm.xds.resources.route.virtual_hosts import virtual_hosts
-from gtm.xds.resources.service_policy import ServicePolicy
-from gtm.xds.service_policies import read_policies
+from gtm.xds.resources.route.virtual_hosts import build_virtual_hosts
+from gtm.xds.service_policies import translate_services
 from tests.support.gateway_world import Fleet, service_document
 
 LIMIT = {"rateLimits": {"rules": [{"name": "all", "requests": 5, "per": "1h"}]}}
 SERVICES = (service_document("shop/cart"), service_document("shop/web", ["web.example.com"], spec=LIMIT))
 
 
-def policies_of(text: str) -> tuple[dict[str, ServicePolicy], list[Document]]:
+def policies_of(text: str) -> tuple[dict[str, Service], list[Document]]:
     """Policies by service; of the documents the first is the oldest."""
     documents, _ = load_documents(text)
     fleet = Fleet(domains={}, services=SERVICES, policies=tuple(documents))
     ages = {document.key: age for age, document in enumerate((*SERVICES, *documents), start=1)}
-    found, _ = read_policies(fleet.world().evolve(created=Map(ages)))
-    return {str(policy.service): policy for policy in found}, documents
+    found, _ = translate_services(fleet.world().evolve(created=Map(ages)))
+    return {str(policy.key): policy for policy in found}, documents
 
 
-def guests_of(policy: ServicePolicy) -> dict[str, route_components_pb2.VirtualHost]:
-    read = route_pb2.RouteConfiguration.FromString(virtual_hosts(policy).guests)
+def guests_of(policy: Service) -> dict[str, route_components_pb2.VirtualHost]:
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).guests)
     return {host.domains[0]: host for host in read.virtual_hosts}
 
 
@@ -88,7 +88,7 @@ spec: {hosts: [NAME.example.org], ports: [{number: 5432, name: a, protocol: TCP}
 
 def test_the_older_service_entry_gets_a_contested_port_and_the_newer_is_reported() -> None:
     found, documents = policies_of(ENTRY.replace("NAME", "zeta") + ENTRY.replace("NAME", "alpha"))
-    opened = {name: policy.listens_at for name, policy in found.items() if "example.org" in name}
+    opened = {name: policy.ports[0].gateway_port for name, policy in found.items() if "example.org" in name}
     assert opened == {"shop/alpha.example.org": 0, "shop/zeta.example.org": 5432}
     ages = {document.key: age for age, document in enumerate(documents)}
     told = [each for each in analyze(documents, ages) if "gateway port 5432" in each.message]
@@ -148,8 +148,8 @@ def test_a_route_has_a_per_try_timeout_only_if_one_is_set_and_can_fire(
     service = service_document("shop/web", spec={"timeouts": timeouts})
     documents, _ = load_documents(RULED.replace("SAYS", says))
     world = Fleet(domains={}, services=(service,), policies=tuple(documents)).world()
-    (policy,), _ = read_policies(world)
-    (host,) = route_pb2.RouteConfiguration.FromString(virtual_hosts(policy).egress).virtual_hosts
+    (policy,), _ = translate_services(world)
+    (host,) = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policy).egress).virtual_hosts
     found = next(each for each in host.routes if each.name.endswith("idempotent")).route.retry_policy
     one_try = found.per_try_timeout.ToTimedelta() if found.HasField("per_try_timeout") else None
     assert one_try == (None if one_try_s is None else timedelta(seconds=one_try_s))
@@ -159,8 +159,8 @@ def test_a_route_has_a_per_try_timeout_only_if_one_is_set_and_can_fire(
 def test_responses_have_no_timeout_unless_one_is_configured(protocol: str) -> None:
     """A large download has its time, and a stream of events."""
     service = service_document("shop/web", ["web.test"], protocol=protocol, spec={"timeouts": {}})
-    (policy,), _ = read_policies(Fleet(domains={}, services=(service,)).world())
-    found = virtual_hosts(policy)
+    (policy,), _ = translate_services(Fleet(domains={}, services=(service,)).world())
+    found = build_virtual_hosts(policy)
     for side in (found.egress, found.public, found.ingress):
         (host,) = route_pb2.RouteConfiguration.FromString(side).virtual_hosts
         ways = [each.route for each in host.routes if each.HasField("route")]
@@ -191,7 +191,7 @@ spec:
 
 def test_clients_stay_with_endpoints_of_whichever_service_a_rule_leads_to() -> None:
     policies, _ = policies_of(LED.replace("SOME", "{destination: {host: cart}, weight: 1}"))
-    read = route_pb2.RouteConfiguration.FromString(virtual_hosts(policies["shop/web"]).public)
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policies["shop/web"]).public)
     (host,) = read.virtual_hosts
     found = {
         route.match.prefix: [each.WhichOneof("policy_specifier") for each in route.route.hash_policy]
@@ -205,8 +205,8 @@ def test_gateways_wait_as_the_service_says_to_which_a_rule_leads() -> None:
     slow = service_document("shop/cart", spec={"timeouts": {"perTry": "5s", "request": "60s", "idle": "10m"}})
     quick = service_document("shop/web", spec={"timeouts": {"perTry": "1s", "request": "2s", "idle": "3s"}})
     world = Fleet(domains={}, services=(slow, quick), policies=tuple(documents)).world()
-    policies = {str(policy.service): policy for policy in read_policies(world)[0]}
-    read = route_pb2.RouteConfiguration.FromString(virtual_hosts(policies["shop/web"]).egress)
+    policies = {str(policy.key): policy for policy in translate_services(world)[0]}
+    read = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(policies["shop/web"]).egress)
     found = {
         each.match.prefix: (
             each.route.retry_policy.per_try_timeout.seconds,

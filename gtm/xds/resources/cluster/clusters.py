@@ -17,6 +17,8 @@ from google.protobuf import struct_pb2
 
 from gtm.model.document.istio.traffic_policy import ClientTlsPart, EndpointPolicyPart
 from gtm.model.ids import ClusterName
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, service_entries, wildcard_hosts
 from gtm.xds.resources.cluster import destination_rule
@@ -24,7 +26,6 @@ from gtm.xds.resources.cluster.circuit_breakers import add_retry_budget, default
 from gtm.xds.resources.cluster.outlier_detection import count_responses, outlier_detection, tolerate_timeouts
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import ads_config_source, pack_into, seconds, uint32
-from gtm.xds.resources.service_policy import ServicePolicy
 from gtm.xds.resources.tls import transport_socket, workloads
 
 PEER_LABEL = "gw"
@@ -44,16 +45,23 @@ _UNACKNOWLEDGED_MS = 4000
 """Covers three keepalive probes, so an idle connection survives some packet loss."""
 
 
-def egress_and_local_clusters(
-    policy: ServicePolicy, peers: Sequence[ClusterName], subset: str = ""
+def build_egress_and_local_clusters(
+    service: Service, port: Port, peers: Sequence[ClusterName], subset: str = ""
 ) -> tuple[Resource, Resource]:
-    base, twin = _base(policy, subset), cluster_pb2.Cluster()
+    base, twin = _base(service, port, subset), cluster_pb2.Cluster()
     twin.CopyFrom(base)
-    return _egress(base, policy, peers, subset), _local(twin, policy, subset)
+    return _egress(base, service, port, peers, subset), _local(twin, service, port, subset)
+
+
+def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
+    """Return the name of the Envoy cluster that holds only the local endpoints of a port."""
+    if port.protocol == "http":
+        return names.local_cluster(service.key, subset, port.id)
+    return names.local_tcp_cluster(service.key, port.number, subset)
 
 
 def _egress(
-    cluster: cluster_pb2.Cluster, policy: ServicePolicy, peers: Sequence[ClusterName], subset: str
+    cluster: cluster_pb2.Cluster, service: Service, port: Port, peers: Sequence[ClusterName], subset: str
 ) -> Resource:
     """Build the cluster that holds the local endpoints and the gateways of all peers.
 
@@ -61,20 +69,30 @@ def _egress(
     let one federated peer impersonate another. Local endpoints are labelled too, and connections to an
     endpoint with a missing or unknown label fail.
     """
-    name = names.egress_cluster(policy.service, subset, policy.beyond)
+    name = names.egress_cluster(service.key, subset, port.id)
     cluster.name = name
-    if policy.speaks == "http":
-        hedges = policy.waits.per_try_s is not None
-        add_retry_budget(cluster, policy.retry_budget, policy.endpoints(subset), hedges=hedges)
-    if policy.outside is not None:
-        labels = next((dict(part.labels) for part in policy.treatment.subsets if part.name == subset), {})
-        host, tls, protocols = policy.service.name, _tls(policy, subset), _protocols(policy, subset)
-        service_entries.set_external_endpoints(cluster, policy.outside, labels, host, tls, protocols)
+    if port.protocol == "http":
+        hedges = port.timeouts.per_try_s is not None
+        add_retry_budget(
+            cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), hedges=hedges
+        )
+    external_endpoints = port.backend.external_endpoints
+    if external_endpoints is not None:
+        subsets = port.backend.traffic_policy.subsets
+        labels = next((dict(candidate.labels) for candidate in subsets if candidate.name == subset), {})
+        service_entries.set_external_endpoints(
+            cluster,
+            external_endpoints,
+            labels,
+            service.key.name,
+            _tls(port, subset),
+            _protocols(port, subset),
+        )
         return make_resource(CLUSTER, name, cluster)
     # An HTTP request names its service. Other protocols name it in the SNI.
-    protocols = ("h2",) if _speaks_http2(policy, subset) else ()
-    host = "" if policy.speaks == "http" else names.tcp_host(policy.service, policy.port, subset)
-    cluster.MergeFromString(_local_socket_match(*_endpoint_settings(policy, subset)))
+    protocols = ("h2",) if _speaks_http2(port, subset) else ()
+    host = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
+    cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
     ways = [_peer_socket_match(peer, protocols, host) for peer in peers]
     return resource_from_bytes(CLUSTER, name, [*ways, cluster.SerializeToString(deterministic=True)])
@@ -90,13 +108,13 @@ def _local_socket_match(tls: ClientTlsPart | None, protocols: tuple[str, ...], i
 
 
 def _endpoint_settings(
-    policy: ServicePolicy, subset: str
+    service: Service, port: Port, subset: str
 ) -> tuple[ClientTlsPart | None, tuple[str, ...], tuple[str, ...]]:
     """Return the TLS settings, the ALPN protocols and, under ISTIO_MUTUAL, the endpoints' SPIFFE IDs."""
-    tls, ids = _tls(policy, subset), tuple[str, ...]()
-    if tls is not None and tls.mode == "ISTIO_MUTUAL" and policy.identity is not None:
-        ids = workloads.endpoint_id_patterns(tls, policy.service.namespace)
-    return tls, tuple(_protocols(policy, subset)), ids
+    tls, ids = _tls(port, subset), tuple[str, ...]()
+    if tls is not None and tls.mode == "ISTIO_MUTUAL" and service.callers.workload_trust is not None:
+        ids = workloads.endpoint_id_patterns(tls, service.key.namespace)
+    return tls, tuple(_protocols(port, subset)), ids
 
 
 def _endpoint_socket(
@@ -117,28 +135,30 @@ def _peer_socket_match(peer: ClusterName, protocols: tuple[str, ...], host: str)
     return bytes(cluster.SerializeToString())
 
 
-def _local(cluster: cluster_pb2.Cluster, policy: ServicePolicy, subset: str) -> Resource:
+def _local(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> Resource:
     """Build the cluster of local endpoints, which the ingress listener routes to."""
-    name = policy.local_cluster(subset)
+    name = local_cluster_name(service, port, subset)
     cluster.name = name
-    if _tls(policy, subset) is not None:
-        cluster.transport_socket.CopyFrom(_endpoint_socket(*_endpoint_settings(policy, subset)))
+    if _tls(port, subset) is not None:
+        cluster.transport_socket.CopyFrom(_endpoint_socket(*_endpoint_settings(service, port, subset)))
     return make_resource(CLUSTER, name, cluster)
 
 
-def _tls(policy: ServicePolicy, subset: str) -> ClientTlsPart | None:
+def _tls(port: Port, subset: str) -> ClientTlsPart | None:
     """Return the upstream TLS settings. TLS passthrough traffic is not encrypted a second time."""
-    return policy.endpoints(subset).tls if policy.speaks != "tls" else None
+    return port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
 
 
-def _speaks_http2(policy: ServicePolicy, subset: str) -> bool:
-    return policy.speaks == "http" and destination_rule.speaks_http2(policy.endpoints(subset), policy.http2)
+def _speaks_http2(port: Port, subset: str) -> bool:
+    return port.protocol == "http" and destination_rule.speaks_http2(
+        port.backend.endpoint_policy(subset), port.backend.use_http2
+    )
 
 
-def _protocols(policy: ServicePolicy, subset: str) -> transport_socket.Protocols:
-    if policy.speaks != "http":
+def _protocols(port: Port, subset: str) -> transport_socket.Protocols:
+    if port.protocol != "http":
         return ()
-    return ("h2",) if _speaks_http2(policy, subset) else ("http/1.1",)
+    return ("h2",) if _speaks_http2(port, subset) else ("http/1.1",)
 
 
 class EndpointSelector(NamedTuple):
@@ -185,41 +205,42 @@ def _default_cluster(*, fail_open: bool) -> bytes:
     return bytes(cluster.SerializeToString())
 
 
-def _base(policy: ServicePolicy, subset: str) -> cluster_pb2.Cluster:
-    cluster = cluster_pb2.Cluster.FromString(_default_cluster(fail_open=policy.fail_open))
-    rule, http2 = policy.endpoints(subset), _speaks_http2(policy, subset)
-    if policy.outside is not None:
+def _base(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
+    cluster = cluster_pb2.Cluster.FromString(_default_cluster(fail_open=port.backend.fail_open))
+    rule, http2 = port.backend.endpoint_policy(subset), _speaks_http2(port, subset)
+    is_external = port.backend.external_endpoints is not None
+    if is_external:
         service_entries.set_external_connect_timeout(cluster)
     if (
-        policy.speaks == "http"
-        and (policy.waits.request_s or policy.longest_s)
-        and not policy.waits.per_try_s
+        port.protocol == "http"
+        and (port.timeouts.request_s or service.longest_route_timeout_s)
+        and not port.timeouts.per_try_s
     ):
         # With hedging, failover retries use the retry budget, so a dead endpoint must be ejected soon.
         tolerate_timeouts(cluster.outlier_detection)
     destination_rule.apply_traffic_policy(cluster, rule)
     if http2 and not cluster.HasField("upstream_connection_options"):
         _enable_tcp_keepalive(cluster)
-    if policy.speaks == "http":
+    if port.protocol == "http":
         options = explicit_http_options(http2=http2)
         options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
         destination_rule.apply_http_options(options, rule)
         if http2:
-            _isolate_streams(options, rule, external=policy.outside is not None)
+            _isolate_streams(options, rule, external=is_external)
         count_responses(cluster.outlier_detection, options, rule.outlier_detection)
-        if policy.adaptive_concurrency is not None:
+        if port.backend.adaptive_concurrency is not None:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
-            settings.string_value = policy.adaptive_concurrency.model_dump_json(exclude_none=True)
-        if policy.outside is not None:
-            service_entries.strip_internal_headers(options, caller=policy.identity is not None)
-            wildcard_hosts.verify_requested_name(options, policy, subset)
+            settings.string_value = port.backend.adaptive_concurrency.model_dump_json(exclude_none=True)
+        if is_external:
+            service_entries.strip_internal_headers(options, caller=service.callers.workload_trust is not None)
+            wildcard_hosts.require_requested_name(options, service, port, subset)
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
-    if policy.numbered:
+    if service.has_multi_port_endpoints:
         # Tell the agent which of the endpoints' ports this cluster uses.
         told = cluster.metadata.filter_metadata[names.PORT_METADATA].fields
-        told["number"].number_value = policy.port
-        told["further"].bool_value = policy.further
-    for part in policy.treatment.subsets:
+        told["number"].number_value = port.number
+        told["further"].bool_value = port.is_additional
+    for part in port.backend.traffic_policy.subsets:
         if part.name == subset:
             # The agent selects the subset's endpoints by these labels.
             metadata = cluster.metadata.filter_metadata[names.SUBSET_METADATA]

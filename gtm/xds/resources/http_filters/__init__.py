@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Envoy HTTP filters: JWT authentication, RBAC and rate limits."""
+"""Envoy HTTP filters. `table` lists those of the shared listeners, and `feature` defines their interface."""

@@ -17,6 +17,7 @@ from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
 from gtm.model.rate_limit import ADDRESS, Limit, ServiceLimits, Side
 from gtm.model.traffic import FieldMatch
+from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
 from gtm.xds.resources.proto import boolean, pack, seconds, uint32
 from gtm.xds.resources.route import route_actions
 
@@ -124,3 +125,14 @@ def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescripto
             entries=[*fixed, *(_Entry(key=key) for key in told)],
             token_bucket=_bucket(limit.burst, limit.requests, limit.per_s),
         )
+
+
+def _configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> None:
+    apply_rate_limits(host, context.service.rate_limits, context.listener.value)
+
+
+FEATURE = HttpFeature(
+    listeners=ALL_LISTENERS,
+    build_filters=lambda _context: [build_rate_limit_filter()],
+    configure_virtual_host=_configure_virtual_host,
+)

@@ -19,6 +19,8 @@ from google.protobuf.message import Message
 from xds.core.v3 import extension_pb2
 from xds.type.matcher.v3 import matcher_pb2
 
+from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature, IngressChain
+from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack, pack_into
 
 CALLERS_FILTER = "envoy.filters.http.rbac"
@@ -84,3 +86,22 @@ def _action(name: str, action: int) -> extension_pb2.TypedExtensionConfig:
     return extension_pb2.TypedExtensionConfig(
         name=name, typed_config=pack(action_pb2.Action(name=name, action=action))
     )
+
+
+def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+    if context.ingress_chain is IngressChain.PLAINTEXT:
+        return []  # these callers have no identity; the security feature denies them by default
+    if context.ingress_chain is IngressChain.PARTNER:
+        return [build_partner_filter()]
+    return [build_peer_filter(context.gateway_ids)]
+
+
+def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
+    allow_partners(host, context.service.callers.partner_ids)
+
+
+FEATURE = HttpFeature(
+    listeners=frozenset({ListenerName.INGRESS}),
+    build_filters=_build_filters,
+    configure_virtual_host=_configure_virtual_host,
+)

@@ -2,38 +2,33 @@
 """Builds the listeners: ingress (other clusters, mutual TLS), public (clients) and egress (local callers).
 
 Their address is 0.0.0.0:0 until the agent binds them. They name no service, so a service change never drains
-them. gtm.xds.resources.listener.tcp_proxy adds the filter chains for other protocols.
+them. gtm.xds.resources.listener.tcp_proxy adds the filter chains for other protocols, and
+gtm.xds.resources.http_filters.table lists the HTTP filters.
 """
 
 from collections.abc import Iterable, Sequence
 
 from envoy.config.core.v3 import base_pb2, extension_pb2, protocol_pb2
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
-from envoy.extensions.filters.common.fault.v3 import fault_pb2 as delay_pb2
-from envoy.extensions.filters.http.cors.v3 import cors_pb2
-from envoy.extensions.filters.http.fault.v3 import fault_pb2
-from envoy.extensions.filters.http.health_check.v3 import health_check_pb2
-from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.listener.tls_inspector.v3 import tls_inspector_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.extensions.http.early_header_mutation.header_mutation.v3 import header_mutation_pb2
-from envoy.type.v3 import percent_pb2
 
 from gtm.model.document.federation import federated_server_name
 from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
 from gtm.model.ids import ClusterName
 from gtm.model.security import ServiceSecurity
-from gtm.model.telemetry import FleetTelemetry, WorkloadMode
+from gtm.model.telemetry import FleetTelemetry
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.federation import Partner
-from gtm.xds.resources.http_filters import jwt_authn_rbac, local_ratelimit, peer_rbac
+from gtm.xds.resources.http_filters import table
+from gtm.xds.resources.http_filters.feature import ChainContext, IngressChain
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import mark_failures
 from gtm.xds.resources.names import (
     CALLER_HEADER,
     PLAINTEXT_MARK,
-    READY_PATH,
     SERVICE_HEADER,
     SOURCE_HEADER,
     SUBSET_HEADER,
@@ -41,15 +36,13 @@ from gtm.xds.resources.names import (
     caller_trust,
     gateway_host,
 )
-from gtm.xds.resources.proto import ads_config_source, boolean, pack, seconds, uint32
+from gtm.xds.resources.proto import ads_config_source, pack, seconds, uint32
 from gtm.xds.resources.route import client_locality
-from gtm.xds.resources.route.route_actions import CORS_FILTER, FAULT_FILTER, header_value_option
-from gtm.xds.resources.telemetry import access_logs_metrics
+from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.resources.tls import transport_socket
 
 PEER_CONNECTION_S = 3600.0
 """The maximum duration of a connection between gateways. In-flight requests can still finish."""
-CUT_FILTER = "gtm.cut"
 _AUTHORITY = "%REQ(:AUTHORITY)%"
 _Append = base_pb2.HeaderValueOption
 
@@ -72,71 +65,60 @@ def build_ingress_listener(
     An unknown SNI or a missing client certificate closes the connection. Trusted identities that are not
     gateways can reach only the readiness check.
     """
-    checks = [
-        *jwt_authn_rbac.build_auth_filters(services, last=True),
-        local_ratelimit.build_rate_limit_filter(),
-    ]
-    manager = _peer_manager(
-        [_partition_filter(), _health_check(), peer_rbac.build_peer_filter(gateways), *checks]
+    context = ChainContext(
+        ListenerName.INGRESS, cluster, tuple(services), told, IngressChain.GATEWAYS, tuple(gateways)
     )
-    access_logs_metrics.add_listener_telemetry(manager, ListenerName.INGRESS, cluster, told)
+    manager = _peer_manager(context)
     listener = _listener(ListenerName.INGRESS, manager, transport_socket.ingress_downstream_socket())
     listener.filter_chains[0].filter_chain_match.server_names.append(gateway_host(cluster))
     for partner in partners:
         if partner.callers:
-            filters = [_health_check(), peer_rbac.build_partner_filter(), *checks]
-            invited = _peer_manager(filters, partner.document.spec.reconnect)
-            invited.stat_prefix = "partner"
-            access_logs_metrics.add_listener_telemetry(invited, ListenerName.INGRESS, cluster, told)
+            partner_context = context._replace(ingress_chain=IngressChain.PARTNER)
+            manager = _peer_manager(partner_context, partner.document.spec.reconnect)
+            manager.stat_prefix = "partner"
             socket = transport_socket.ingress_downstream_socket(caller_trust(partner.name))
-            chain = _listener(ListenerName.INGRESS, invited, socket).filter_chains[0]
+            chain = _listener(ListenerName.INGRESS, manager, socket).filter_chains[0]
             chain.filter_chain_match.server_names.append(federated_server_name(partner.trust_domain))
             listener.filter_chains.append(chain)
     if plaintext:
-        unproved = _plaintext_manager(
-            cluster,
-            [
-                _health_check(),
-                *jwt_authn_rbac.build_plaintext_auth_filters(services),
-                local_ratelimit.build_rate_limit_filter(),
-            ],
-        )
-        access_logs_metrics.add_listener_telemetry(unproved, ListenerName.INGRESS, cluster, told)
-        chain = _listener(ListenerName.INGRESS, unproved, None).filter_chains[0]
+        manager = _plaintext_manager(context._replace(ingress_chain=IngressChain.PLAINTEXT))
+        chain = _listener(ListenerName.INGRESS, manager, None).filter_chains[0]
         chain.filter_chain_match.transport_protocol = "raw_buffer"
         listener.filter_chains.append(chain)
     return make_resource(LISTENER, ListenerName.INGRESS, listener)
 
 
-def _plaintext_manager(
-    cluster: ClusterName, filters: list[hcm_pb2.HttpFilter]
-) -> hcm_pb2.HttpConnectionManager:
+def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
     """Build the connection manager for plaintext callers, whose identity headers are not trusted."""
-    manager = _manager(ListenerName.INGRESS, filters)
+    manager = _manager(context)
     manager.stat_prefix = "plaintext"
     manager.use_remote_address.value = True
     manager.normalize_path.value = True
     config = header_mutation_pb2.HeaderMutation()
     config.mutations.add().remove_on_match.key_matcher.prefix = RESERVED_HEADER_PREFIX
     config.mutations.add(remove=CALLER_HEADER)
-    told = {SERVICE_HEADER: _AUTHORITY, SUBSET_HEADER: PLAINTEXT_MARK + _AUTHORITY, SOURCE_HEADER: cluster}
-    for name, value in told.items():
+    headers = {
+        SERVICE_HEADER: _AUTHORITY,
+        SUBSET_HEADER: PLAINTEXT_MARK + _AUTHORITY,
+        SOURCE_HEADER: context.cluster,
+    }
+    for name, value in headers.items():
         config.mutations.add().append.CopyFrom(header_value_option(name, value))
     manager.early_header_mutation_extensions.append(_early_mutation(config))
     return manager
 
 
 def _peer_manager(
-    filters: list[hcm_pb2.HttpFilter], longest_s: float = PEER_CONNECTION_S
+    context: ChainContext, max_duration_s: float = PEER_CONNECTION_S
 ) -> hcm_pb2.HttpConnectionManager:
-    manager = _manager(ListenerName.INGRESS, filters)
+    manager = _manager(context)
     # Path policies must see the path as the endpoint will interpret it.
     manager.normalize_path.value = True
     # Replace the caller's x-forwarded-client-cert header with the identity verified in this handshake.
     manager.forward_client_cert_details = hcm_pb2.HttpConnectionManager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
     # Certificates are verified only in handshakes, so every connection must eventually be replaced.
-    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(longest_s))
+    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(max_duration_s))
     manager.http1_safe_max_connection_duration = True
     manager.local_reply_config.CopyFrom(mark_failures())
     http_limits.accept_forwarded(manager)
@@ -154,23 +136,11 @@ def build_public_listener(
 
     If client localities are configured, the listener tags each request with its locality.
     """
-    tagging = []
-    if told_apart.tags:
-        config = client_locality.build_ip_tagging(told_apart.tags)
-        tagging.append(hcm_pb2.HttpFilter(name="envoy.filters.http.ip_tagging", typed_config=pack(config)))
-    if told_apart.localities and told.records(WorkloadMode.CLIENT):
-        keeping = client_locality.build_locality_metadata(told_apart.localities)
-        tagging.append(
-            hcm_pb2.HttpFilter(name="envoy.filters.http.header_to_metadata", typed_config=pack(keeping))
-        )
-    checks = jwt_authn_rbac.build_auth_filters(services, last=False)
-    sharing, fault = _cors_and_fault_filters()
-    # Fault injection is set per route and routes can match JWT claims, so it comes after the JWT filters.
-    parts = [_health_check(), *tagging, sharing, *checks, fault, local_ratelimit.build_rate_limit_filter()]
-    manager = _manager(ListenerName.PUBLIC, parts)
+    manager = _manager(
+        ChainContext(ListenerName.PUBLIC, cluster, tuple(services), told, client_localities=told_apart)
+    )
     manager.use_remote_address.value = True
     manager.normalize_path.value = True
-    access_logs_metrics.add_listener_telemetry(manager, ListenerName.PUBLIC, cluster, told)
     listener = _listener(ListenerName.PUBLIC, manager, transport_socket.public_downstream_socket())
     return make_resource(LISTENER, ListenerName.PUBLIC, listener)
 
@@ -179,18 +149,12 @@ def build_egress_listener(
     cluster: ClusterName, services: Iterable[ServiceSecurity], told: FleetTelemetry
 ) -> Resource:
     """Build the egress listener, which serves callers inside the cluster in plaintext."""
-    checks = jwt_authn_rbac.build_auth_filters(services, last=False)
-    sharing, fault = _cors_and_fault_filters()
-    manager = _manager(
-        ListenerName.EGRESS,
-        [_health_check(), sharing, *checks, fault, local_ratelimit.build_rate_limit_filter()],
-    )
+    manager = _manager(ChainContext(ListenerName.EGRESS, cluster, tuple(services), told))
     # Without this, /a/../admin would pass policies here that deny it at the ingress listener.
     manager.normalize_path.value = True
     manager.use_remote_address.value = True
     # Local callers look up requests by the IDs that they assigned.
     manager.preserve_external_request_id = True
-    access_logs_metrics.add_listener_telemetry(manager, ListenerName.EGRESS, cluster, told)
     return make_resource(LISTENER, ListenerName.EGRESS, _listener(ListenerName.EGRESS, manager, None))
 
 
@@ -219,15 +183,12 @@ def _listener(
     )
 
 
-def _manager(name: str, filters: list[hcm_pb2.HttpFilter]) -> hcm_pb2.HttpConnectionManager:
-    router = hcm_pb2.HttpFilter(
-        name="envoy.filters.http.router", typed_config=pack(router_pb2.Router(suppress_envoy_headers=True))
-    )
+def _manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
+    name = context.listener
     manager = hcm_pb2.HttpConnectionManager(
         stat_prefix=name,
         codec_type=hcm_pb2.HttpConnectionManager.AUTO,
         rds=hcm_pb2.Rds(config_source=ads_config_source(), route_config_name=name),
-        http_filters=[*filters, router],
         forward_client_cert_details=hcm_pb2.HttpConnectionManager.SANITIZE,
         server_header_transformation=hcm_pb2.HttpConnectionManager.PASS_THROUGH,
         # Allow WebSockets, including over HTTP/2 (RFC 8441).
@@ -242,40 +203,8 @@ def _manager(name: str, filters: list[hcm_pb2.HttpFilter]) -> hcm_pb2.HttpConnec
     )
     window = http_limits.PUBLIC_WINDOW if name == ListenerName.PUBLIC else http_limits.LOCAL_WINDOW
     http_limits.size_windows(manager.http2_protocol_options, window)
+    table.configure_manager(manager, context)
     return manager
-
-
-def _health_check() -> hcm_pb2.HttpFilter:
-    config = health_check_pb2.HealthCheck(pass_through_mode=boolean(False))
-    config.headers.add(name=":path").string_match.exact = READY_PATH
-    return hcm_pb2.HttpFilter(name="envoy.filters.http.health_check", typed_config=pack(config))
-
-
-def _cors_and_fault_filters() -> list[hcm_pb2.HttpFilter]:
-    """Build the CORS and fault filters, which do nothing unless a route configures them.
-
-    Lab drills also enable faults through runtime keys. Envoy reads those only if `delay` and `abort` are set.
-    """
-    never = percent_pb2.FractionalPercent()
-    fault = fault_pb2.HTTPFault(
-        delay=delay_pb2.FaultDelay(fixed_delay=seconds(1.0), percentage=never),
-        abort=fault_pb2.FaultAbort(http_status=503, percentage=never),
-    )
-    return [
-        hcm_pb2.HttpFilter(name=CORS_FILTER, typed_config=pack(cors_pb2.Cors())),
-        hcm_pb2.HttpFilter(name=FAULT_FILTER, typed_config=pack(fault)),
-    ]
-
-
-def _partition_filter() -> hcm_pb2.HttpFilter:
-    """Build the fault filter that rejects the callers that a drill names, even on the readiness path.
-    It has its own runtime keys (gtm.xds.gateway.drill_faults), so faults for all callers skip it."""
-    fault = fault_pb2.HTTPFault(
-        abort=fault_pb2.FaultAbort(http_status=503, percentage=percent_pb2.FractionalPercent()),
-        abort_percent_runtime=f"{CUT_FILTER}.percent",
-        abort_http_status_runtime=f"{CUT_FILTER}.status",
-    )
-    return hcm_pb2.HttpFilter(name=CUT_FILTER, typed_config=pack(fault))
 
 
 def _service_and_caller_headers() -> extension_pb2.TypedExtensionConfig:

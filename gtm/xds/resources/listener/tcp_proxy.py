@@ -23,13 +23,15 @@ from google.protobuf.message import Message
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import WorkloadMode
 from gtm.model.traffic import ConnectionRule, Destination, PortChoice
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, wildcard_hosts
+from gtm.xds.resources.cluster.clusters import local_cluster_name
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import pack, seconds, uint32
-from gtm.xds.resources.service_policy import ServicePolicy
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls import transport_socket
 
@@ -53,27 +55,33 @@ class TcpListenerParts:
     ingress: bytes = b""
 
 
-def build_tcp_listener_parts(policy: ServicePolicy, callers: Collection[str]) -> TcpListenerParts:
-    """Build a service's listener and filter chains for all clusters. `callers` are the allowed gateways."""
-    arriving_alone = []
-    if policy.speaks != "http" and policy.connections.restricts:
-        arriving_alone = [
-            _authorized_ingress_chain(policy, subset, callers) for subset in ("", *policy.subsets)
-        ]
-    passing = [
-        _passthrough_chain(policy, part) for part in ("", *policy.subsets) if policy.passes_through(part)
-    ]
-    named = {"egress", "public"} - policy.unnamed if policy.speaks == "tls" else set()
+def build_tcp_listeners(service: Service, port: Port, callers: Collection[str]) -> TcpListenerParts:
+    """Build a port's listener and filter chains for all clusters. `callers` are the allowed gateways."""
+    subsets = ("", *port.backend.subset_names)
+    ingress_chains = []
+    if port.protocol != "http" and port.security.connections.restricts:
+        ingress_chains += [_authorized_ingress_chain(service, port, subset, callers) for subset in subsets]
+    for subset in subsets:
+        if passes_tls_through(service, port, subset):
+            ingress_chains.append(_passthrough_chain(service, port, subset))
+    egress_chains, public_chains = [], []
+    if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
+        egress_chains = _routing_chains(service, port, service.hosts.domains, public=False)
+    if port.protocol == "tls" and "public" not in port.listeners_without_sni:
+        public_chains = _routing_chains(service, port, service.hosts.public, public=True)
     return TcpListenerParts(
-        listener=_port_listener(policy) if policy.listens_at else None,
-        egress=_serialise_chains(*_routing_chains(policy, policy.domains, public=False))
-        if "egress" in named
-        else b"",
-        public=_serialise_chains(*_routing_chains(policy, policy.public_domains, public=True))
-        if "public" in named
-        else b"",
-        ingress=_serialise_chains(*arriving_alone, *passing),
+        listener=_port_listener(service, port) if port.gateway_port else None,
+        egress=_serialise_chains(*egress_chains),
+        public=_serialise_chains(*public_chains),
+        ingress=_serialise_chains(*ingress_chains),
     )
+
+
+def passes_tls_through(service: Service, port: Port, subset: str = "") -> bool:
+    """Return whether workload TLS is passed through. It is not if the gateway originates TLS itself."""
+    tls = port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
+    plain_modes = {"DISABLE"} if service.callers.workload_trust is not None else {"DISABLE", "ISTIO_MUTUAL"}
+    return port.tls_passthrough and (tls is None or tls.mode in plain_modes)
 
 
 def with_filter_chains(listener: Resource, chains: Iterable[bytes]) -> Resource:
@@ -87,14 +95,14 @@ def _serialise_chains(*chains: FilterChain) -> bytes:
     return body
 
 
-def _port_listener(policy: ServicePolicy) -> Resource:
+def _port_listener(service: Service, port: Port) -> Resource:
     """Build a service's dedicated listener. The IP address is a placeholder, but the port is real."""
-    public = bool(policy.public_domains)
-    name = names.port_listener(policy.listens_at)
+    public = bool(service.hosts.public)
+    name = names.port_listener(port.gateway_port)
     listener = listener_pb2.Listener(
         name=name,
-        address=socket_address("0.0.0.0", policy.listens_at),  # noqa: S104  # the agent binds it
-        filter_chains=_routing_chains(policy, ("",), public=public),
+        address=socket_address("0.0.0.0", port.gateway_port),  # noqa: S104  # the agent binds it
+        filter_chains=_routing_chains(service, port, ("",), public=public),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         # Tells the agent whether the port is public or only for local callers.
         traffic_direction=base_pb2.INBOUND if public else base_pb2.OUTBOUND,
@@ -103,14 +111,20 @@ def _port_listener(policy: ServicePolicy) -> Resource:
     return make_resource(LISTENER, name, listener)
 
 
-def _routing_chains(policy: ServicePolicy, domains: Sequence[str], *, public: bool) -> list[FilterChain]:
+def _routing_chains(
+    service: Service, port: Port, domains: Sequence[str], *, public: bool
+) -> list[FilterChain]:
     """Build the filter chains for these server names ("" means no SNI), ending with the default route.
 
     Envoy matches the destination CIDR first and never backtracks, so each CIDR needs chains for every rule
     that can apply to it. Envoy rejects two chains with the same match, so only the first rule is kept.
     """
-    rest = ConnectionRule(destinations=(Destination(service=policy.service, port=PortChoice(policy.beyond)),))
-    sided = [rule for rule in policy.ways if (rule.public if public else rule.egress) or _shares_port(policy)]
+    rest = ConnectionRule(destinations=(Destination(service=service.key, port=PortChoice(port.id)),))
+    sided = [
+        rule
+        for rule in port.tcp_routes
+        if (rule.public if public else rule.egress) or _shares_port(service, port)
+    ]
     found: list[FilterChain] = []
     has_local_callers = not public or domains == ("",)
     for block in dict.fromkeys([*(block for rule in sided for block in rule.to), ""]):
@@ -124,28 +138,32 @@ def _routing_chains(policy: ServicePolicy, domains: Sequence[str], *, public: bo
             if new:
                 match = _match([name for name in new if name], block, rule.source)
                 ways = (
-                    _without_closed_ports(policy, rule.destinations)
+                    _without_closed_ports(service, rule.destinations)
                     if has_local_callers
                     else rule.destinations
                 )
                 filters = [
-                    *(_rbac_filters(policy) if public else _egress_rbac_filters(policy, rule.destinations)),
-                    *_wildcard_filters(policy, ways),
-                    _proxy_to_destinations(policy, ways, public=public),
+                    *(
+                        _rbac_filters(port)
+                        if public
+                        else _egress_rbac_filters(service, port, rule.destinations)
+                    ),
+                    *_wildcard_filters(service, port, ways),
+                    _proxy_to_destinations(service, port, ways, public=public),
                 ]
-                name = f"{policy.label} {len(found)}"
+                name = f"{service.port_label(port)} {len(found)}"
                 found.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
     return found
 
 
-def _wildcard_filters(policy: ServicePolicy, destinations: Sequence[Destination]) -> list[Filter]:
-    resolver = wildcard_hosts.server_name_resolver(policy, destinations)
+def _wildcard_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
+    resolver = wildcard_hosts.build_sni_resolver(service, port, destinations)
     return [] if resolver is None else [_filter("sni_dynamic_forward_proxy", resolver)]
 
 
-def _shares_port(policy: ServicePolicy) -> bool:
+def _shares_port(service: Service, port: Port) -> bool:
     """Return whether local callers and public clients share a port and so cannot be distinguished."""
-    return policy.speaks == "tcp" and bool(policy.public_domains)
+    return port.protocol == "tcp" and bool(service.hosts.public)
 
 
 def _is_within(block: str, other: str) -> bool:
@@ -170,25 +188,30 @@ def _match(names_asked: Sequence[str], block: str, source: str) -> FilterChainMa
     return match
 
 
-def _passthrough_chain(policy: ServicePolicy, subset: str) -> FilterChain:
+def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain:
     """Build the filter chain that passes mesh TLS through to an endpoint, matching Istio's SNI format."""
-    key = policy.service
-    hosts = (*policy.domains, *(f"{key.name}.{key.namespace}.svc{end}" for end in ("", ".cluster.local")))
+    key = service.key
+    hosts = (
+        *service.hosts.domains,
+        *(f"{key.name}.{key.namespace}.svc{end}" for end in ("", ".cluster.local")),
+    )
     return FilterChain(
-        name=f"passthrough {policy.label}" + (f" {subset}" if subset else ""),
+        name=f"passthrough {service.port_label(port)}" + (f" {subset}" if subset else ""),
         filter_chain_match=FilterChainMatch(
-            server_names=[f"outbound_.{policy.port}_.{subset}_.{host}" for host in hosts],
+            server_names=[f"outbound_.{port.number}_.{subset}_.{host}" for host in hosts],
             transport_protocol="tls",
         ),
-        filters=[*_rbac_filters(policy), _proxy_to_local(policy, subset)],
+        filters=[*_rbac_filters(port), _proxy_to_local(service, port, subset)],
     )
 
 
-def _authorized_ingress_chain(policy: ServicePolicy, subset: str, callers: Collection[str]) -> FilterChain:
+def _authorized_ingress_chain(
+    service: Service, port: Port, subset: str, callers: Collection[str]
+) -> FilterChain:
     """Build a dedicated version of the `arriving` filter chain for a service with authorization policies."""
-    host = names.tcp_host(policy.service, policy.port, subset)
-    checks = _rbac_filters(policy, certified=True)
-    return _from_gateways(host, callers, [*checks, _proxy_to_local(policy, subset)])
+    host = names.tcp_host(service.key, port.number, subset)
+    checks = _rbac_filters(port, certified=True)
+    return _from_gateways(host, callers, [*checks, _proxy_to_local(service, port, subset)])
 
 
 @lru_cache(maxsize=2)
@@ -218,64 +241,69 @@ def _from_gateways(host: str, callers: Collection[str], filters: list[Filter]) -
     )
 
 
-def _rbac_filters(policy: ServicePolicy, *, certified: bool = False) -> list[Filter]:
+def _rbac_filters(port: Port, *, certified: bool = False) -> list[Filter]:
     """Build the RBAC filter for callers outside the cluster. `certified` callers present a certificate."""
-    if not policy.connections.restricts:
+    if not port.security.connections.restricts:
         return []
-    held = policy.connections if certified else policy.connections.for_clients()
+    held = port.security.connections if certified else port.security.connections.for_clients()
     return [_filter("rbac", jwt_authn_rbac.build_network_rbac(held))]
 
 
-def _without_closed_ports(policy: ServicePolicy, destinations: Sequence[Destination]) -> list[Destination]:
+def _without_closed_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
     """Drop the connections to ports that require a workload identity, which a connection cannot carry.
 
     An RBAC filter would still deliver the greeting of a server that speaks first.
     """
     return [
-        replace(each, service=None) if (each.service, each.port.number) in policy.closed else each
+        replace(each, service=None)
+        if (each.service, each.port.number) in service.destinations.closed_ports
+        else each
         for each in destinations
     ]
 
 
-def _egress_rbac_filters(policy: ServicePolicy, destinations: Sequence[Destination]) -> list[Filter]:
+def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
     """Build the caller-independent RBAC filter for local callers, unless a rule routes to another service."""
-    if not policy.connections.restricts or any(
-        each.service is not None and (each.service, each.port.number) != (policy.service, policy.beyond)
+    if not port.security.connections.restricts or any(
+        each.service is not None and (each.service, each.port.number) != (service.key, port.id)
         for each in destinations
     ):
         return []
-    held = policy.connections.for_unknown_caller(connections=True)
+    held = port.security.connections.for_unknown_caller(connections=True)
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
     if held.admits_all_of(ServiceSecurity()):
         return []
     return [_filter("rbac", jwt_authn_rbac.build_network_rbac(held))]
 
 
-def _proxy_to_local(policy: ServicePolicy, subset: str) -> Filter:
-    return _filter("tcp_proxy", _proxy(str(policy.service), policy.local_cluster(subset)))
+def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
+    return _filter("tcp_proxy", _proxy(str(service.key), local_cluster_name(service, port, subset)))
 
 
 def _proxy_to_destinations(
-    policy: ServicePolicy, destinations: Sequence[Destination], *, public: bool
+    service: Service, port: Port, destinations: Sequence[Destination], *, public: bool
 ) -> Filter:
-    proxy = _proxy(str(policy.service), "")
+    proxy = _proxy(str(service.key), "")
     side = names.ListenerName.PUBLIC if public else names.ListenerName.EGRESS
     proxy.access_log.extend(
-        access_logs_metrics.connection_logs(policy.label, policy.telemetry.of(WorkloadMode.CLIENT), side)
+        access_logs_metrics.connection_logs(
+            service.port_label(port), service.telemetry.of(WorkloadMode.CLIENT), side
+        )
     )
-    destinations = [wildcard_hosts.confine_destination(each, policy) for each in destinations]
+    destinations = [wildcard_hosts.restrict_destination(each, service, port) for each in destinations]
     ways = [(_destination_cluster(each), each.weight) for each in destinations]
     if len(ways) == 1:
         proxy.cluster = ways[0][0]
-    for name, weight in ways if len(ways) > 1 else ():
-        proxy.weighted_clusters.clusters.add(name=name, weight=weight)
-    pool = policy.endpoints().connection_pool
+    else:
+        for name, weight in ways:
+            proxy.weighted_clusters.clusters.add(name=name, weight=weight)
+    pool = port.backend.endpoint_policy().connection_pool
     tcp = pool.tcp if pool is not None else None
     if tcp is not None and tcp.idle_timeout is not None:
         proxy.idle_timeout.CopyFrom(seconds(tcp.idle_timeout))
     if tcp is not None and tcp.max_connection_duration:
         proxy.max_downstream_connection_duration.CopyFrom(seconds(tcp.max_connection_duration))
-    if policy.hash_on() is not None:
+    if port.backend.consistent_hash() is not None:
         source = hash_policy_pb2.HashPolicy.SourceIp()
         proxy.hash_policy.append(hash_policy_pb2.HashPolicy(source_ip=source))
     return _filter("tcp_proxy", proxy)

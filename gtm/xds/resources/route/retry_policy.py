@@ -19,9 +19,9 @@ from envoy.extensions.retry.priority.previous_priorities.v3 import previous_prio
 
 from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.traffic import FieldMatch, Match, Retry, Rule
+from gtm.xds.ir.port import ServiceTimeouts
 from gtm.xds.resources.names import HEDGED_METADATA, RESET_HEADER, UNSERVED_HEADER
 from gtm.xds.resources.proto import pack, seconds, set_seconds, uint32
-from gtm.xds.resources.service_policy import ServiceTimeouts
 
 IDEMPOTENT = ("DELETE", "GET", "HEAD", "OPTIONS", "PUT", "TRACE")
 """The idempotent methods (RFC 9110, 9.2.2). Only these may be named in `timeouts.hedgeMethods`."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Translates one traffic rule into Envoy route matches, actions, header mutations, faults and CORS.
+"""Translates one traffic rule into Envoy route matches, actions and header mutations.
 
 If the forwarded authority is not a host of the destination, a header names the service for the next gateway.
 """
@@ -9,20 +9,15 @@ from dataclasses import replace
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2 as parts
-from envoy.extensions.filters.common.fault.v3 import fault_pb2 as delay_pb2
-from envoy.extensions.filters.http.cors.v3 import cors_pb2
-from envoy.extensions.filters.http.fault.v3 import fault_pb2
 from envoy.type.matcher.v3 import regex_pb2, string_pb2
 from envoy.type.v3 import percent_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
-    Cors,
     Destination,
     FieldMatch,
     HeaderChange,
-    InjectedHttpFault,
     Match,
     Mirror,
     Redirect,
@@ -33,10 +28,7 @@ from gtm.model.traffic import (
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.names import SERVICE_HEADER, SUBSET_HEADER
-from gtm.xds.resources.proto import boolean, pack, seconds, uint32
-
-FAULT_FILTER = "envoy.filters.http.fault"
-CORS_FILTER = "envoy.filters.http.cors"
+from gtm.xds.resources.proto import uint32
 
 _Append = base_pb2.HeaderValueOption
 
@@ -143,7 +135,7 @@ def _cluster(to: Destination) -> str:
 def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
     message = parts.RouteAction.RequestMirrorPolicy(
         cluster=names.egress_cluster(mirror.service, mirror.subset, mirror.port.number),
-        runtime_fraction=base_pb2.RuntimeFractionalPercent(default_value=_percent(mirror.parts)),
+        runtime_fraction=base_pb2.RuntimeFractionalPercent(default_value=parts_per_million(mirror.parts)),
     )
     told = {
         SERVICE_HEADER: names.internal_host(mirror.service),
@@ -246,47 +238,9 @@ def header_value_option(
     )
 
 
-def set_fault_and_cors(rule: Rule, route: parts.Route) -> None:
-    if rule.fault is not None:
-        route.typed_per_filter_config[FAULT_FILTER].CopyFrom(pack(_fault(rule.fault)))
-    if rule.cors is not None:
-        route.typed_per_filter_config[CORS_FILTER].CopyFrom(pack(_cors(rule.cors)))
-
-
-def _percent(count: int) -> percent_pb2.FractionalPercent:
+def parts_per_million(count: int) -> percent_pb2.FractionalPercent:
     return percent_pb2.FractionalPercent(numerator=count, denominator=percent_pb2.FractionalPercent.MILLION)
 
 
 def request_fraction(count: int, total: int) -> base_pb2.RuntimeFractionalPercent:
-    return base_pb2.RuntimeFractionalPercent(default_value=_percent(round(MILLION * count / total)))
-
-
-def _fault(fault: InjectedHttpFault) -> fault_pb2.HTTPFault:
-    message = fault_pb2.HTTPFault()
-    if fault.delay_parts:
-        message.delay.CopyFrom(
-            delay_pb2.FaultDelay(fixed_delay=seconds(fault.delay_s), percentage=_percent(fault.delay_parts))
-        )
-    if fault.abort_parts:
-        message.abort.percentage.CopyFrom(_percent(fault.abort_parts))
-        if fault.abort_grpc is not None:
-            message.abort.grpc_status = fault.abort_grpc
-        else:
-            message.abort.http_status = fault.abort_status or 503
-    return message
-
-
-def _cors(cors: Cors) -> cors_pb2.CorsPolicy:
-    message = cors_pb2.CorsPolicy(
-        allow_origin_string_match=[string_match(origin) for origin in cors.origins],
-        allow_methods=",".join(cors.methods),
-        allow_headers=",".join(cors.headers),
-        expose_headers=",".join(cors.exposed),
-    )
-    if cors.max_age_s is not None:
-        message.max_age = str(int(cors.max_age_s))
-    if cors.credentials is not None:
-        message.allow_credentials.CopyFrom(boolean(cors.credentials))
-    if cors.forward_others is not None:
-        message.forward_not_matching_preflights.CopyFrom(boolean(cors.forward_others))
-    return message
+    return base_pb2.RuntimeFractionalPercent(default_value=parts_per_million(round(MILLION * count / total)))

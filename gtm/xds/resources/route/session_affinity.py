@@ -12,11 +12,15 @@ from typing import TypeAlias
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2 as parts
 
+from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.traffic import FieldMatch, TextMatch
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
+from gtm.xds.resources import names
 from gtm.xds.resources.cluster.destination_rule import hash_policies
+from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
 from gtm.xds.resources.names import AFFINITY_HEADER
 from gtm.xds.resources.route import route_actions
-from gtm.xds.resources.service_policy import ServicePolicy
 
 _Hash: TypeAlias = parts.RouteAction.HashPolicy
 _Append = base_pb2.HeaderValueOption
@@ -26,43 +30,55 @@ _REQUEST_ID = "x-request-id"
 """The value of a new cookie. Envoy can generate one itself, but does not pass it upstream."""
 
 
-def hash_outbound(host: parts.VirtualHost, policy: ServicePolicy) -> None:
-    """Add hash policies to the routes of the egress or public listener."""
-    if not _hashes(policy):
+def configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> None:
+    """Add hash policies to the routes whose destinations use consistent hashing."""
+    service, port = context.service, context.port
+    subsets = ("", *port.backend.subset_names)
+    if not service.destinations.consistent_hashes and not any(map(port.backend.consistent_hash, subsets)):
         return
-    routes = [variant for route in host.routes for variant in _variants(route, policy)]
-    del host.routes[:]
-    host.routes.extend(routes)
+    if context.listener is names.ListenerName.INGRESS:
+        _hash_inbound(host, service, port)
+    else:
+        routes = [variant for route in host.routes for variant in _variants(route, service, port)]
+        del host.routes[:]
+        host.routes.extend(routes)
 
 
-def hash_inbound(host: parts.VirtualHost, policy: ServicePolicy) -> None:
-    """Add hash policies to the routes of the ingress listener. Callers without the header get Envoy's own."""
-    for route in host.routes if _hashes(policy) else ():
-        for _, wanted in _targets(route, policy):
+def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None:
+    """Hash the first gateway's header if there is one. Other callers get Envoy's own hash policy."""
+    for route in host.routes:
+        for _, wanted in _targets(route, service, port):
             if wanted.HasField("connection_properties") or wanted.cookie.HasField("ttl"):
                 route.route.hash_policy.add(header=_Hash.Header(header_name=AFFINITY_HEADER), terminal=True)
             route.route.hash_policy.append(wanted)
 
 
-def _hashes(policy: ServicePolicy) -> bool:
-    return bool(policy.hashes) or any(policy.hash_on(subset) for subset in ("", *policy.subsets))
+def consistent_hash_of(service: Service, port: Port, cluster: str) -> ConsistentHashPart | None:
+    """Return the consistent hash settings of an Envoy cluster that a port routes to."""
+    if names.service_of(cluster) == service.key:
+        return port.backend.consistent_hash(names.subset_of(cluster))
+    return next(
+        (settings for name, settings in service.destinations.consistent_hashes if name == cluster), None
+    )
 
 
-def _targets(route: parts.Route, policy: ServicePolicy) -> Iterator[tuple[_Target, _Hash]]:
+def _targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple[_Target, _Hash]]:
     """Yield each destination of a route that uses consistent hashing, with its hash policy."""
     weighted = [(each, each.name) for each in route.route.weighted_clusters.clusters]
     for target, cluster in weighted or [(route, route.route.cluster)]:
-        if cluster and (part := policy.hash_at(cluster)) is not None:
+        if cluster and (part := consistent_hash_of(service, port, cluster)) is not None:
             yield target, hash_policies(part)[0]
 
 
-def _variants(route: parts.Route, policy: ServicePolicy) -> Iterator[parts.Route]:
+def _variants(route: parts.Route, service: Service, port: Port) -> Iterator[parts.Route]:
     """Yield a copy of the route for requests that lack a generated cookie, and then the route itself."""
     cookies = {
-        each.cookie.name: each.cookie for _, each in _targets(route, policy) if each.cookie.HasField("ttl")
+        each.cookie.name: each.cookie
+        for _, each in _targets(route, service, port)
+        if each.cookie.HasField("ttl")
     }
     for name, cookie in cookies.items():
-        first = _hashed(route, policy, new_cookie=name)
+        first = _hashed(route, service, port, new_cookie=name)
         present = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
         first.match.headers.append(route_actions.header_matcher(FieldMatch("cookie", present, invert=True)))
         first.response_headers_to_add.append(
@@ -71,13 +87,13 @@ def _variants(route: parts.Route, policy: ServicePolicy) -> Iterator[parts.Route
             )
         )
         yield first
-    yield _hashed(route, policy)
+    yield _hashed(route, service, port)
 
 
-def _hashed(original: parts.Route, policy: ServicePolicy, new_cookie: str = "") -> parts.Route:
+def _hashed(original: parts.Route, service: Service, port: Port, new_cookie: str = "") -> parts.Route:
     route = parts.Route()
     route.CopyFrom(original)
-    for target, wanted in _targets(route, policy):
+    for target, wanted in _targets(route, service, port):
         key = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" if wanted.HasField("connection_properties") else ""
         if new_cookie and wanted.cookie.name == new_cookie:
             wanted, key = _Hash(header=_Hash.Header(header_name=_REQUEST_ID)), f"%REQ({_REQUEST_ID})%"
@@ -101,3 +117,6 @@ def _set_cookie(cookie: parts.RouteAction.HashPolicy.Cookie) -> str:
     ]
     name, rest = (_CONTROL.sub("", text).replace("%", "%%") for text in (cookie.name, "; ".join(attributes)))
     return f'{name}="%REQ({_REQUEST_ID})%"; {rest}'
+
+
+FEATURE = HttpFeature(listeners=ALL_LISTENERS, configure_virtual_host=configure_virtual_host)

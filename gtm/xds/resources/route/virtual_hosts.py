@@ -2,24 +2,29 @@
 """Builds route configurations, with one virtual host for each service, and the loop guard.
 
 A request crosses clusters at most once, because ingress virtual hosts route only to local endpoints. Cluster
-weights and priorities are in the load assignment, not in routes.
+weights and priorities are in the load assignment, not in routes. gtm.xds.resources.http_filters.table adds
+the settings of HTTP filters.
 """
 
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from functools import cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import ClusterName
+from gtm.model.rate_limit import ServiceLimits
 from gtm.model.security import ServiceSecurity
-from gtm.model.telemetry import WorkloadMode
+from gtm.model.telemetry import ServiceTelemetry
 from gtm.model.traffic import Destination, FieldMatch, Match, PortChoice, Rule, TextMatch
-from gtm.model.workload_identity import for_ingress
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
 from gtm.xds.resources import multi_port, names, session_persistence, wildcard_hosts
-from gtm.xds.resources.http_filters import jwt_authn_rbac, local_ratelimit, peer_rbac, rbac_rewrites
+from gtm.xds.resources.cluster.clusters import local_cluster_name
+from gtm.xds.resources.http_filters import peer_rbac, table
+from gtm.xds.resources.http_filters.feature import HostContext, RouteHook
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import MARKERS
 from gtm.xds.resources.names import (
@@ -32,10 +37,7 @@ from gtm.xds.resources.names import (
     ListenerName,
 )
 from gtm.xds.resources.proto import as_field, boolean
-from gtm.xds.resources.route import client_locality, retry_policy, route_actions
-from gtm.xds.resources.route.session_affinity import hash_inbound, hash_outbound
-from gtm.xds.resources.service_policy import ServicePolicy
-from gtm.xds.resources.telemetry import access_logs_metrics
+from gtm.xds.resources.route import retry_policy, route_actions
 
 _HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
 _LOOP = 508
@@ -76,170 +78,133 @@ class VirtualHosts:
     guests: bytes = b""
 
 
-def virtual_hosts(policy: ServicePolicy) -> VirtualHosts:
+def build_virtual_hosts(service: Service) -> VirtualHosts:
     """Build a service's virtual hosts for the egress, public and ingress listeners.
 
     Routes for additional ports come first and match the port in the authority. The ingress listener matches
     the subset header instead, except for plaintext callers. All other requests go to the first port.
     """
-    sides = _hosts_for_port(policy)
-    for other in reversed(policy.others):
-        asked = route_actions.authority_matcher(f"[^:]+:{other.port}")
-        told = multi_port.port_header_matcher(other.port, plaintext=policy.takes_plaintext)
-        for host, theirs, only in zip(sides, _hosts_for_port(other), (asked, asked, told), strict=True):
-            multi_port.prepend_port_routes(host, theirs, only, bare=policy.speaks != "http")
-
-    for host in sides:
-        session_persistence.add_pinned_routes(host, policy.session_clusters)
-    inside, outside, arriving = map(serialise_host, sides)
+    first_port, *additional_ports = service.ports
+    hosts = _hosts_for_port(service, first_port)
+    for port in reversed(additional_ports):
+        by_authority = route_actions.authority_matcher(f"[^:]+:{port.number}")
+        by_header = multi_port.port_header_matcher(port.number, plaintext=service.accepts_plaintext)
+        for listener, port_host in _hosts_for_port(service, port).items():
+            matcher = by_header if listener is ListenerName.INGRESS else by_authority
+            multi_port.prepend_port_routes(
+                hosts[listener], port_host, matcher, bare=first_port.protocol != "http"
+            )
+    for host in hosts.values():
+        session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
+    attached = [_attached_virtual_host(service, domain) for domain in _attached_domains(service)]
     return VirtualHosts(
-        egress=inside,
-        public=outside if policy.public_domains else b"",
-        ingress=arriving,
-        guests=b"".join(
-            serialise_host(_unowned_virtual_host(policy, host)) for host in _unowned_hosts(policy)
-        ),
+        egress=serialise_host(hosts[ListenerName.EGRESS]),
+        public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
+        ingress=serialise_host(hosts[ListenerName.INGRESS]),
+        guests=b"".join(map(serialise_host, attached)),
     )
 
 
-def _unowned_virtual_host(policy: ServicePolicy, host: str) -> route_components_pb2.VirtualHost:
-    rules = _applicable_rules(policy, (host,), ListenerName.PUBLIC)
-    found = _host(host, (host,), _outbound_routes(policy, rules, is_owned=False))
-    is_stray = host in policy.strays
-    _apply_public_policies(found, policy.astray if is_stray else policy)
-    if is_stray and any(names.service_of(name) == policy.service for name, *_ in _route_targets(found)):
-        # A rule for all hosts routes this host to the service too, so its rate limits apply.
-        local_ratelimit.apply_rate_limits(found, policy.limits, "public")
-    session_persistence.add_pinned_routes(found, policy.session_clusters)
-    return found
-
-
-def _unowned_hosts(policy: ServicePolicy) -> list[str]:
-    """Return the unowned hosts that this service's public rules apply to."""
-    if not policy.guests:
+def _attached_domains(service: Service) -> list[str]:
+    """Return the attached hosts that this service's public rules apply to."""
+    if not service.hosts.attached:
         return []
-    ruled = {
-        host
-        for group in policy.traffic
-        if any(match.public for rule in group.rules for match in rule.matches)
-        for host in group.hosts
+    with_public_rules: set[str] = set()
+    for host_rules in service.ports[0].http_routes:
+        if any(match.public for rule in host_rules.rules for match in rule.matches):
+            with_public_rules.update(host_rules.hosts)
+    return [domain for domain in service.hosts.attached if domain in with_public_rules]
+
+
+def _attached_virtual_host(service: Service, domain: str) -> route_components_pb2.VirtualHost:
+    context = HostContext(ListenerName.PUBLIC, service, service.ports[0], is_attached_host=True)
+    rule_groups = _applicable_rules(context, (domain,))
+    host = _host(domain, (domain,), _outbound_routes(context, rule_groups))
+    if domain in service.hosts.without_backend:
+        context = _without_own_policies(context, host)
+    table.configure_virtual_host(host, context)
+    session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
+    return host
+
+
+def _without_own_policies(context: HostContext, host: route_components_pb2.VirtualHost) -> HostContext:
+    """Return the context for a host without a backend, on which the service is just another destination."""
+    service, port = context.service, context.port
+    clusters = [route.route.cluster for route in host.routes if route.route.cluster]
+    clusters += [
+        weighted.name for route in host.routes for weighted in route.route.weighted_clusters.clusters
+    ]
+    # A rule for all hosts can route this host to the service too. Its rate limits then apply.
+    routes_to_service = any(names.service_of(cluster) == service.key for cluster in clusters)
+    destination_security = (*service.destinations.security, (service.key, port.security.requests))
+    service = replace(
+        service,
+        destinations=replace(service.destinations, security=destination_security),
+        rate_limits=service.rate_limits if routes_to_service else ServiceLimits(),
+        telemetry=ServiceTelemetry(),
+    )
+    port = replace(port, security=replace(port.security, requests=ServiceSecurity()))
+    return context._replace(service=service, port=port)
+
+
+_Hosts = dict[ListenerName, route_components_pb2.VirtualHost]
+
+
+def _hosts_for_port(service: Service, port: Port) -> _Hosts:
+    if port.protocol != "http":
+        return _non_http_hosts(service, port)
+    egress = HostContext(ListenerName.EGRESS, service, port)
+    public = HostContext(ListenerName.PUBLIC, service, port)
+    ingress = HostContext(ListenerName.INGRESS, service, port)
+    egress_rules = _applicable_rules(egress, service.hosts.domains)
+    public_rules = _applicable_rules(public, service.hosts.public)
+    egress_routes = _outbound_routes(egress, egress_rules)
+    has_same_hooks = table.ROUTE_HOOKS[ListenerName.PUBLIC] == table.ROUTE_HOOKS[ListenerName.EGRESS]
+    if public_rules == egress_rules and has_same_hooks:
+        public_routes = egress_routes
+    else:
+        public_routes = _outbound_routes(public, public_rules)
+    name = str(service.key)
+    hosts = {
+        ListenerName.EGRESS: _host(name, service.hosts.domains, _serialised_loop_guard() + egress_routes),
+        ListenerName.PUBLIC: _host(name, service.hosts.public, public_routes),
+        ListenerName.INGRESS: _ingress_host(service, port),
     }
-    return [host for host in policy.guests if host in ruled]
+    for context in (egress, public, ingress):
+        table.configure_virtual_host(hosts[context.listener], context)
+    return hosts
 
 
-def _route_targets(
-    host: route_components_pb2.VirtualHost,
-) -> Iterator[tuple[str, rbac_rewrites.RouteTarget, rbac_rewrites.RequestRewrite]]:
-    """Yield the cluster name, the route or weighted cluster, and the request changes of each route target."""
-    for route in host.routes:
-        if route.route.cluster:
-            yield route.route.cluster, route, rbac_rewrites.request_rewrite_of(route, route)
-        for part in route.route.weighted_clusters.clusters:
-            yield part.name, part, rbac_rewrites.request_rewrite_of(route, part)
-
-
-_Hosts = tuple[route_components_pb2.VirtualHost, ...]
-"""The virtual hosts for the egress, public and ingress listeners."""
-
-
-def _hosts_for_port(policy: ServicePolicy) -> _Hosts:
-    if policy.speaks != "http":
-        return _non_http_hosts(policy)
-    seen = _applicable_rules(policy, policy.domains, ListenerName.EGRESS)
-    seen_outside = _applicable_rules(policy, policy.public_domains, ListenerName.PUBLIC)
-    ways = _outbound_routes(policy, seen)
-    inside = _host(str(policy.service), policy.domains, _serialised_loop_guard() + ways)
-    wildcard_hosts.confine_routes(inside, policy)
-    if policy.has_security_policy:
-        _apply_egress_security(inside, policy)
-    if policy.copied:
-        route_actions.remove_forbidden_mirrors(inside, policy.may_mirror_egress)
-    ways = ways if seen_outside == seen else _outbound_routes(policy, seen_outside)
-    outside = _host(str(policy.service), policy.public_domains, ways)
-    _apply_public_policies(outside, policy)
-    if policy.localities:
-        outside.virtual_clusters.extend(client_locality.virtual_clusters(policy.localities))
-    arriving = _ingress_host(policy)
-    jwt_authn_rbac.apply_security(arriving, for_ingress(policy.security, policy.identity))
-    local_ratelimit.apply_rate_limits(inside, policy.limits, "egress")
-    local_ratelimit.apply_rate_limits(arriving, policy.limits, "ingress")
-    for host, way in ((inside, WorkloadMode.CLIENT), (arriving, WorkloadMode.SERVER)):
-        access_logs_metrics.enable_host_telemetry(host, policy.telemetry.of(way))
-    hash_outbound(inside, policy)
-    hash_inbound(arriving, policy)
-    peer_rbac.allow_partners(arriving, policy.partners)
-    for way in arriving.routes if policy.plaintext else ():
-        jwt_authn_rbac.allow_plaintext_callers(way, policy.security)
-    return inside, outside, arriving
-
-
-def _apply_egress_security(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
-    """Enforce caller-independent policies on the egress listener, as local requests bypass the ingress."""
-    held = policy.for_callers()
-    jwt_authn_rbac.apply_security(host, held)
-    for cluster, way, change in () if policy.has_uniform_security else _route_targets(host):
-        if (there := policy.for_callers(names.service_of(cluster), change, cluster)) != held:
-            jwt_authn_rbac.override_route_security(way, there, held, change)
-            jwt_authn_rbac.enable_jwt_filter(host, there)
-    for route in host.routes[:]:
-        if not route.HasField("route"):
-            # Local replies never reach an ingress listener. Keep the JWT filter, as claims can select a
-            # route.
-            jwt_authn_rbac.override_route_security(
-                route, ServiceSecurity(tokens=held.tokens), held, rbac_rewrites.UNCHANGED
-            )
-
-
-def _apply_public_policies(host: route_components_pb2.VirtualHost, policy: ServicePolicy) -> None:
-    """Add security, rate limit, telemetry and hashing config to a public virtual host."""
-    held = policy.for_clients()
-    jwt_authn_rbac.apply_security(host, held)
-    for cluster, way, change in (
-        _route_targets(host) if policy.has_security_policy and not policy.has_uniform_security else ()
-    ):
-        if (there := policy.for_clients(names.service_of(cluster), change, cluster)) != held:
-            jwt_authn_rbac.override_route_security(way, there, held, change)
-            jwt_authn_rbac.enable_jwt_filter(host, there)
-    if policy.copied:
-        route_actions.remove_forbidden_mirrors(host, policy.may_mirror_public)
-    local_ratelimit.apply_rate_limits(host, policy.limits, "public")
-    access_logs_metrics.enable_host_telemetry(host, policy.telemetry.of(WorkloadMode.CLIENT))
-    hash_outbound(host, policy)
-
-
-def _non_http_hosts(policy: ServicePolicy) -> _Hosts:
+def _non_http_hosts(service: Service, port: Port) -> _Hosts:
     """Build the virtual hosts of a non-HTTP port, which respond with 421.
 
     The remaining routes are unreachable. They reference the service's Envoy clusters, so that a gateway
     counts as serving the service and keeps those clusters, as it does for HTTP services.
     """
-    where = f"port {policy.listens_at}" if policy.speaks == "tcp" else "TLS by its server name"
-    told = _direct_response(
-        "elsewhere", _MISDIRECTED, f"{policy.service} isn't HTTP; gateways have it at {where}\n"
+    advice = f"connect to gateway port {port.gateway_port}"
+    if port.protocol == "tls":
+        advice = "connect with TLS and send its host name as SNI"
+    rejection = _direct_response(
+        "elsewhere", _MISDIRECTED, f"{service.key} is not an HTTP service; {advice}\n"
     )
-    told.match.prefix = "/"
+    rejection.match.prefix = "/"
+    subsets = ("", *port.backend.subset_names)
+    egress_clusters = [names.egress_cluster(service.key, subset, port.id) for subset in subsets]
+    local_clusters = [local_cluster_name(service, port, subset) for subset in subsets]
 
-    def host(domains: tuple[str, ...], leads: Callable[[str], str]) -> route_components_pb2.VirtualHost:
-        needed = [
-            route_components_pb2.Route(
-                name="needed",
-                match=route_components_pb2.RouteMatch(prefix="/"),
-                route=route_components_pb2.RouteAction(cluster=leads(subset)),
-            )
-            for subset in ("", *policy.subsets)
-        ]
-        return route_components_pb2.VirtualHost(
-            name=str(policy.service), domains=domains, routes=[told, *needed]
-        )
+    def build_host(domains: tuple[str, ...], clusters: list[str]) -> route_components_pb2.VirtualHost:
+        host = route_components_pb2.VirtualHost(name=str(service.key), domains=domains, routes=[rejection])
+        for cluster in clusters:
+            route = host.routes.add(name="needed")
+            route.match.prefix = "/"
+            route.route.cluster = cluster
+        return host
 
-    def outward(subset: str) -> str:
-        return names.egress_cluster(policy.service, subset, policy.beyond)
-
-    return (
-        host(policy.domains, outward),
-        host(policy.public_domains, outward),
-        host(policy.domains, policy.local_cluster),
-    )
+    return {
+        ListenerName.EGRESS: build_host(service.hosts.domains, egress_clusters),
+        ListenerName.PUBLIC: build_host(service.hosts.public, egress_clusters),
+        ListenerName.INGRESS: build_host(service.hosts.domains, local_clusters),
+    }
 
 
 def build_egress_routes(
@@ -318,42 +283,42 @@ _RuleGroups = list[tuple[list[str], list[tuple[Rule, Match]]]]
 """Groups of (rule, match) pairs, each with the hosts that it applies to. No hosts means all."""
 
 
-def _applicable_rules(policy: ServicePolicy, domains: tuple[str, ...], side: ListenerName) -> _RuleGroups:
-    seen: _RuleGroups = []
-    for group in policy.traffic:
-        named = [domain for domain in domains if domain in group.hosts]
-        found = [
-            (wildcard_hosts.confine_rule(rule, policy, is_egress=side is ListenerName.EGRESS), match)
-            for rule in group.rules
+def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RuleGroups:
+    service, port = context.service, context.port
+    is_egress = context.listener is ListenerName.EGRESS
+    groups: _RuleGroups = []
+    for host_rules in port.http_routes:
+        matched_domains = [domain for domain in domains if domain in host_rules.hosts]
+        matches = [
+            (wildcard_hosts.restrict_rule(rule, service, port, is_egress=is_egress), match)
+            for rule in host_rules.rules
             for match in rule.matches
-            if _applies_on_listener(match, side, policy.port)
+            if _applies_on_listener(match, context.listener, port.number)
         ]
-        if named and found:
-            seen.append((named if len(named) < len(domains) else [], found))
-    return seen
+        if matched_domains and matches:
+            groups.append((matched_domains if len(matched_domains) < len(domains) else [], matches))
+    return groups
 
 
-def _outbound_routes(policy: ServicePolicy, seen: _RuleGroups, *, is_owned: bool = True) -> bytes:
-    """Serialise a partial virtual host with the routes of these rules. `is_owned`: it is the service's."""
+def _outbound_routes(context: HostContext, groups: _RuleGroups) -> bytes:
+    """Serialise a partial virtual host with the routes of these rules."""
     host = route_components_pb2.VirtualHost()
-    for named, found in seen:
-        first = len(host.routes)
-        for rule, match in found:
-            _add_rule_routes(host, policy, rule, match, is_owned)
-        if named or policy.further:
+    for domains, matches in groups:
+        first_index = len(host.routes)
+        for rule, match in matches:
+            _add_rule_routes(host, context, rule, match)
+        if domains or context.port.is_additional:
             # Do not fall through to the routes of other hosts or ports.
-            unmatched = _direct_response(
-                "unmatched", _NOT_FOUND, "no route of the rules for this host fits\n"
-            )
+            unmatched = _direct_response("unmatched", _NOT_FOUND, "no route matches this request\n")
             unmatched.match.prefix = "/"
             host.routes.append(unmatched)
-        if not named:
+        if not domains:
             break
-        only = _authority(named)
-        for route in host.routes[first:]:
-            route.match.headers.append(only)
+        authority_matcher = _authority(domains)
+        for route in host.routes[first_index:]:
+            route.match.headers.append(authority_matcher)
     else:
-        _add_rule_routes(host, policy, _DEFAULT_RULE, Match(), is_owned)
+        _add_rule_routes(host, context, _DEFAULT_RULE, Match())
     return bytes(host.SerializeToString())
 
 
@@ -370,69 +335,81 @@ def _authority(domains: list[str]) -> route_components_pb2.HeaderMatcher:
 
 
 def _add_rule_routes(
-    host: route_components_pb2.VirtualHost, policy: ServicePolicy, rule: Rule, match: Match, is_owned: bool
+    host: route_components_pb2.VirtualHost, context: HostContext, rule: Rule, match: Match
 ) -> None:
     """Append the routes for one match of a rule. Envoy uses the first route that matches."""
-    rule = rule.at(policy.beyond) if policy.further else rule
+    service, port = context.service, context.port
+    hooks = table.ROUTE_HOOKS[context.listener]
+    rule = rule.at(port.id) if port.is_additional else rule
     if rule.redirect is not None:
-        for asked, redirect in route_actions.redirects(rule.redirect):
-            _finish(host.routes.add(redirect=redirect), rule, match).match.headers.extend(asked)
+        for matchers, redirect in route_actions.redirects(rule.redirect):
+            _finish(host.routes.add(redirect=redirect), rule, match, hooks).match.headers.extend(matchers)
         return
     if rule.answer is not None:
-        host.routes.append(_finish(_direct_response("", rule.answer.status, rule.answer.body), rule, match))
+        response = _direct_response("", rule.answer.status, rule.answer.body)
+        host.routes.append(_finish(response, rule, match, hooks))
         return
-    ways = rule.destinations or (Destination(service=policy.service, port=PortChoice(policy.beyond)),)
-    there = [each for each in ways if each.service is not None]
-    if len(there) < len(ways):
-        refusal = _finish(_direct_response("", rule.missing, "this destination isn't there\n"), rule, match)
-        if there:
-            gone = sum(each.weight for each in ways if each.service is None)
-            total = sum(each.weight for each in ways)
-            refusal.match.runtime_fraction.CopyFrom(route_actions.request_fraction(gone, total))
-        host.routes.append(refusal)
-    if there:
-        onward, waits = route_components_pb2.Route(), policy.timeouts_for(there)
-        route_actions.set_route_destinations(onward, rule, there, policy.service if is_owned else None)
-        retry_policy.set_route_timeouts(
-            onward.route, waits.request_s if rule.timeout_s is None else rule.timeout_s, waits.idle_s
-        )
+    destinations = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
+    resolved = [destination for destination in destinations if destination.service is not None]
+    if len(resolved) < len(destinations):
+        rejection = _direct_response("", rule.missing, "the destination of this route was not found\n")
+        _finish(rejection, rule, match, hooks)
+        if resolved:
+            total_weight = sum(destination.weight for destination in destinations)
+            missing_weight = total_weight - sum(destination.weight for destination in resolved)
+            rejection.match.runtime_fraction.CopyFrom(
+                route_actions.request_fraction(missing_weight, total_weight)
+            )
+        host.routes.append(rejection)
+    if resolved:
+        template = route_components_pb2.Route()
+        timeouts = service.route_timeouts(port, resolved)
+        host_owner = None if context.is_attached_host else service.key
+        route_actions.set_route_destinations(template, rule, resolved, host_owner)
+        timeout_s = timeouts.request_s if rule.timeout_s is None else rule.timeout_s
+        retry_policy.set_route_timeouts(template.route, timeout_s, timeouts.idle_s)
         if rule.session is not None:
-            session_persistence.start_sessions(onward, rule.session)
-        common = _finish(onward, rule, match).SerializeToString()
-        for name, tries in retry_policy.outbound_retry_routes(waits, rule, match):
+            session_persistence.start_sessions(template, rule.session)
+        common_fields = _finish(template, rule, match, hooks).SerializeToString()
+        for name, retry_fields in retry_policy.outbound_retry_routes(timeouts, rule, match):
             route = host.routes.add()
-            route.MergeFromString(common + tries)
+            route.MergeFromString(common_fields + retry_fields)
             route.name = "/".join(filter(None, (rule.name, name)))
 
 
-def _finish(route: route_components_pb2.Route, rule: Rule, match: Match) -> route_components_pb2.Route:
+def _finish(
+    route: route_components_pb2.Route, rule: Rule, match: Match, hooks: Iterable[RouteHook]
+) -> route_components_pb2.Route:
     route.name = rule.name
     route_actions.fill_route_match(route.match, match)
     route_actions.change_headers(route, rule.request, rule.response)
-    route_actions.set_fault_and_cors(rule, route)
+    for configure_route in hooks:
+        configure_route(route, rule)
     return route
 
 
-def _ingress_host(policy: ServicePolicy) -> route_components_pb2.VirtualHost:
-    waits = [policy.waits.request_s, *([policy.longest_s] if policy.longest_s is not None else [])]
-    longest = 0.0 if 0.0 in waits else max(waits)
-    host = _host(str(policy.service), policy.domains)
+def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualHost:
+    timeouts_s = [port.timeouts.request_s]
+    if service.longest_route_timeout_s is not None:
+        timeouts_s.append(service.longest_route_timeout_s)
+    longest_s = 0.0 if 0.0 in timeouts_s else max(timeouts_s)
+    host = _host(str(service.key), service.hosts.domains)
     host.request_headers_to_remove.extend((SERVICE_HEADER, SUBSET_HEADER))
-    limited = policy.adaptive_concurrency is not None
+    limited = port.backend.adaptive_concurrency is not None
     if limited:
         # The limiter's internal listener removes the backend's failure headers and adds its own.
         del host.response_headers_to_remove[:]
     # A request for an unknown subset falls through to the whole service.
-    for subset in (*policy.subsets, ""):
+    for subset in (*port.backend.subset_names, ""):
         route = host.routes.add(name=f"local/{subset}" if subset else "local")
         route.match.prefix = "/"
         if subset:
-            chosen = TextMatch("exact", names.subset_header_value(subset, policy.beyond))
+            chosen = TextMatch("exact", names.subset_header_value(subset, port.id))
             route.match.headers.append(route_actions.header_matcher(FieldMatch(SUBSET_HEADER, chosen)))
         action = route.route
-        action.cluster = policy.local_cluster(subset)
+        action.cluster = local_cluster_name(service, port, subset)
         action.retry_policy.MergeFromString(retry_policy.ingress_retry_policy(marked=limited))
-        retry_policy.set_route_timeouts(action, longest, policy.waits.idle_s)
+        retry_policy.set_route_timeouts(action, longest_s, port.timeouts.idle_s)
     return host
 
 
@@ -448,7 +425,9 @@ def _direct_response(name: str, status: int, body: str | bytes) -> route_compone
 def loop_guard() -> route_components_pb2.Route:
     """Build the route that rejects requests that have already passed through a gateway."""
     route = _direct_response(
-        multi_port.LOOP_GUARD_ROUTE, _LOOP, f"{SOURCE_HEADER} is set: the request came round in a loop\n"
+        multi_port.LOOP_GUARD_ROUTE,
+        _LOOP,
+        f"routing loop detected: the request already has the {SOURCE_HEADER} header\n",
     )
     present = route_actions.header_matcher(FieldMatch(SOURCE_HEADER, TextMatch("present")))
     route.match.CopyFrom(route_components_pb2.RouteMatch(prefix="/", headers=[present]))

@@ -772,7 +772,7 @@ RouteConfiguration:
       routes:
       - direct_response:
           body:
-            inline_string: 'x-gtm-source is set: the request came round in a loop
+            inline_string: 'routing loop detected: the request already has the x-gtm-source header
 
               '
           status: 508

@@ -15,7 +15,7 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'this destination isn''t there
+              inline_string: 'the destination of this route was not found
 
                 '
             status: 500

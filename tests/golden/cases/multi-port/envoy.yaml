@@ -534,7 +534,7 @@ RouteConfiguration:
           '[0]':
             direct_response:
               body:
-                inline_string: 'x-gtm-source is set: the request came round in a loop
+                inline_string: 'routing loop detected: the request already has the x-gtm-source header
 
                   '
               status: 508
@@ -631,7 +631,7 @@ RouteConfiguration:
           '[3]':
             direct_response:
               body:
-                inline_string: 'shop/web isn''t HTTP; gateways have it at port 5432
+                inline_string: 'shop/web is not an HTTP service; connect to gateway port 5432
 
                   '
               status: 421
@@ -754,7 +754,7 @@ RouteConfiguration:
           '[1]':
             direct_response:
               body:
-                inline_string: 'shop/web isn''t HTTP; gateways have it at port 5432
+                inline_string: 'shop/web is not an HTTP service; connect to gateway port 5432
 
                   '
               status: 421
@@ -886,7 +886,7 @@ RouteConfiguration:
           '[2]':
             direct_response:
               body:
-                inline_string: 'shop/web isn''t HTTP; gateways have it at port 5432
+                inline_string: 'shop/web is not an HTTP service; connect to gateway port 5432
 
                   '
               status: 421

@@ -130,7 +130,7 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'x-gtm-source is set: the request came round in a loop
+              inline_string: 'routing loop detected: the request already has the x-gtm-source header
 
                 '
             status: 508
@@ -142,7 +142,8 @@ RouteConfiguration:
           name: loop
         - direct_response:
             body:
-              inline_string: 'shop/*.storage.example isn''t HTTP; gateways have it at TLS by its server name
+              inline_string: 'shop/*.storage.example is not an HTTP service; connect with TLS and send its host
+                name as SNI
 
                 '
             status: 421

@@ -446,7 +446,7 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'shop/db isn''t HTTP; gateways have it at port 5432
+              inline_string: 'shop/db is not an HTTP service; connect to gateway port 5432
 
                 '
             status: 421

@@ -8,7 +8,7 @@ import pytest
 from gtm.model.document_base import Metadata
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
-from gtm.xds.service_policies import read_policies
+from gtm.xds.service_policies import translate_services
 from tests.support.policy_documents import with_documents, written
 
 
@@ -25,10 +25,10 @@ def test_equal_resources_with_a_different_key_order_are_recomputed() -> None:
 def test_a_changed_resource_does_not_rebuild_other_services_policies() -> None:
     kinds = ("GlobalService", "DestinationRule", "VirtualService", "AuthorizationPolicy", "Telemetry")
     world, memo = with_documents(World(), [written(kind, name) for kind in kinds for name in "ab"]), Memo()
-    (first, _), _ = read_policies(world, (), memo)
+    (first, _), _ = translate_services(world, (), memo)
     for kind in kinds:
         world, memo = with_documents(world, [written(kind, "b", number=2)]), memo.following()
-        assert read_policies(world, (), memo)[0][0] is first
+        assert translate_services(world, (), memo)[0][0] is first
 
 
 @pytest.mark.parametrize(

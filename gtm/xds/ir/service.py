@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A service in the IR, with its hosts, ports, callers and route destinations."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from functools import reduce
+
+from gtm.model.document.istio.traffic_policy import ConsistentHashPart
+from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.rate_limit import ServiceLimits
+from gtm.model.security import ServiceSecurity
+from gtm.model.telemetry import ServiceTelemetry
+from gtm.model.traffic import Destination, Rule, Session
+from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
+from gtm.xds.ir.port import Port, ServiceTimeouts
+
+PortKey = tuple[ServiceKey, int]
+"""A service and the `Port.id` of one of its ports."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Hosts:
+    """The host names for which gateways use a service's routes."""
+
+    domains: tuple[str, ...]
+    """All authorities that the service owns, internal hosts first."""
+    public: tuple[str, ...] = ()
+    """The `domains` that the public listener serves."""
+    attached: tuple[str, ...] = ()
+    """Hosts and wildcards that no service owns, and whose public rules are attached to this service."""
+    without_backend: frozenset[str] = frozenset()
+    """The `attached` hosts whose own rules route to no service. This service's policies skip them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Callers:
+    """How gateways identify and count the callers of a service."""
+
+    workload_trust: WorkloadTrust | None = None
+    """The fleet's WorkloadIdentity settings, if any."""
+    partner_ids: tuple[str, ...] = ()
+    """The SPIFFE IDs of the federation partners that may call the service."""
+    client_localities: tuple[str, ...] = ()
+    """The client localities whose requests the public listener counts separately."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Destinations:
+    """The settings of the services that a service's rules route to. The first gateway applies them."""
+
+    security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
+    """The request policies of each other service that has any."""
+    security_by_cluster: tuple[tuple[str, ServiceSecurity], ...] = ()
+    """The request policies by Envoy cluster, for services whose ports differ. These override `security`."""
+    mirror_security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
+    """The request policies of the services that receive mirrored requests."""
+    consistent_hashes: tuple[tuple[str, ConsistentHashPart], ...] = ()
+    """The consistent hash settings of other services, by Envoy cluster."""
+    timeouts: tuple[tuple[PortKey, ServiceTimeouts], ...] = ()
+    """The timeouts of other services' ports, where they differ from this service's."""
+    closed_ports: frozenset[PortKey] = frozenset()
+    """The TCP and TLS ports, including this service's own, that deny all local callers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SessionPersistence:
+    """The persistent sessions in which a service takes part."""
+
+    sessions: tuple[Session, ...] = ()
+    """The cookies and headers of the rules that route to this service."""
+    clusters: tuple[ClusterName, ...] = ()
+    """The clusters that a session can name."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Service:
+    """All settings of a GlobalService or ServiceEntry host that affect Envoy resources."""
+
+    key: ServiceKey
+    """The namespace and name."""
+    hosts: Hosts
+    """The host names that select the service."""
+    ports: tuple[Port, ...]
+    """At least one port. The first gets the requests that name no other."""
+    callers: Callers = Callers()
+    """How gateways identify and count callers."""
+    destinations: Destinations = Destinations()
+    """The settings of the services that the routes lead to."""
+    rate_limits: ServiceLimits = ServiceLimits()
+    """The local rate limits, which all ports share."""
+    telemetry: ServiceTelemetry = ServiceTelemetry()
+    """The access logs, metrics and trace sampling."""
+    session_persistence: SessionPersistence = SessionPersistence()
+    """The sessions that keep a client in one cluster."""
+    longest_route_timeout_s: float | None = None
+    """The longest timeout of the rules that route here. 0 is unlimited; None means no rule sets one."""
+    wildcard_target_ports: tuple[tuple[int, int], ...] = ()
+    """For a wildcard host without endpoints: each `Port.id`, and the port that gateways connect to."""
+    has_multi_port_endpoints: bool = False
+    """The endpoints have several ports, so each Envoy cluster tells the agent which one it uses."""
+
+    @property
+    def http_rules(self) -> list[Rule]:
+        """The HTTP rules of all hosts. Every port has the same rules."""
+        return [rule for host_rules in self.ports[0].http_routes for rule in host_rules.rules]
+
+    @property
+    def is_external(self) -> bool:
+        """Whether the service is a ServiceEntry host."""
+        return self.ports[0].backend.external_endpoints is not None
+
+    @property
+    def is_http_only(self) -> bool:
+        """Whether all ports use HTTP."""
+        return all(port.protocol == "http" for port in self.ports)
+
+    @property
+    def accepts_plaintext(self) -> bool:
+        """Whether any port accepts callers without a certificate."""
+        return any(port.security.accepts_plaintext for port in self.ports)
+
+    def with_ports(self, ports: Iterable[Port]) -> "Service":
+        return replace(self, ports=tuple(ports))
+
+    def port_label(self, port: Port) -> str:
+        """Return the service's name, with the port number for an additional port."""
+        return f"{self.key}:{port.number}" if port.is_additional else str(self.key)
+
+    def is_port_closed(self, port: Port) -> bool:
+        """Return whether a port requires a workload identity, which its TCP or TLS callers cannot have."""
+        trust = self.callers.workload_trust
+        is_enforced = trust is not None and trust.enforce
+        return is_enforced and port.protocol != "http" and needs_workload_identity(port.security.connections)
+
+    def route_timeouts(self, port: Port, destinations: Iterable[Destination]) -> ServiceTimeouts:
+        """Return the timeouts of a route from `port` to `destinations`. If they differ, the longest win."""
+        if not self.destinations.timeouts:
+            return port.timeouts
+        timeouts_by_port = dict(self.destinations.timeouts)
+        timeouts = [
+            timeouts_by_port.get((destination.service or self.key, destination.port.number), port.timeouts)
+            for destination in destinations
+        ]
+        return reduce(ServiceTimeouts.joined, timeouts)

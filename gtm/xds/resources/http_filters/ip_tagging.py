@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tags each public request with its client's locality, and counts a service's requests by that tag."""
+
+from envoy.config.route.v3 import route_components_pb2
+from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
+
+from gtm.model.telemetry import WorkloadMode
+from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature
+from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.proto import pack
+from gtm.xds.resources.route import client_locality
+
+
+def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+    clients = context.client_localities
+    filters = []
+    if clients.tags:
+        tagging = pack(client_locality.build_ip_tagging(clients.tags))
+        filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.ip_tagging", typed_config=tagging))
+    if clients.localities and context.telemetry.records(WorkloadMode.CLIENT):
+        copying = pack(client_locality.build_locality_metadata(clients.localities))
+        filters.append(hcm_pb2.HttpFilter(name="envoy.filters.http.header_to_metadata", typed_config=copying))
+    return filters
+
+
+def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
+    localities = context.service.callers.client_localities
+    if localities and not context.is_attached_host:
+        host.virtual_clusters.extend(client_locality.virtual_clusters(localities))
+
+
+FEATURE = HttpFeature(
+    listeners=frozenset({ListenerName.PUBLIC}),
+    build_filters=_build_filters,
+    configure_virtual_host=_configure_virtual_host,
+)

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides which JWT and authorization policies each listener, virtual host and route enforces.
+
+The first gateway enforces the policies of a route's destination, because a request for a local endpoint never
+passes an ingress listener. gtm.xds.resources.http_filters.jwt_authn_rbac builds the Envoy configuration.
+"""
+
+from collections.abc import Collection, Iterator
+from functools import lru_cache, partial
+
+from envoy.config.route.v3 import route_components_pb2
+from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
+
+from gtm.model.ids import ServiceKey
+from gtm.model.security import ServiceSecurity
+from gtm.model.workload_identity import WorkloadTrust, for_egress, for_ingress
+from gtm.xds.ir.port import Port
+from gtm.xds.ir.service import Service
+from gtm.xds.resources import names
+from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.http_filters.feature import (
+    ALL_LISTENERS,
+    ChainContext,
+    HostContext,
+    HttpFeature,
+    IngressChain,
+)
+from gtm.xds.resources.http_filters.rbac_rewrites import (
+    UNCHANGED,
+    RequestRewrite,
+    RouteTarget,
+    request_rewrite_of,
+)
+from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.route import route_actions
+
+_NO_SECURITY = ServiceSecurity()
+
+
+def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+    if context.ingress_chain is IngressChain.PLAINTEXT:
+        return jwt_authn_rbac.build_plaintext_auth_filters(context.jwt_policies)
+    is_last_gateway = context.listener is ListenerName.INGRESS
+    return jwt_authn_rbac.build_auth_filters(context.jwt_policies, last=is_last_gateway)
+
+
+def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
+    service, port = context.service, context.port
+    if context.listener is ListenerName.INGRESS:
+        _secure_ingress_host(host, service, port)
+        return
+    if has_security_policy(service, port):
+        _secure_outbound_host(host, context)
+    if service.destinations.mirror_security:
+        route_actions.remove_forbidden_mirrors(host, partial(may_mirror, context))
+
+
+def _secure_ingress_host(host: route_components_pb2.VirtualHost, service: Service, port: Port) -> None:
+    jwt_authn_rbac.apply_security(host, for_ingress(port.security.requests, service.callers.workload_trust))
+    if port.security.accepts_plaintext:
+        for route in host.routes:
+            jwt_authn_rbac.allow_plaintext_callers(route, port.security.requests)
+
+
+def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
+    """Put the service's policies on the virtual host, and override them on the routes that need others."""
+    host_security = outbound_security(context)
+    jwt_authn_rbac.apply_security(host, host_security)
+    if not has_uniform_security(context.service):
+        for cluster, target, rewrite in _route_targets(host):
+            route_security = outbound_security(context, names.service_of(cluster), rewrite, cluster)
+            if route_security != host_security:
+                jwt_authn_rbac.override_route_security(target, route_security, host_security, rewrite)
+                jwt_authn_rbac.enable_jwt_filter(host, route_security)
+    if context.listener is ListenerName.EGRESS:
+        # Local replies never reach an ingress listener. Keep the JWT filter, as claims can select a route.
+        jwt_only = ServiceSecurity(tokens=host_security.tokens)
+        for route in host.routes[:]:
+            if not route.HasField("route"):
+                jwt_authn_rbac.override_route_security(route, jwt_only, host_security, UNCHANGED)
+
+
+def _route_targets(
+    host: route_components_pb2.VirtualHost,
+) -> Iterator[tuple[str, RouteTarget, RequestRewrite]]:
+    """Yield the cluster name, the route or weighted cluster, and the request changes of each route target."""
+    for route in host.routes:
+        if route.route.cluster:
+            yield route.route.cluster, route, request_rewrite_of(route, route)
+        for weighted_cluster in route.route.weighted_clusters.clusters:
+            yield weighted_cluster.name, weighted_cluster, request_rewrite_of(route, weighted_cluster)
+
+
+def has_security_policy(service: Service, port: Port) -> bool:
+    """Return whether any security policy applies to a port or to its route destinations."""
+    if service.destinations.security or service.destinations.security_by_cluster:
+        return True
+    return port.security.requests.acts or port.security.ingress_gateway.acts
+
+
+def has_uniform_security(service: Service) -> bool:
+    """Return whether one policy covers all routes, because no rule changes the request or its service."""
+    if service.destinations.security or service.destinations.security_by_cluster:
+        return False
+    for rule in service.http_rules:
+        if rule.rewrite or rule.request:
+            return False
+        if any(
+            destination.request or destination.service != service.key for destination in rule.destinations
+        ):
+            return False
+    return True
+
+
+def outbound_security(
+    context: HostContext,
+    destination: ServiceKey | None = None,
+    rewrite: RequestRewrite = UNCHANGED,
+    cluster: str = "",
+) -> ServiceSecurity:
+    """Return the policies that the egress or public listener enforces on requests to a service.
+
+    `destination` defaults to the virtual host's own service. `rewrite` and `cluster` describe the route.
+    """
+    security = _destination_security(context, destination, cluster)
+    if context.listener is ListenerName.PUBLIC:
+        gateway_security = context.port.security.ingress_gateway
+        if rewrite:
+            return rewrite.before(security).joined(gateway_security).for_clients()
+        return _public_security(security, gateway_security)
+    trust = context.service.callers.workload_trust
+    if rewrite:
+        return rewrite.before(for_egress(security, trust))
+    return _egress_security(security, trust)
+
+
+def may_mirror(context: HostContext, mirror: ServiceKey, destinations: Collection[ServiceKey]) -> bool:
+    """Return whether a route may copy its requests for `destinations` to the service `mirror`.
+
+    Mirrored requests bypass the policies of `mirror`, so those must allow all that the route allows.
+    """
+    mirror_security = dict(context.service.destinations.mirror_security).get(mirror, _NO_SECURITY)
+    route_policies = [_destination_security(context, destination) for destination in destinations]
+    if context.listener is ListenerName.EGRESS:
+        trust = context.service.callers.workload_trust
+        mirror_security = for_egress(mirror_security, trust)
+        route_policies = [for_egress(security, trust) for security in route_policies]
+    return all(mirror_security.admits_all_of(security) for security in route_policies)
+
+
+def public_jwt_policies(service: Service) -> tuple[ServiceSecurity, ...]:
+    """Return the security policies for public clients, on any port, that validate JWTs."""
+    destinations = (*service.destinations.security, *service.destinations.security_by_cluster)
+    policies = []
+    for port in service.ports:
+        gateway_security = port.security.ingress_gateway
+        for _, security in ((service.key, port.security.requests), *destinations):
+            if security.tokens or gateway_security.tokens:
+                policies.append(_public_security(security, gateway_security))
+    return tuple(policies)
+
+
+def _destination_security(
+    context: HostContext, destination: ServiceKey | None, cluster: str = ""
+) -> ServiceSecurity:
+    """Return a destination's policies as they are written, before any listener adapts them."""
+    service, own_security = context.service, context.port.security.requests
+    for name, security in service.destinations.security_by_cluster:
+        if name == cluster:
+            return security
+    if destination is None:
+        return own_security
+    default = own_security if destination == service.key else _NO_SECURITY
+    return dict(service.destinations.security).get(destination, default)
+
+
+@lru_cache(maxsize=1 << 6)
+def _public_security(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
+    """Return the policies for unmodified public requests. Cached, because every route needs them."""
+    return UNCHANGED.before(security).joined(gateway_security).for_clients()
+
+
+@lru_cache(maxsize=1 << 6)
+def _egress_security(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
+    """Return the policies for unmodified requests from local callers."""
+    return UNCHANGED.before(for_egress(security, trust))
+
+
+FEATURE = HttpFeature(
+    listeners=ALL_LISTENERS, build_filters=_build_filters, configure_virtual_host=_configure_virtual_host
+)

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Copies into a service's IR the settings of the services that its rules route to. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from gtm.model.document.istio.traffic_policy import ConsistentHashPart
+from gtm.model.ids import ServiceKey
+from gtm.model.security import ServiceSecurity
+from gtm.xds.ir.port import ServiceTimeouts
+from gtm.xds.ir.service import Destinations, PortKey, Service
+from gtm.xds.resources import names
+
+_NO_SECURITY = ServiceSecurity()
+
+
+def add_destination_settings(service: Service, services: Mapping[ServiceKey, Service]) -> Service:
+    """Return the service with its `destinations` set."""
+    rules = service.http_rules
+    routed_keys = {
+        destination.service for rule in rules for destination in rule.destinations if destination.service
+    }
+    mirrored_keys = {mirror.service for rule in rules for mirror in rule.mirrors}
+    if (
+        routed_keys <= {service.key}
+        and not mirrored_keys
+        and len(service.ports) == 1
+        and service.is_http_only
+    ):
+        return service
+    routed = [services[key] for key in sorted(routed_keys)]
+    other_services = [destination for destination in routed if destination.key != service.key]
+    destinations = Destinations(
+        security=tuple(_request_security(other_services)),
+        security_by_cluster=tuple(_security_by_cluster(routed)),
+        mirror_security=tuple(_request_security(services[key] for key in sorted(mirrored_keys))),
+        consistent_hashes=tuple(_consistent_hashes(other_services)),
+        timeouts=tuple(_differing_timeouts(service, other_services)),
+        closed_ports=frozenset(_closed_ports(service, services)),
+    )
+    return service if destinations == service.destinations else replace(service, destinations=destinations)
+
+
+def _request_security(services: Iterable[Service]) -> Iterator[tuple[ServiceKey, ServiceSecurity]]:
+    """Yield the request policies of each service's first port, if it has any."""
+    for service in services:
+        security = service.ports[0].security.requests
+        if security != _NO_SECURITY:
+            yield service.key, security
+
+
+def _security_by_cluster(services: Iterable[Service]) -> Iterator[tuple[str, ServiceSecurity]]:
+    """Yield the request policies of each Envoy cluster, for the services whose ports differ in them."""
+    for service in services:
+        first_port, *additional_ports = service.ports
+        if all(port.security.requests == first_port.security.requests for port in additional_ports):
+            continue
+        for port in service.ports:
+            for subset in ("", *first_port.backend.subset_names):
+                yield names.egress_cluster(service.key, subset, port.id), port.security.requests
+
+
+def _consistent_hashes(services: Iterable[Service]) -> Iterator[tuple[str, ConsistentHashPart]]:
+    """Yield the consistent hash settings of each Envoy cluster that has them."""
+    for service in services:
+        for port in service.ports:
+            for subset in ("", *service.ports[0].backend.subset_names):
+                if (settings := port.backend.consistent_hash(subset)) is not None:
+                    yield names.egress_cluster(service.key, subset, port.id), settings
+
+
+def _differing_timeouts(
+    service: Service, destinations: Iterable[Service]
+) -> Iterator[tuple[PortKey, ServiceTimeouts]]:
+    for destination in destinations:
+        for port in destination.ports:
+            if any(port.timeouts != own_port.timeouts for own_port in service.ports):
+                yield (destination.key, port.id), port.timeouts
+
+
+def _closed_ports(service: Service, services: Mapping[ServiceKey, Service]) -> Iterator[PortKey]:
+    """Yield the ports of the service, and of its TCP and TLS destinations, that deny all local callers."""
+    if service.callers.workload_trust is None or service.is_http_only:
+        return
+    rules = [rule for port in service.ports for rule in port.tcp_routes]
+    routed_keys = {
+        destination.service for rule in rules for destination in rule.destinations if destination.service
+    }
+    for key in {service.key, *routed_keys}:
+        for port in services[key].ports:
+            if services[key].is_port_closed(port):
+                yield key, port.id

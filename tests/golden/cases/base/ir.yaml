@@ -1,0 +1,15 @@
+shop/web:
+  callers:
+    client_localities:
+    - us
+    - eu
+  hosts:
+    domains:
+    - web.shop.global
+    - web.shop.svc.clusterset.local
+    - web.example.com
+    public:
+    - web.example.com
+  key: shop/web
+  ports:
+  - number: 80

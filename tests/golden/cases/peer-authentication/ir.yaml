@@ -1,0 +1,5 @@
+shop/web:
+  ports:
+    '[0]':
+      security:
+        accepts_plaintext: true

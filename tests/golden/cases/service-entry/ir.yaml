@@ -1,0 +1,18 @@
+shop/api.payments.example:
+  hosts:
+    domains:
+    - api.payments.example
+  key: shop/api.payments.example
+  ports:
+  - backend:
+      external_endpoints:
+        found:
+        - address: api.payments.example
+          port: 443
+      traffic_policy:
+        policy:
+          tls:
+            mode: SIMPLE
+    number: 80
+    timeouts:
+      per_try_s: 3600.0

@@ -1,0 +1,6 @@
+shop/web:
+  ports:
+    '[0]':
+      backend:
+        traffic_policy:
+          policy: {}

@@ -1,0 +1,25 @@
+shop/web:
+  ports:
+    '[0]':
+      backend:
+        traffic_policy:
+          policy: {}
+          subsets:
+          - labels:
+            - - version
+              - v2
+            name: v2
+            policy: {}
+      http_routes:
+      - hosts:
+        - web.example.com
+        - web.shop.global
+        - web.shop.svc.clusterset.local
+        rules:
+        - destinations:
+          - service: shop/web
+            weight: 90
+          - service: shop/web
+            subset: v2
+            weight: 10
+          name: web/0

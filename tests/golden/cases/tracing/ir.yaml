@@ -1,0 +1,8 @@
+shop/web:
+  telemetry:
+    client:
+      sampling:
+        percent: 5.0
+    server:
+      sampling:
+        percent: 5.0

@@ -1,0 +1,21 @@
+shop/web:
+  ports:
+    '[0]':
+      http_routes:
+      - hosts:
+        - web.example.com
+        - web.shop.global
+        - web.shop.svc.clusterset.local
+        rules:
+        - cors:
+            methods:
+            - GET
+            origins:
+            - kind: exact
+              value: https://example.com
+          destinations:
+          - service: shop/web
+          fault:
+            abort_parts: 50000
+            abort_status: 503
+          name: web/0

@@ -1,0 +1,38 @@
+shop/web:
+  ports:
+    '[0]':
+      http_routes:
+      - hosts:
+        - web.example.com
+        - web.shop.global
+        - web.shop.svc.clusterset.local
+        rules:
+        - matches:
+          - path:
+              kind: prefix
+              value: /old
+          name: web/0
+          redirect:
+            code: 301
+            path: /new
+        - destinations:
+          - service: shop/web
+          matches:
+          - headers:
+            - name: x-beta
+              text:
+                kind: exact
+                value: '1'
+            path:
+              kind: prefix
+              value: /api
+          name: web/1
+          request:
+            set:
+            - - x-tier
+              - beta
+          rewrite:
+            prefix: /v2
+        - destinations:
+          - service: shop/web
+          name: web/2

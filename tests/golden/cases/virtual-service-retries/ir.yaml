@@ -1,0 +1,19 @@
+shop/web:
+  longest_route_timeout_s: 3.0
+  ports:
+    '[0]':
+      http_routes:
+      - hosts:
+        - web.example.com
+        - web.shop.global
+        - web.shop.svc.clusterset.local
+        rules:
+        - destinations:
+          - service: shop/web
+          name: web/0
+          retry:
+            attempts: 2
+            conditions:
+            - 5xx
+            per_try_s: 1.0
+          timeout_s: 3.0

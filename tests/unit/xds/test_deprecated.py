@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The released `ServicePolicy` and its functions give the same results as the IR."""
+
+from dataclasses import replace
+
+import pytest
+
+from gtm.model.ids import ServiceKey
+from gtm.xds import deprecated
+from gtm.xds.resources.cluster.clusters import build_egress_and_local_clusters
+from gtm.xds.resources.listener.tcp_proxy import build_tcp_listeners
+from gtm.xds.resources.route.virtual_hosts import build_virtual_hosts
+from gtm.xds.service_policies import translate_services
+from tests.golden.render import world_of
+
+GATEWAYS = ("spiffe://eu/gateway",)
+
+
+@pytest.mark.parametrize(
+    "case", ["multi-port", "service-entry-wildcard", "session-cookie", "workload-identity-tcp"]
+)
+def test_a_policy_builds_the_same_resources_as_its_ir(case):
+    services, _ = translate_services(world_of(case))
+    policies, _ = deprecated.read_policies(world_of(case))
+    for service, policy in zip(services, policies, strict=True):
+        assert policy.ir == service
+        assert deprecated.virtual_hosts(policy) == build_virtual_hosts(service)
+        for port, port_policy in zip(service.ports, (policy, *policy.others), strict=True):
+            clusters = build_egress_and_local_clusters(service, port, ["us"])
+            assert deprecated.egress_and_local_clusters(port_policy, ["us"]) == clusters
+            listeners = build_tcp_listeners(service, port, GATEWAYS)
+            assert deprecated.build_tcp_listener_parts(port_policy, GATEWAYS) == listeners
+
+
+def test_a_policy_keeps_its_released_fields_and_properties():
+    policy = deprecated.ServicePolicy(service=ServiceKey("shop", "db"), domains=("db.shop.global",))
+    assert (policy.beyond, policy.label, policy.only_http, policy.subsets) == (0, "shop/db", True, ())
+    assert not any([policy.has_connections, policy.takes_plaintext, policy.fails_closed])
+    assert not any([policy.has_security_policy, policy.public_jwt_policies])
+    assert policy.has_uniform_security
+    assert policy.for_clients() == policy.for_callers() == policy.security
+    changed = replace(policy, speaks="tcp", port=5432, further=True)
+    assert (changed.beyond, changed.label, changed.only_http) == (5432, "shop/db:5432", False)
+    assert changed.with_ports(changed.ports) == changed
