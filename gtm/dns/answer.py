@@ -38,8 +38,8 @@ KEEPALIVE_S = 10.0
 _FULL_LOOKUP_SIGNING_COST = 4
 """The signing budget charged after a full lookup, relative to a signature in gtm.dns.cache.fast_negative."""
 
-_OPCODE = 0x7800
-_TSIG = b"\0\xfa"
+_OPCODE_MASK = 0x7800
+_TSIG_TYPE_WIRE = b"\0\xfa"
 _FORMERR_TYPES = frozenset((0, Type.OPT, Type.TKEY, Type.TSIG))
 _NOTIMP_TYPES = frozenset((Type.MAILA, Type.MAILB))
 
@@ -95,8 +95,9 @@ class _Query:
         if self.transport != "udp":
             return 65535 - self.room
         limit = min(max(self.edns.udp_size, 512), UDP_SIZE) if self.edns else 512
-        cap = self.secrets.nocookie_size
-        limit = min(limit, max(cap, 512)) if cap and not (self.cookie and self.cookie.valid) else limit
+        nocookie_size = self.secrets.nocookie_size
+        if nocookie_size and not (self.cookie and self.cookie.valid):
+            limit = min(limit, max(nocookie_size, 512))
         return limit - self.room
 
 
@@ -133,50 +134,53 @@ def respond(
     if len(query) < 12 or query[2] & 0x80:
         return None
     secrets = secrets or Secrets()
-    ident, flags = HEADER.unpack_from(query)[:2]
-    respond_to = _respond_signed if _TSIG in query else _respond
-    return respond_to(_Query(ident, flags, transport, secrets), query, client, table, now, draw)
+    message_id, flags = HEADER.unpack_from(query)[:2]
+    respond_to = _respond_signed if _TSIG_TYPE_WIRE in query else _respond
+    return respond_to(_Query(message_id, flags, transport, secrets), query, client, table, now, draw)
 
 
 def _respond_signed(
-    asked: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
+    header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
 ) -> Response:
     """Verify TSIG before any other check (RFC 8945 section 5.2), and sign the response if it is valid."""
-    secrets = asked.secrets
+    secrets = header.secrets
     try:
-        signed = read_tsig(query)
-        if signed is None:
-            return _respond(asked, query, client, table, now, draw)
-        error = verify_tsig(signed, secrets.keys, now)
-        asked = replace(asked, question=read_question(query))
+        signed_query = read_tsig(query)
+        if signed_query is None:
+            return _respond(header, query, client, table, now, draw)
+        error = verify_tsig(signed_query, secrets.keys, now)
+        header = replace(header, question=read_question(query))
     except MalformedMessageError:
-        return _empty_response(asked, Rcode.NOTIMP if asked.flags & _OPCODE else Rcode.FORMERR)
+        return _empty_response(header, Rcode.NOTIMP if header.flags & _OPCODE_MASK else Rcode.FORMERR)
     if error is not TsigError.NOERROR:
-        response = _empty_response(asked, Rcode.NOTAUTH)
-        return replace(response, wire=append_tsig_error(response.wire, signed, error, secrets.keys, now))
-    signer = TsigSigner(secrets.keys[signed.key], signed.mac)
-    asked = replace(asked, question=None, key=signed.key, room=signer.room)
-    response = _respond(asked, query[:2] + signed.message[2:], client, table, now, draw)
+        response = _empty_response(header, Rcode.NOTAUTH)
+        return replace(
+            response, wire=append_tsig_error(response.wire, signed_query, error, secrets.keys, now)
+        )
+    signer = TsigSigner(secrets.keys[signed_query.key], signed_query.mac)
+    header = replace(header, question=None, key=signed_query.key, room=signer.room)
+    response = _respond(header, query[:2] + signed_query.message[2:], client, table, now, draw)
     return replace(response, wire=signer.sign(response.wire, now), repeatable=False)
 
 
 def _respond(
-    asked: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
+    header: _Query, query: bytes, client: IPAddress, table: AnswerTable, now: float, draw: int
 ) -> Response:
-    """Respond to a query that has no TSIG record. `asked` holds its header."""
+    """Respond to a query that has no TSIG record. `header` holds its header."""
     _, flags, questions, answers, authorities, additionals = HEADER.unpack_from(query)
-    secrets, opcode = asked.secrets, flags & _OPCODE
-    parsed = asked
+    secrets = header.secrets
+    opcode = flags & _OPCODE_MASK
+    parsed = header
     try:
         if questions == 1:
-            parsed = replace(asked, question=read_question(query))
+            parsed = replace(header, question=read_question(query))
         elif not opcode and questions:
             return _empty_response(parsed, Rcode.FORMERR)
         offset = parsed.question.end if parsed.question else 12
         records, end = read_records(query, offset, answers + authorities + additionals)
-        edns = read_edns(records, asked.transport)
+        edns = read_edns(records, header.transport)
     except MalformedMessageError:
-        return _empty_response(asked, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
+        return _empty_response(header, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
     cookie = None
     if edns is not None and edns.cookie and secrets.cookies is not None:
         cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
@@ -229,7 +233,7 @@ def _answer_transfer_query(
         return _empty_response(query, Rcode.REFUSED, Ede.PROHIBITED)
     writer = MessageWriter(question)
     count = writer.rrset(table.soas[question.name.lower()])
-    wire = _finish(query, writer, Rcode.NOERROR, AA, (count, 0, 0), _opt_record(query))
+    wire = _to_wire_with_header(query, writer, Rcode.NOERROR, AA, (count, 0, 0), _opt_record(query))
     return Response(wire, Rcode.NOERROR, question.qtype)
 
 
@@ -238,47 +242,48 @@ def _answer_from_lookup(
 ) -> Response:
     edns = query.edns
     subnet = edns.subnet if edns is not None and table.hears(question.name.lower()) else None
-    location = subnet.client() if subnet is not None and subnet.source else client
-    outcome = lookup(
+    client_address = subnet.client() if subnet is not None and subnet.source else client
+    result = lookup(
         table,
         question.name,
         question.qtype,
-        table.localities.locate(location),
+        table.localities.locate(client_address),
         draw,
         dnssec_ok=edns is not None and edns.dnssec_ok,
-        client=unmapped(location),
+        client=unmapped(client_address),
     )
-    if outcome.rcode == Rcode.SERVFAIL:
-        unresolved = outcome.caveat is Caveat.UNRESOLVED
+    if result.rcode == Rcode.SERVFAIL:
+        is_unresolved = result.caveat is Caveat.UNRESOLVED
         return _empty_response(
-            query, Rcode.SERVFAIL, Ede.NO_REACHABLE_AUTHORITY if unresolved else Ede.INVALID_DATA
+            query, Rcode.SERVFAIL, Ede.NO_REACHABLE_AUTHORITY if is_unresolved else Ede.INVALID_DATA
         )
-    if outcome.rcode == Rcode.REFUSED:
+    if result.rcode == Rcode.REFUSED:
         return _empty_response(query, Rcode.REFUSED, Ede.NOT_AUTHORITATIVE)
     if table.signed and edns is not None and edns.dnssec_ok:
-        refused = _sign_or_fail(query, question, table, outcome, now)
-        if refused is not None:
-            return refused
-    scope = ecs_scope(table, outcome, location) if subnet is not None and subnet.source else 0
-    by_client = outcome.use is not None and outcome.use.prefix is not None
-    repeatable = not by_client and (edns is None or edns.repeatable)
-    compact = outcome.sealed and outcome.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
-    rcode = Rcode.NOERROR if compact else outcome.rcode  # RFC 9824 section 5.1
-    wire = _render(query, question, outcome, scope, rcode)
-    return Response(wire, rcode, question.qtype, outcome, repeatable)
+        failure = _sign_or_fail(query, question, table, result, now)
+        if failure is not None:
+            return failure
+    scope = ecs_scope(table, result, client_address) if subnet is not None and subnet.source else 0
+    has_affinity = result.use is not None and result.use.prefix is not None
+    is_repeatable = not has_affinity and (edns is None or edns.repeatable)
+    is_compact_denial = result.sealed and result.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
+    rcode = Rcode.NOERROR if is_compact_denial else result.rcode  # RFC 9824 section 5.1
+    wire = _render(query, question, result, scope, rcode)
+    return Response(wire, rcode, question.qtype, result, is_repeatable)
 
 
 def _sign_or_fail(
-    query: _Query, question: Question, table: AnswerTable, outcome: LookupResult, now: float
+    query: _Query, question: Question, table: AnswerTable, result: LookupResult, now: float
 ) -> Response | None:
     """Sign the lookup result, or return a replacement response if signing fails. When the signing budget for
     nonexistent names runs out, UDP clients are sent to TCP and TCP clients get SERVFAIL.
     """
-    signer, over_tcp = query.secrets.signer or Signer({}, now), query.transport != "udp"
+    signer = query.secrets.signer or Signer({}, now)
+    over_tcp = query.transport != "udp"
     try:
         sign_lookup_result(
             table,
-            outcome,
+            result,
             question.qtype,
             signer,
             lambda: signer.spend(now, over_tcp=over_tcp, cost=_FULL_LOOKUP_SIGNING_COST),
@@ -288,7 +293,9 @@ def _sign_or_fail(
     except SigningBudgetExceeded:
         if over_tcp:
             return _empty_response(query, Rcode.SERVFAIL, Ede.NO_SIGNATURES)
-        wire = _finish(query, MessageWriter(question), Rcode.NOERROR, AA | TC, (0, 0, 0), _opt_record(query))
+        wire = _to_wire_with_header(
+            query, MessageWriter(question), Rcode.NOERROR, AA | TC, (0, 0, 0), _opt_record(query)
+        )
         return Response(wire, Rcode.NOERROR, question.qtype)
     return None
 
@@ -300,8 +307,8 @@ def ecs_scope(table: AnswerTable, outcome: LookupResult, location: IPAddress) ->
     scope = table.localities.scope(location)
     if outcome.use.prefix is None:
         return scope
-    mapped = location.max_prefixlen - unmapped(location).max_prefixlen
-    return max(scope, mapped + outcome.use.prefix)
+    mapped_prefixlen = location.max_prefixlen - unmapped(location).max_prefixlen
+    return max(scope, mapped_prefixlen + outcome.use.prefix)
 
 
 def _opt_record(
@@ -333,8 +340,10 @@ def _cookie_only(query: _Query) -> Response:
     """Answer a query without a question: a cookie request (RFC 7873 section 5.4), or else FORMERR."""
     if query.cookie is None or query.edns is None:
         return _empty_response(query, Rcode.FORMERR)
-    learns = len(query.edns.cookie) == CLIENT_SIZE
-    return _empty_response(query, Rcode.NOERROR if learns or query.cookie.valid else Rcode.BADCOOKIE)
+    has_only_client_cookie = len(query.edns.cookie) == CLIENT_SIZE
+    return _empty_response(
+        query, Rcode.NOERROR if has_only_client_cookie or query.cookie.valid else Rcode.BADCOOKIE
+    )
 
 
 def _empty_response(query: _Query, rcode: Rcode, ede: Ede | None = None) -> Response:
@@ -345,37 +354,37 @@ def _empty_response(query: _Query, rcode: Rcode, ede: Ede | None = None) -> Resp
     opt = _opt_record(query, rcode=rcode, ede=ede, text=EDE_TEXTS[ede] if ede is not None else "")
     if len(writer.buffer) + len(opt) > query.limit:
         opt = _opt_record(query, rcode=rcode, ede=ede)
-    wire = _finish(query, writer, rcode, 0, (0, 0, 0), opt)
+    wire = _to_wire_with_header(query, writer, rcode, 0, (0, 0, 0), opt)
     return Response(wire, rcode, query.question.qtype if query.question else 0)
 
 
-def _render(query: _Query, question: Question, outcome: LookupResult, scope: int, rcode: int) -> bytes:
+def _render(query: _Query, question: Question, result: LookupResult, scope: int, rcode: int) -> bytes:
     """Write the response, reserving space for OPT and never splitting an RRset. If it is too large, drop the
     extended error text (RFC 8914 section 3), then the additional data, then truncate.
     """
-    flags = AA if outcome.authoritative else 0
-    code, text = CAVEATS.get(outcome.caveat, (None, ""))
-    opt = _opt_record(query, scope=scope, ede=code, sealed=outcome.sealed)
-    full = (
-        _opt_record(query, scope=scope, ede=code, text=text, sealed=outcome.sealed) if text and opt else opt
+    flags = AA if result.authoritative else 0
+    code, text = CAVEATS.get(result.caveat, (None, ""))
+    opt = _opt_record(query, scope=scope, ede=code, sealed=result.sealed)
+    opt_with_text = (
+        _opt_record(query, scope=scope, ede=code, text=text, sealed=result.sealed) if text and opt else opt
     )
-    for options, additional in ((full, outcome.additional), (opt, outcome.additional), (opt, [])):
+    for options, additional in ((opt_with_text, result.additional), (opt, result.additional), (opt, [])):
         writer = MessageWriter(question)
         counts = (
-            writer.rrsets(outcome.answer),
-            writer.rrsets(outcome.authority),
-            writer.rrsets(outcome.glue) + writer.rrsets(additional),
+            writer.rrsets(result.answer),
+            writer.rrsets(result.authority),
+            writer.rrsets(result.glue) + writer.rrsets(additional),
         )
         if len(writer.buffer) + len(options) <= query.limit:
-            return _finish(query, writer, rcode, flags, counts, options)
-    return _finish(query, MessageWriter(question), rcode, flags | TC, (0, 0, 0), opt)
+            return _to_wire_with_header(query, writer, rcode, flags, counts, options)
+    return _to_wire_with_header(query, MessageWriter(question), rcode, flags | TC, (0, 0, 0), opt)
 
 
-def _finish(
+def _to_wire_with_header(
     query: _Query, writer: MessageWriter, rcode: int, flags: int, counts: tuple[int, int, int], opt: bytes
 ) -> bytes:
     """Write the header: set QR, copy the opcode, RD and CD from the query, and clear RA, AD and Z."""
-    flags |= QR | (query.flags & 0x7800) | (query.flags & (RD | CD)) | (rcode & 0xF)
+    flags |= QR | (query.flags & _OPCODE_MASK) | (query.flags & (RD | CD)) | (rcode & 0xF)
     answers, authorities, additionals = counts
     HEADER.pack_into(
         writer.buffer, 0, query.ident, flags, 1 if query.question else 0,

@@ -4,6 +4,7 @@
 The supervisor passes them to its workers as JSON. They hold the paths of secrets, never the secrets.
 """
 
+import argparse
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
@@ -22,7 +23,9 @@ class TcpLimits(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     connections: int = 512
+    """The maximum number of open connections."""
     per_client: int = 64
+    """The maximum number of open connections from one IPv4 address or IPv6 /64."""
     idle_s: float = 10.0
     query_s: float = 5.0
 
@@ -37,6 +40,7 @@ class CookieOptions(msgspec.Struct, frozen=True, kw_only=True):
     secret_files: tuple[str, ...] = ()
     strict: bool = False
     nocookie_size: int = 0
+    """The maximum UDP response size in bytes for clients without a valid cookie; 0 means no extra limit."""
 
 
 class DnssecOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,7 +61,9 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
     quic: tuple[tuple[str, int], ...] = ()
     https: tuple[tuple[str, int], ...] = ()
     certificate: str = ""
+    """The path of the PEM certificate chain."""
     key: str = ""
+    """The path of the PEM private key."""
 
 
 class ProxiedOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,6 +83,7 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
     compiled_loop: str = "auto"
     cookies: CookieOptions = CookieOptions()
     rates: RateLimits = RateLimits()
+    """The response rate limits (RRL)."""
     tcp: TcpLimits = TcpLimits()
     dnssec: DnssecOptions = DnssecOptions()
     key_files: tuple[str, ...] = ()
@@ -105,6 +112,24 @@ class WorkerOptions:
     slot: int
     stale: bool
     server: ServerOptions = ServerOptions()
+
+    @classmethod
+    def from_command_line(cls) -> Self:
+        """Parse the arguments of this process. Exits with status 2 if they are invalid."""
+        parser = argparse.ArgumentParser(prog="gtm.dns.worker")
+        parser.add_argument("--listen", action="append", required=True, type=parse_listen)
+        parser.add_argument("--state-dir", required=True, type=Path)
+        parser.add_argument("--slot", required=True, type=int)
+        parser.add_argument("--options", default=ServerOptions(), type=ServerOptions.from_text)
+        parser.add_argument("--stale", action="store_true")
+        arguments = parser.parse_args()
+        return cls(
+            listen=tuple(arguments.listen),
+            state_dir=arguments.state_dir,
+            slot=arguments.slot,
+            stale=arguments.stale,
+            server=arguments.options,
+        )
 
     def secret_paths(self) -> tuple[Path, ...]:
         """Return the paths of the cookie secrets, or none if cookies are off."""

@@ -5,7 +5,7 @@ import asyncio
 
 from gtm.dns.protocol.message import HEADER, QR, TC, name_end
 
-_OPCODE = 0x7800
+_OPCODE_MASK = 0x7800
 
 
 async def exchange(
@@ -16,10 +16,10 @@ async def exchange(
     `transport` is udp, tcp or auto, which falls back to TCP if the response is truncated. `source` is the
     local address to send from.
     """
-    local = (source, 0) if source else None
+    local_address = (source, 0) if source else None
     if transport != "tcp":
         endpoint, receiver = await asyncio.get_running_loop().create_datagram_endpoint(
-            lambda: _Receiver(request), remote_addr=server, local_addr=local
+            lambda: _Receiver(request), remote_addr=server, local_addr=local_address
         )
         try:
             endpoint.sendto(request)
@@ -28,7 +28,7 @@ async def exchange(
             endpoint.close()
         if transport != "auto" or not HEADER.unpack_from(response)[1] & TC:
             return response, "udp"
-    reader, writer = await asyncio.open_connection(*server, local_addr=local)
+    reader, writer = await asyncio.open_connection(*server, local_addr=local_address)
     try:
         writer.write(len(request).to_bytes(2, "big") + request)
         response = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
@@ -45,9 +45,9 @@ def _matches(request: bytes, response: bytes) -> bool:
     """Compare ID, opcode and question (RFC 5452 section 9.1). Without answers, the question is optional."""
     if len(response) < HEADER.size:
         return False
-    ident, flags, questions, answers, *_ = HEADER.unpack_from(response)
-    sent_ident, sent_flags, *_ = HEADER.unpack_from(request)
-    if ident != sent_ident or not flags & QR or (flags ^ sent_flags) & _OPCODE:
+    message_id, flags, questions, answers, *_ = HEADER.unpack_from(response)
+    sent_id, sent_flags, *_ = HEADER.unpack_from(request)
+    if message_id != sent_id or not flags & QR or (flags ^ sent_flags) & _OPCODE_MASK:
         return False
     if not questions:
         return not answers

@@ -66,29 +66,33 @@ def compile_table(
     Raises ZoneError if two zones have the same origin. Hosts outside every zone are ignored. Hosts inside a
     zone that cannot be steered are reported as findings.
     """
-    ordered = sorted(zones, key=lambda item: item.key)
-    for first, second in pairwise(ordered):
+    sorted_zones = sorted(zones, key=lambda zone: zone.key)
+    for first, second in pairwise(sorted_zones):
         if first.key == second.key:
             raise ZoneError([f"{first}: two zones have this origin; remove one"])
     localities = compile_client_map(client_map, geography)
-    known = with_ready_endpoints(services or {}, plan) if plan else services or {}
+    resolved_services = with_ready_endpoints(services or {}, plan) if plan else services or {}
     tables: Mapping[bytes, ZoneTable] | None = None
-    sources, findings = None, tuple[str, ...]()
+    inputs = None
+    findings: tuple[str, ...] = ()
     if plan:
-        sources = compile_steered_sets(plan, localities, known, previous.sources if previous else None)
+        inputs = compile_steered_sets(
+            plan, localities, resolved_services, previous.sources if previous else None
+        )
         if previous is not None:
-            tables = _update_zone_tables(previous, ordered, sources, outside or {})
+            tables = _update_zone_tables(previous, sorted_zones, inputs, outside or {})
         if tables is not None and previous is not None and previous.sources is not None:
             layout = previous.sources.layout
-            sources, findings = replace(sources, layout=layout), layout.findings if layout else ()
+            inputs = replace(inputs, layout=layout)
+            findings = layout.findings if layout else ()
     if tables is None:
-        tables, sources, findings = _build_zone_tables(
-            ordered, plan, known, sources, len(localities.names), outside or {}
+        tables, inputs, findings = _build_zone_tables(
+            sorted_zones, plan, resolved_services, inputs, len(localities.names), outside or {}
         )
     findings += geography.warnings if geography else ()
-    default = client_map.default if client_map else ""
+    default_locality = client_map.default if client_map else ""
     body = TableBody(
-        _with_transfers(tables, ordered, localities.names, default),
+        _with_transfers(tables, sorted_zones, localities.names, default_locality),
         localities.names,
         *packed_localities(localities, previous),
         tuple(
@@ -98,27 +102,29 @@ def compile_table(
     )
     if serial is None:
         serial = plan.position.serial if plan else 1
-    return build_table(body, serial, findings, sources, localities=localities, previous=previous)
+    return build_table(body, serial, findings, inputs, localities=localities, previous=previous)
 
 
 def _with_transfers(
-    tables: Mapping[bytes, ZoneTable], zones: Sequence[Zone], localities: Sequence[str], default: str
+    tables: Mapping[bytes, ZoneTable], zones: Sequence[Zone], localities: Sequence[str], default_locality: str
 ) -> dict[bytes, ZoneTable]:
     """Add each zone's transfer rules. A locality that is not in the client map becomes the default one."""
-    found = dict(tables)
+    updated_tables = dict(tables)
     for zone in zones:
-        asked = zone.transfer
+        transfer = zone.transfer
         rules = None
-        if asked is not None:
-            place = asked.client_locality if asked.client_locality in localities else default
-            rules = TransferRules(
-                tuple([(client.address, _key_name(client.key)) for client in asked.allow]),
-                tuple([(*server.pair, _key_name(server.key)) for server in asked.notify]),
-                localities.index(place),
+        if transfer is not None:
+            locality = (
+                transfer.client_locality if transfer.client_locality in localities else default_locality
             )
-        if found[zone.key].transfer != rules:
-            found[zone.key] = msgspec.structs.replace(found[zone.key], transfer=rules)
-    return found
+            rules = TransferRules(
+                tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
+                tuple([(*server.pair, _key_name(server.key)) for server in transfer.notify]),
+                localities.index(locality),
+            )
+        if updated_tables[zone.key].transfer != rules:
+            updated_tables[zone.key] = msgspec.structs.replace(updated_tables[zone.key], transfer=rules)
+    return updated_tables
 
 
 def _key_name(text: str) -> bytes:
@@ -129,7 +135,7 @@ def _build_zone_tables(
     zones: Sequence[Zone],
     plan: RoutingPlan | None,
     services: Mapping[str, ServiceDns],
-    sources: TableInputs | None,
+    inputs: TableInputs | None,
     localities: int,
     outside: Mapping[bytes, Outside],
 ) -> tuple[dict[bytes, ZoneTable], TableInputs | None, tuple[str, ...]]:
@@ -137,21 +143,21 @@ def _build_zone_tables(
     tables = {zone.key: _zone_table(zone) for zone in zones}
     _fill_catalogs(tables, zones)
     findings: tuple[str, ...] = ()
-    by_key = {zone.key: zone for zone in zones}
-    taken: Mapping[bytes, str] = {}
-    if plan and sources:
-        claims = HostClaims(tables, by_key, sources, services)
-        findings, taken = claims.settle(plan), claims.taken
+    zones_by_key = {zone.key: zone for zone in zones}
+    steered_names: Mapping[bytes, str] = {}
+    if plan and inputs:
+        claims = HostClaims(tables, zones_by_key, inputs, services)
+        findings, steered_names = claims.settle(plan), claims.taken
     for table in tables.values():
         _fill_empty_non_terminals(table)
-    aliases = AliasFlattener(tables, by_key, taken, localities, outside)
+    aliases = AliasFlattener(tables, zones_by_key, steered_names, localities, outside)
     findings += aliases.settle()
-    if plan and sources:
-        names: dict[str, tuple[bytes, ...]] = {}
-        for key, service in (*taken.items(), *aliases.followers.items()):
-            names[service] = (*names.get(service, ()), key)
-        cnames = CnameTargets(AliasChains(tables, by_key, taken), sources, outside)
-        for key, service in taken.items():
+    if plan and inputs:
+        names_by_service: dict[str, tuple[bytes, ...]] = {}
+        for key, service in (*steered_names.items(), *aliases.followers.items()):
+            names_by_service[service] = (*names_by_service.get(service, ()), key)
+        cnames = CnameTargets(AliasChains(tables, zones_by_key, steered_names), inputs, outside)
+        for key, service in steered_names.items():
             cnames.fit(key, service)
         for key, service in aliases.followers.items():
             if service:
@@ -159,40 +165,46 @@ def _build_zone_tables(
         findings += tuple(dict.fromkeys(cnames.findings))
         layout = NameLayout(
             zones=tuple(zones),
-            names=names,
+            names=names_by_service,
             outside=outside,
             findings=findings,
             cname_services=frozenset(cnames.involved),
             external=frozenset(cnames.external),
             unresolved=cnames.unresolved,
         )
-        sources = replace(sources, layout=layout)
-    return {key: _sort_nodes(table) for key, table in tables.items()}, sources, findings
+        inputs = replace(inputs, layout=layout)
+    return {key: _sort_nodes(table) for key, table in tables.items()}, inputs, findings
 
 
 def _update_zone_tables(
-    previous: AnswerTable, zones: Sequence[Zone], sources: TableInputs, outside: Mapping[bytes, Outside]
+    previous: AnswerTable, zones: Sequence[Zone], inputs: TableInputs, outside: Mapping[bytes, Outside]
 ) -> dict[bytes, ZoneTable] | None:
     """Update the changed steered sets in the previous zone tables. Return None if names may have changed."""
-    before = previous.sources
-    if before is None or before.layout is None or not sources.has_same_claims(before):
+    previous_inputs = previous.sources
+    if (
+        previous_inputs is None
+        or previous_inputs.layout is None
+        or not inputs.has_same_claims(previous_inputs)
+    ):
         return None
-    if before.layout.outside != outside:
+    if previous_inputs.layout.outside != outside:
         return None
-    if len(zones) != len(before.layout.zones) or any(map(is_not, zones, before.layout.zones)):
+    if len(zones) != len(previous_inputs.layout.zones) or any(
+        map(is_not, zones, previous_inputs.layout.zones)
+    ):
         return None
     tables = dict(previous.zones)
-    for service in changed_keys(sources.steered, before.steered):
-        if service in before.layout.cname_services or sources.steered[service].cnames:
+    for service in changed_keys(inputs.steered, previous_inputs.steered):
+        if service in previous_inputs.layout.cname_services or inputs.steered[service].cnames:
             return None
-        ttl = sources.plans[service].ttl_s
-        for key in before.layout.names.get(service, ()):
+        ttl = inputs.plans[service].ttl_s
+        for key in previous_inputs.layout.names.get(service, ()):
             apex = apex_of(tables, key)
             assert apex is not None
             if tables[apex] is previous.zones[apex]:  # unchanged zones keep their cached encoding
                 tables[apex] = msgspec.structs.replace(tables[apex], nodes=dict(tables[apex].nodes))
             nodes = tables[apex].nodes
-            nodes[key] = Node(nodes[key].sets, sources.steered[service].sets, ttl)
+            nodes[key] = Node(nodes[key].sets, inputs.steered[service].sets, ttl)
     return tables
 
 

@@ -73,11 +73,11 @@ def parse_zone(text: str, origin: str, *, include: Include | None = None) -> Zon
     if not origin:
         raise ZoneError(["origin: is empty; use . for the root zone"])
     try:
-        wire = name_from_text(origin if origin.endswith(".") else origin + ".")
-    except InvalidNameError as fault:
-        raise ZoneError([f"origin: {fault}"]) from None
-    records, faults = _read_file(text, wire, include)
-    return _build(wire, records, faults)
+        origin_wire = name_from_text(origin if origin.endswith(".") else origin + ".")
+    except InvalidNameError as error:
+        raise ZoneError([f"origin: {error}"]) from None
+    records, errors = _read_file(text, origin_wire, include)
+    return _build(origin_wire, records, errors)
 
 
 def zone_from_document(doc: DnsZone) -> Zone:
@@ -86,7 +86,7 @@ def zone_from_document(doc: DnsZone) -> Zone:
     Raises ZoneError with every error.
     """
     spec = doc.spec
-    faults: list[str] = []
+    errors: list[str] = []
     origin = name_from_text(spec.origin + ".")
     records: list[ZoneRecord] = []
     if spec.soa is not None:
@@ -96,19 +96,19 @@ def zone_from_document(doc: DnsZone) -> Zone:
         for host in spec.ns
     ]
     if spec.zone_file:
-        more, bad = _read_file(spec.zone_file, origin, None)
-        records += more
-        faults += [f"spec.zoneFile: {fault}" for fault in bad]
-    for index, part in enumerate(spec.records):
-        for value in part.values:
+        file_records, file_errors = _read_file(spec.zone_file, origin, None)
+        records += file_records
+        errors += [f"spec.zoneFile: {error}" for error in file_errors]
+    for index, record in enumerate(spec.records):
+        for value in record.values:
             try:
-                owner = name_from_text(part.name, origin).lower()
-                rtype = type_number(part.type)
+                owner = name_from_text(record.name, origin).lower()
+                rtype = type_number(record.type)
                 rdata = encode_value(rtype, value, origin)
-                records.append(ZoneRecord("", owner, rtype, int(part.ttl), rdata))
-            except (InvalidNameError, RdataError) as fault:
-                faults.append(f"spec.records[{index}] {part.name} {part.type} {value}: {fault}")
-    zone = _build(origin, records, faults)
+                records.append(ZoneRecord("", owner, rtype, int(record.ttl), rdata))
+            except (InvalidNameError, RdataError) as error:
+                errors.append(f"spec.records[{index}] {record.name} {record.type} {value}: {error}")
+    zone = _build(origin, records, errors)
     return replace(
         zone,
         warnings=(*zone.warnings, *islice(_record_warnings(doc, zone), _MAX_RECORD_WARNINGS)),
@@ -123,8 +123,8 @@ def zone_from_document(doc: DnsZone) -> Zone:
     )
 
 
-def _record_warnings(doc: DnsZone, zone: Zone) -> Iterator[str]:
-    for index, record in enumerate(doc.spec.records):
+def _record_warnings(resource: DnsZone, zone: Zone) -> Iterator[str]:
+    for index, record in enumerate(resource.spec.records):
         for value in record.values:
             for warning in value_warnings(type_number(record.type), value, zone.origin, zone.records):
                 yield f"{zone} spec.records[{index}] {record.name} {record.type}: {warning}"
@@ -139,34 +139,41 @@ def _read_file(text: str, origin: bytes, include: Include | None) -> tuple[list[
 
 def _soa_data(soa: SoaPart) -> bytes:
     times = [0, *(int(value) for value in (soa.refresh, soa.retry, soa.expire, soa.minimum))]
-    mailbox, at, domain = soa.rname.rpartition("@")
-    rname = mailbox.replace(".", "\\.") + "." + domain if at else domain  # RFC 1035 section 8
+    mailbox, at_sign, domain = soa.rname.rpartition("@")
+    rname = mailbox.replace(".", "\\.") + "." + domain if at_sign else domain  # RFC 1035 section 8
     return name_from_text(soa.mname + ".") + name_from_text(rname + ".") + _SOA_TIMES.pack(*times)
 
 
-def _build(origin: bytes, records: Sequence[ZoneRecord], faults: Iterable[str]) -> Zone:
+def _build(origin: bytes, records: Sequence[ZoneRecord], errors: Iterable[str]) -> Zone:
     key = origin.lower()
-    found = list(faults)
-    kept: list[ZoneRecord] = []
-    outside: list[ZoneRecord] = []
+    all_errors = list(errors)
+    in_zone: list[ZoneRecord] = []
+    out_of_zone: list[ZoneRecord] = []
     for record in records:
-        (kept if is_within(record.owner, key) else outside).append(record)
-    sets = _group_rrsets(kept, _fallback_ttl(kept, key))
-    found += zone_errors(kept, sets, key)
-    if found or not _can_ignore(outside, kept):
-        found += [record_message(record, f"is outside the zone {name_to_text(origin)}") for record in outside]
-        raise ZoneError([f"{name_to_text(origin)} {fault}" for fault in found])
-    warnings = [*zone_warnings(kept, sets, key), *export_warnings(kept, outside, sets, key)]
+        if is_within(record.owner, key):
+            in_zone.append(record)
+        else:
+            out_of_zone.append(record)
+    rrsets = _group_rrsets(in_zone, _fallback_ttl(in_zone, key))
+    all_errors += zone_errors(in_zone, rrsets, key)
+    if all_errors or not _can_ignore(out_of_zone, in_zone):
+        all_errors += [
+            record_message(record, f"is outside the zone {name_to_text(origin)}") for record in out_of_zone
+        ]
+        raise ZoneError([f"{name_to_text(origin)} {error}" for error in all_errors])
+    warnings = [*zone_warnings(in_zone, rrsets, key), *export_warnings(in_zone, out_of_zone, rrsets, key)]
     return Zone(
-        origin=origin, records=sets, warnings=tuple(f"{name_to_text(origin)} {text}" for text in warnings)
+        origin=origin,
+        records=rrsets,
+        warnings=tuple(f"{name_to_text(origin)} {warning}" for warning in warnings),
     )
 
 
-def _can_ignore(outside: Sequence[ZoneRecord], kept: Sequence[ZoneRecord]) -> bool:
+def _can_ignore(out_of_zone: Sequence[ZoneRecord], in_zone: Sequence[ZoneRecord]) -> bool:
     """Return whether out-of-zone records are stray lines of a zone file, such as glue, which BIND ignores
     too. A file that belongs to another zone must not replace this one."""
-    stray = all(record.place and record.rtype != Type.SOA for record in outside)
-    return not outside or (stray and any(record.place for record in kept))
+    are_stray_lines = all(record.place and record.rtype != Type.SOA for record in out_of_zone)
+    return not out_of_zone or (are_stray_lines and any(record.place for record in in_zone))
 
 
 def _record_set(values: Collection[tuple[bytes, int]]) -> RecordSet:
@@ -192,8 +199,8 @@ def _group_rrsets(
             ttl = 0  # a zone without an SOA is rejected anyway
         values = grouped.setdefault(record.owner, {}).setdefault(record.rtype, {})
         key = canonical_rdata(record.rtype, record.rdata)
-        rdata, lowest = values.get(key, (record.rdata, ttl))
-        values[key] = rdata, min(ttl, lowest)
+        rdata, lowest_ttl = values.get(key, (record.rdata, ttl))
+        values[key] = rdata, min(ttl, lowest_ttl)
     return {
         owner: {rtype: _record_set(values.values()) for rtype, values in types.items()}
         for owner, types in grouped.items()

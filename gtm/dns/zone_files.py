@@ -24,12 +24,12 @@ def zone_file_text(path: Path) -> str:
 
 def includes_from(folder: Path) -> Include:
     """Return a reader that rejects files outside `folder`. It resolves symbolic links first."""
-    top = folder.resolve()
+    root = folder.resolve()
 
     def read(name: str) -> str:
         try:
-            path = (top / name).resolve()
-            if not path.is_relative_to(top):
+            path = (root / name).resolve()
+            if not path.is_relative_to(root):
                 raise IncludeError(f"$INCLUDE {name}: is outside the zone's directory; move it there")
             if not path.is_file():
                 raise IncludeError(f"$INCLUDE {name}: no such file in the zone's directory")

@@ -16,17 +16,17 @@ Other = TypeVar("Other")
 
 
 class LazyDict(dict[bytes, Value]):
-    """Decodes the values of `raw` with `make`. The underlying dict caches recently decoded values."""
+    """Decodes the values of `raw` with `decode`. The underlying dict caches recently decoded values."""
 
-    __slots__ = ("_make", "raw")
+    __slots__ = ("_decode", "raw")
 
     def __init__(self, raw: Mapping[bytes, msgspec.Raw], make: Callable[[msgspec.Raw], Value]) -> None:
         super().__init__()
         self.raw = raw
-        self._make = make
+        self._decode = make
 
     def __missing__(self, key: bytes) -> Value:
-        value = self._make(self.raw[key])
+        value = self._decode(self.raw[key])
         if super().__len__() >= _MAX_CACHED:
             self.clear()
         self[key] = value
@@ -50,30 +50,34 @@ class LazyDict(dict[bytes, Value]):
 
     def differing(self, other: "LazyDict[Value]") -> set[bytes]:
         """Return the keys whose encoded values differ, or that only one dictionary has."""
-        now, then = self.raw, other.raw
-        return {key for key in now.keys() | then.keys() if now.get(key) != then.get(key)}
+        own_values, other_values = self.raw, other.raw
+        return {
+            key
+            for key in own_values.keys() | other_values.keys()
+            if own_values.get(key) != other_values.get(key)
+        }
 
     def keys(self) -> KeysView[bytes]:  # type: ignore[override]
         return KeysView(self)
 
     def values(self) -> ValuesView[Value]:  # type: ignore[override]
         """Return all values, decoded one at a time."""
-        return ValuesView(_UncachedView(self.raw, self._make))
+        return ValuesView(_UncachedView(self.raw, self._decode))
 
     def items(self) -> ItemsView[bytes, Value]:  # type: ignore[override]
         """Return all keys and values, decoded one at a time."""
-        return ItemsView(_UncachedView(self.raw, self._make))
+        return ItemsView(_UncachedView(self.raw, self._decode))
 
 
 class _UncachedView(Mapping[bytes, Value]):
     """A view that decodes values without caching them."""
 
-    def __init__(self, raw: Mapping[bytes, msgspec.Raw], make: Callable[[msgspec.Raw], Value]) -> None:
+    def __init__(self, raw: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]) -> None:
         self.raw = raw
-        self._make = make
+        self._decode = decode
 
     def __getitem__(self, key: bytes) -> Value:
-        return self._make(self.raw[key])
+        return self._decode(self.raw[key])
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.raw)

@@ -54,37 +54,42 @@ def service_dns(
 
     `created` holds creation revisions by the same key, and `reported` the ready endpoints from agents.
     """
-    found = {}
-    for document in services:
-        key = str(document.service)
-        since = created.get(key, 0) if created else 0
-        known = before.get(key) if before else None
-        if known and known.document is document and known.created == since and not known.headless:
-            found[key] = known
+    dns_by_service = {}
+    for service in services:
+        key = str(service.service)
+        create_revision = created.get(key, 0) if created else 0
+        cached = before.get(key) if before else None
+        if (
+            cached
+            and cached.document is service
+            and cached.created == create_revision
+            and not cached.headless
+        ):
+            dns_by_service[key] = cached
             continue
-        affinity = document.spec.dns.affinity
-        headless = document.spec.headless
-        found[key] = ServiceDns(
+        affinity = service.spec.dns.affinity
+        headless = service.spec.headless
+        dns_by_service[key] = ServiceDns(
             # A gateway may listen on another port, but clients reach headless endpoints directly.
             ports=tuple(
                 (port.name, port.port if headless else port.listens_at or port.port)
-                for port in document.spec.ports
+                for port in service.spec.ports
             ),
             affinity=(affinity.ipv4_prefix, affinity.ipv6_prefix) if affinity else None,
-            partial_family=document.spec.dns.partial_family == "answer",
-            fails_open=document.spec.routing.all_down == "failOpen",
-            created=since,
+            partial_family=service.spec.dns.partial_family == "answer",
+            fails_open=service.spec.routing.all_down == "failOpen",
+            created=create_revision,
             headless=headless,
-            endpoints=_endpoints(reported.get(document.service)) if headless and reported else (),
-            document=document,
+            endpoints=_endpoints(reported.get(service.service)) if headless and reported else (),
+            document=service,
         )
-    return found
+    return dns_by_service
 
 
 def _endpoints(shards: Mapping[tuple[str, str], EndpointShard] | None) -> tuple[HeadlessEndpoint, ...]:
-    found = {
+    endpoints = {
         HeadlessEndpoint(cluster, endpoint.hostname, endpoint.address)
         for (cluster, _), shard in (shards or {}).items()
         for endpoint in shard.endpoints
     }
-    return tuple(sorted(found))
+    return tuple(sorted(endpoints))

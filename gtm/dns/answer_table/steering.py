@@ -50,6 +50,7 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
     caveats: tuple[int, ...] = ()
     reasons: tuple[bytes, ...] = ()
     words: tuple[str, ...] = ()
+    """The distinct reason names, which `reasons` refers to by index."""
     address_weights: tuple[tuple[int, ...], ...] = ()
 
     def weights_of(self, cluster: int) -> tuple[int, ...]:
@@ -77,7 +78,7 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
         if not self.reasons:
             return {cluster: self.words[0] for cluster, _ in self.shares[index]}
         pairs = zip(self.shares[index], self.reasons[index], strict=True)
-        return {cluster: self.words[word] for (cluster, _), word in pairs}
+        return {cluster: self.words[reason_index] for (cluster, _), reason_index in pairs}
 
     def caveat_of(self, locality: int) -> Caveat:
         return Caveat(self.caveats[locality]) if self.caveats else Caveat.NONE
@@ -95,30 +96,36 @@ def with_cnames(cnames: SteeredSet, family: SteeredSet | None, locality: int) ->
     clusters' share goes to those that answer the type. If none does, it stays with them and gets NODATA.
     """
     shares = cnames.shares_of(locality) or ()
-    offered = family.shares_of(locality) if family is not None else None
-    if family is None or offered is None:
+    family_shares = family.shares_of(locality) if family is not None else None
+    if family is None or family_shares is None:
         return cnames, shares
-    addresses = {family.clusters[at]: family.addresses[at] for at, _ in offered}
+    addresses = {family.clusters[index]: family.addresses[index] for index, _ in family_shares}
     rdatas = tuple(
-        [own or addresses.get(name, ()) for name, own in zip(cnames.clusters, cnames.addresses, strict=True)]
+        [
+            targets or addresses.get(name, ())
+            for name, targets in zip(cnames.clusters, cnames.addresses, strict=True)
+        ]
     )
-    rest = {at: weight for at, weight in shares if not cnames.addresses[at]}
-    total, answering = sum(rest.values()), sum(weight for at, weight in rest.items() if rdatas[at])
+    non_cname_weights = {index: weight for index, weight in shares if not cnames.addresses[index]}
+    total, answering_weight = (
+        sum(non_cname_weights.values()),
+        sum(weight for index, weight in non_cname_weights.items() if rdatas[index]),
+    )
     scaled = [
-        (at, round(weight * total / answering) if at in rest else weight)
-        for at, weight in shares
-        if rdatas[at]
+        (index, round(weight * total / answering_weight) if index in non_cname_weights else weight)
+        for index, weight in shares
+        if rdatas[index]
     ]
-    weights = {family.clusters[at]: family.weights_of(at) for at, _ in offered}
+    weights = {family.clusters[index]: family.weights_of(index) for index, _ in family_shares}
     address_weights = tuple(
-        [cnames.weights_of(at) or weights.get(name, ()) for at, name in enumerate(cnames.clusters)]
+        [cnames.weights_of(index) or weights.get(name, ()) for index, name in enumerate(cnames.clusters)]
     )
     combined = msgspec.structs.replace(cnames, addresses=rdatas, address_weights=address_weights)
     return combined, reduce_weights(scaled)
 
 
 def main_cname(shares: Sequence[tuple[int, tuple[bytes, ...]]]) -> bytes | None:
-    """Return the CNAME that stands for a name in static data, given each cluster's weight and CNAME targets.
+    """Return the CNAME that represents a name in static data, given each cluster's weight and CNAME targets.
 
     That is the heaviest CNAME target, or None unless CNAME targets hold most of the weight.
     """
@@ -145,14 +152,14 @@ def interleave(shares: Shares) -> tuple[int, ...]:
     """
     total = sum(weight for _, weight in shares)
     credit = [0] * len(shares)
-    picked = []
+    order = []
     for _ in range(total):
         for index, (_, weight) in enumerate(shares):
             credit[index] += weight
         best = max(range(len(shares)), key=credit.__getitem__)
         credit[best] -= total
-        picked.append(shares[best][0])
-    return tuple(picked)
+        order.append(shares[best][0])
+    return tuple(order)
 
 
 @lru_cache(maxsize=4096)
@@ -182,12 +189,12 @@ def draw_with_affinity(steered: SteeredSet, shares: Shares, prefix: bytes) -> tu
     """
 
     def score(key: bytes, weight: int) -> float:
-        drawn = int.from_bytes(blake2b(prefix + b"/" + key, digest_size=6).digest(), "big")
-        return -math.log((drawn + 1) / (1 << 48)) / weight
+        hash_value = int.from_bytes(blake2b(prefix + b"/" + key, digest_size=6).digest(), "big")
+        return -math.log((hash_value + 1) / (1 << 48)) / weight
 
-    cluster = min(shares, key=lambda share: (score(steered.clusters[share[0]].encode(), share[1]), share[0]))[
-        0
-    ]
+    cluster, _ = min(
+        shares, key=lambda share: (score(steered.clusters[share[0]].encode(), share[1]), share[0])
+    )
     if weights := steered.weights_of(cluster):
         address, _ = min(zip(steered.addresses[cluster], weights, strict=True), key=lambda pair: score(*pair))
         return cluster, (address,)
@@ -224,16 +231,16 @@ def steered_cycle(steered: SteeredSet, variants: Sequence[int], reasons: Mapping
         turns = max(counts.values())
     draws: list[int] = []
     labels: list[str] = []
-    seen: dict[tuple[int, int], int] = {}
+    variant_indices: dict[tuple[int, int], int] = {}
     order = []
     for draw in range(turns * len(variants)):
         cluster = variants[draw % len(variants)]
-        kind = (cluster, rotations[cluster][draw // len(variants) % counts[cluster]])
-        if kind not in seen:
-            seen[kind] = len(draws)
+        variant_key = (cluster, rotations[cluster][draw // len(variants) % counts[cluster]])
+        if variant_key not in variant_indices:
+            variant_indices[variant_key] = len(draws)
             draws.append(draw)
             labels.append(answer_label(steered.clusters[cluster], reasons.get(cluster)))
-        order.append(seen[kind])
+        order.append(variant_indices[variant_key])
     return VariantCycle(tuple(draws), tuple(labels), tuple(order))
 
 

@@ -30,10 +30,10 @@ _MAX_DECODED_SETS = 4096
 _READABLE_FORMATS = (1, 2)
 """Format 1 stored each address family of a steered name in full."""
 
-_LIKE_A = b"\xc1"
+_SAME_AS_A_MARKER = b"\xc1"
 """Marks a steered set that differs from the A set only in its addresses, which follow the marker."""
 
-_HEAD = struct.Struct("!8sHIB16s")
+_HEADER = struct.Struct("!8sHIB16s")
 
 
 class AnswerTableError(GtmError):
@@ -55,6 +55,7 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     """
 
     sets: dict[int, Records] = {}
+    """The static RRsets by record type."""
     steered: dict[int, bytes] = {}
     steered_ttl: int | None = None
     cut: bool = False
@@ -84,15 +85,17 @@ class TableBody(msgspec.Struct, frozen=True, array_like=True):
     zones: dict[bytes, ZoneTable]
     localities: tuple[str, ...]
     v4: bytes
+    """The IPv4 intervals of the client localities, from `pack_intervals`."""
     v6: bytes
+    """The IPv6 intervals of the client localities, from `pack_intervals`."""
     missing: tuple[bytes, ...] = ()
     stale: bool = False
 
 
 _ENCODER = msgspec.msgpack.Encoder()
-_STEERED = msgspec.msgpack.Decoder(SteeredSet)
-_ADDRESSES = msgspec.msgpack.Decoder(tuple[tuple[bytes, ...], ...])
-_NODE = msgspec.msgpack.Decoder(Node)
+_STEERED_SET_DECODER = msgspec.msgpack.Decoder(SteeredSet)
+_ADDRESSES_DECODER = msgspec.msgpack.Decoder(tuple[tuple[bytes, ...], ...])
+_NODE_DECODER = msgspec.msgpack.Decoder(Node)
 
 
 class _RawZone(ZoneTable, frozen=True, array_like=True):
@@ -211,23 +214,23 @@ class AnswerTable:
         encoded = node.steered.get(rtype)
         if encoded is None:
             return None
-        if encoded[:1] == _LIKE_A:
-            first = self.steered(node, Type.A)
-            assert first is not None
-            return msgspec.structs.replace(first, addresses=_ADDRESSES.decode(encoded[1:]))
-        found = self._steered.get(encoded)
-        if found is None:
+        if encoded[:1] == _SAME_AS_A_MARKER:
+            a_set = self.steered(node, Type.A)
+            assert a_set is not None
+            return msgspec.structs.replace(a_set, addresses=_ADDRESSES_DECODER.decode(encoded[1:]))
+        steered_set = self._steered.get(encoded)
+        if steered_set is None:
             if len(self._steered) >= _MAX_DECODED_SETS:
                 self._steered.clear()
-            found = self._steered[encoded] = _STEERED.decode(encoded)
-        return found
+            steered_set = self._steered[encoded] = _STEERED_SET_DECODER.decode(encoded)
+        return steered_set
 
     def variants(self, shares: Shares) -> tuple[int, ...]:
         """Return the cached weighted round robin cycle for these shares."""
-        found = self._variants.get(shares)
-        if found is None:
-            found = self._variants[shares] = interleave(shares)
-        return found
+        cycle = self._variants.get(shares)
+        if cycle is None:
+            cycle = self._variants[shares] = interleave(shares)
+        return cycle
 
     def with_servfail(self) -> "AnswerTable":
         """Return a copy that answers every query with SERVFAIL and extended error 14 (RFC 8914)."""
@@ -264,7 +267,9 @@ class AnswerTable:
             return ()
         steered = self.sources.steered
         return tuple(
-            sorted(text for name in self.sources.layout.names if name for text in steered[name].warnings)
+            sorted(
+                warning for name in self.sources.layout.names if name for warning in steered[name].warnings
+            )
         )
 
     @property
@@ -290,17 +295,17 @@ class AnswerTable:
     def to_bytes(self) -> bytes:
         """Serialize the table for files and workers."""
         checksum = hashlib.sha256(self._encoded).digest()[:16]
-        return _HEAD.pack(_MAGIC, _FORMAT, self.serial, self.not_ready, checksum) + self._encoded
+        return _HEADER.pack(_MAGIC, _FORMAT, self.serial, self.not_ready, checksum) + self._encoded
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """Parse the output of `to_bytes`. Raises TableFault for corrupt data or an unsupported format."""
-        if len(data) < _HEAD.size:
+        """Parse the output of `to_bytes`. Raises AnswerTableError if it is corrupt or unsupported."""
+        if len(data) < _HEADER.size:
             raise AnswerTableError("the answer table is truncated; publish it again")
-        magic, version, serial, not_ready, checksum = _HEAD.unpack_from(data)
+        magic, version, serial, not_ready, checksum = _HEADER.unpack_from(data)
         if magic != _MAGIC or version not in _READABLE_FORMATS:
             raise AnswerTableError(f"not an answer table of format {_FORMAT}; publish it again")
-        encoded = data[_HEAD.size :]
+        encoded = data[_HEADER.size :]
         if hashlib.sha256(encoded).digest()[:16] != checksum:
             raise AnswerTableError("the answer table is damaged (wrong checksum); publish it again")
         try:
@@ -322,7 +327,9 @@ class AnswerTable:
 def _lazy(raw: _RawBody) -> TableBody:
     """Wrap the body so that its nodes are decoded on demand."""
     zones = {
-        key: ZoneTable(**(msgspec.structs.asdict(zone) | {"nodes": LazyDict(zone.nodes, _NODE.decode)}))
+        key: ZoneTable(
+            **(msgspec.structs.asdict(zone) | {"nodes": LazyDict(zone.nodes, _NODE_DECODER.decode)})
+        )
         for key, zone in raw.zones.items()
     }
     return TableBody(**(msgspec.structs.asdict(raw) | {"zones": zones}))
@@ -332,8 +339,8 @@ def _soa(zone: ZoneTable, serial: int) -> Rrset:
     records = zone.nodes[zone.origin.lower()].sets[Type.SOA]
     rdata = records.rdatas[0]
     if zone.serial_derived:
-        split = name_end(rdata, name_end(rdata, 0))
-        rdata = rdata[:split] + serial.to_bytes(4, "big") + rdata[split + 4 :]
+        serial_offset = name_end(rdata, name_end(rdata, 0))
+        rdata = rdata[:serial_offset] + serial.to_bytes(4, "big") + rdata[serial_offset + 4 :]
     return Rrset(zone.origin, Type.SOA, records.ttl, (rdata,))
 
 
@@ -350,13 +357,13 @@ def build_table(
 
     A zone that is the same object as in `previous` is not encoded again.
     """
-    known = previous.encoded_zones if previous else {}
-    zones = {
-        key: known[key]
-        if previous and key in known and previous.zones[key] is zone
-        else msgspec.Raw(_ENCODER.encode(zone))
-        for key, zone in body.zones.items()
-    }
+    previous_encoded = previous.encoded_zones if previous else {}
+    zones: dict[bytes, msgspec.Raw] = {}
+    for key, zone in body.zones.items():
+        if previous and key in previous_encoded and previous.zones[key] is zone:
+            zones[key] = previous_encoded[key]
+        else:
+            zones[key] = msgspec.Raw(_ENCODER.encode(zone))
     return AnswerTable(
         body,
         _ENCODER.encode(msgspec.structs.replace(body, zones=zones)),
@@ -383,22 +390,22 @@ def encode_steered(steered: SteeredSet) -> bytes:
 
 def encode_families(families: Mapping[int, SteeredSet]) -> dict[int, bytes]:
     """Encode a name's steered sets. Data that the address families share is stored once, under type A."""
-    first = families.get(Type.A)
-    found = {}
+    a_set = families.get(Type.A)
+    encoded_sets = {}
     for rtype, steered in families.items():
         if (
-            first is not None
+            a_set is not None
             and rtype == Type.AAAA
-            and msgspec.structs.replace(steered, addresses=first.addresses) == first
+            and msgspec.structs.replace(steered, addresses=a_set.addresses) == a_set
         ):
-            found[rtype] = _LIKE_A + _ENCODER.encode(steered.addresses)
+            encoded_sets[rtype] = _SAME_AS_A_MARKER + _ENCODER.encode(steered.addresses)
         else:
-            found[rtype] = encode_steered(steered)
-    return found
+            encoded_sets[rtype] = encode_steered(steered)
+    return encoded_sets
 
 
 def empty_table() -> AnswerTable:
     """Return the initial table, which has no zones and answers SERVFAIL with extended error 14."""
-    nowhere = ClientLocalities()
-    body = TableBody({}, nowhere.names, pack_intervals(nowhere.v4), pack_intervals(nowhere.v6))
+    localities = ClientLocalities()
+    body = TableBody({}, localities.names, pack_intervals(localities.v4), pack_intervals(localities.v6))
     return build_table(body, 1).with_servfail()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The data structures of the response cache: entries, their variants, pools and metric labels.
 
-gtm.dns.cache.response_cache creates and serves the entries. The compiled loop, called the front here,
+gtm.dns.cache.response_cache creates and serves the entries. The compiled loop, the front cache,
 receives the same variants in its own format.
 """
 
@@ -117,13 +117,13 @@ class CachePool:
         self.raw.clear()  # in place, because the socket loop holds a reference to this dictionary
 
 
-_COUNTED = frozenset((251, 252, 255))
+_LABELED_META_TYPES = frozenset((251, 252, 255))
 """The types above 65 that get their own metric label: IXFR, AXFR and ANY."""
 
 
 def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
-    return qtype if qtype <= 65 or qtype in _COUNTED else 0, rcode, decision, cluster
+    return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster
 
 
 def to_native_entry(
@@ -132,21 +132,21 @@ def to_native_entry(
     """Convert a variant for the compiled loop. Return None if it is truncated or depends on more than the
     name, type and locality. `has_signed` means that the table has a signed zone, so the DO bit matters too.
     """
-    outcome, wire = response.outcome, response.wire
-    if outcome is None or (outcome.authority and not outcome.sealed) or wire[2] & 0x02:
+    result, wire = response.outcome, response.wire
+    if result is None or (result.authority and not result.sealed) or wire[2] & 0x02:
         return None
-    end = entry.query.find(b"\0", 12) + 1
-    flags = entry.query[end + 11] if has_signed and len(entry.query) > end + 4 else 0
-    if flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
+    qname_end = entry.query.find(b"\0", 12) + 1
+    edns_flags = entry.query[qname_end + 11] if has_signed and len(entry.query) > qname_end + 4 else 0
+    if edns_flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
         return None
-    told = entry.told[0] if entry.told else b""
-    options = 11 + len(told) if len(entry.query) > end + 4 else 0
-    more = sum(len(rrset.rdatas) for rrset in (*outcome.glue, *outcome.additional))
-    additionals = int.from_bytes(wire[10:12], "big") - (options > 0)
-    if additionals != more or (options and not wire.endswith(told)):
+    ede_option = entry.told[0] if entry.told else b""
+    opt_size = 11 + len(ede_option) if len(entry.query) > qname_end + 4 else 0
+    expected_additionals = sum(len(rrset.rdatas) for rrset in (*result.glue, *result.additional))
+    additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
+    if additionals != expected_additionals or (opt_size and not wire.endswith(ede_option)):
         return None
     return NativeCacheEntry(
-        name=entry.query[12:end],
+        name=entry.query[12:qname_end],
         qtype=entry.qtype,
         locality=entry.locality,
         steered=entry.steered,
@@ -154,31 +154,29 @@ def to_native_entry(
         count=len(entry.variants),
         index=index,
         head=wire[:10] + additionals.to_bytes(2, "big"),
-        body=wire[end + 4 : len(wire) - options],
-        told=told,
+        body=wire[qname_end + 4 : len(wire) - opt_size],
+        told=ede_option,
         kind=kind,
-        sealed=flags & 0x80 != 0,
+        sealed=edns_flags & 0x80 != 0,
     )
 
 
 def decision_of(response: Response) -> AnswerDecision:
     """Classify a response for the query metrics."""
-    outcome = response.outcome
-    if outcome is None:
+    result = response.outcome
+    if result is None:
         return AnswerDecision.REFUSED if response.rcode == Rcode.REFUSED else AnswerDecision.ERROR
-    if outcome.rcode == Rcode.NXDOMAIN:
+    if result.rcode == Rcode.NXDOMAIN:
         return AnswerDecision.NXDOMAIN
-    if outcome.use is not None:
+    if result.use is not None:
         return AnswerDecision.STEERED
-    if not outcome.authoritative:
+    if not result.authoritative:
         return AnswerDecision.REFERRAL
-    return AnswerDecision.STATIC if outcome.answer else AnswerDecision.NODATA
+    return AnswerDecision.STATIC if result.answer else AnswerDecision.NODATA
 
 
 def with_fallback_decision(decision: AnswerDecision, cluster: str) -> AnswerDecision:
     """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    return (
-        AnswerDecision.FALLBACK
-        if decision == AnswerDecision.STEERED and cluster.partition(" ")[0] == FALLBACK
-        else decision
-    )
+    if decision == AnswerDecision.STEERED and cluster.partition(" ")[0] == FALLBACK:
+        return AnswerDecision.FALLBACK
+    return decision

@@ -14,10 +14,10 @@ from gtm.dns.protocol.edns import UDP_SIZE
 from gtm.dns.protocol.message import CLASS_IN, Rcode, Rrset, render_section
 from gtm.dns.responder.lookup import negative_soa
 
-_RECORD = struct.Struct("!HHHIH")
-_OWNER = 0xC00C
-_TYPES = frozenset((RRSIG, NSEC, NXNAME))
-_OPT_HEAD = b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + b"\0\0"
+_RR_HEADER = struct.Struct("!HHHIH")
+_QNAME_POINTER = 0xC00C
+_NXNAME_TYPES = frozenset((RRSIG, NSEC, NXNAME))
+_OPT_PREFIX = b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + b"\0\0"
 
 
 class SignedDenials:
@@ -40,41 +40,43 @@ class SignedDenials:
         """
         signer, signing = self._signer, zone.signing
         assert signing is not None
-        flags = query[end + 7] & 0xC0
+        edns_flags = query[end + 7] & 0xC0
         if not over_tcp and signer.allowances[0].is_spent(now):
             return self._truncated_response(query, end)  # check first, to keep floods cheap
         name = query[12 : end - 4].lower()
-        rcode = Rcode.NXDOMAIN if flags == 0xC0 else Rcode.NOERROR
+        rcode = Rcode.NXDOMAIN if edns_flags == 0xC0 else Rcode.NOERROR
         ttl = negative_soa(self._table, zone).ttl
-        denial = Rrset(name, NSEC, ttl, (nsec_rdata(name, _TYPES),))
+        nsec = Rrset(name, NSEC, ttl, (nsec_rdata(name, _NXNAME_TYPES),))
         try:
             signatures = signer.sign(
-                denial, zone.origin, signing, spend=lambda: signer.spend(now, over_tcp=over_tcp)
+                nsec, zone.origin, signing, spend=lambda: signer.spend(now, over_tcp=over_tcp)
             )
             section = self._sections.get((zone.origin, apex)) or self._section(zone, apex)
         except (MissingPrivateKey, SigningBudgetExceeded):
             return None
-        count = 2 + 2 * len(signatures.rdatas)
-        head = bytes((0x84 | query[2] & 1, query[3] & 0x10 | rcode, 0, 1, 0, 0, 0, count, 0, 1))
+        authority_count = 2 + 2 * len(signatures.rdatas)
+        header = bytes((0x84 | query[2] & 1, query[3] & 0x10 | rcode, 0, 1, 0, 0, 0, authority_count, 0, 1))
         proof = b"".join(
-            _RECORD.pack(_OWNER, rrset.rtype, CLASS_IN, ttl, len(rdata)) + rdata
-            for rrset in (denial, signatures)
+            _RR_HEADER.pack(_QNAME_POINTER, rrset.rtype, CLASS_IN, ttl, len(rdata)) + rdata
+            for rrset in (nsec, signatures)
             for rdata in rrset.rdatas
         )
-        opt = _OPT_HEAD + bytes((flags, 0, 0, 0))
-        return query[:2] + head + query[12:end] + section + proof + opt, rcode
+        opt = _OPT_PREFIX + bytes((edns_flags, 0, 0, 0))
+        return query[:2] + header + query[12:end] + section + proof + opt, rcode
 
     @staticmethod
-    def _truncated_response(query: bytes, end: int) -> tuple[bytes, Rcode]:
+    def _truncated_response(query: bytes, question_end: int) -> tuple[bytes, Rcode]:
         """Return a truncated response whose only record is OPT."""
-        head = bytes((0x86 | query[2] & 1, query[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, 1))
-        return query[:2] + head + query[12:end] + _OPT_HEAD + b"\x80\0\0\0", Rcode.NOERROR
+        header = bytes((0x86 | query[2] & 1, query[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, 1))
+        return query[:2] + header + query[12:question_end] + _OPT_PREFIX + b"\x80\0\0\0", Rcode.NOERROR
 
-    def _section(self, zone: ZoneTable, apex: int) -> bytes:
+    def _section(self, zone: ZoneTable, origin_offset: int) -> bytes:
         """Render and cache the SOA and its signatures."""
         assert zone.signing is not None
         soa = negative_soa(self._table, zone)
-        original = self._table.soas[zone.origin.lower()].ttl
-        signatures = self._signer.sign(soa, zone.origin, zone.signing, ttl=original)
-        found = self._sections[zone.origin, apex] = render_section(zone.origin, apex, (soa, signatures))
-        return found
+        original_ttl = self._table.soas[zone.origin.lower()].ttl
+        signatures = self._signer.sign(soa, zone.origin, zone.signing, ttl=original_ttl)
+        section = self._sections[zone.origin, origin_offset] = render_section(
+            zone.origin, origin_offset, (soa, signatures)
+        )
+        return section

@@ -13,12 +13,14 @@ from gtm.dns.protocol.edns import UDP_SIZE
 from gtm.dns.protocol.message import Rcode, Type, render_section
 from gtm.dns.responder.lookup import negative_soa
 
-_COUNTS = (b"\0\1\0\0\0\0\0\0", b"\0\1\0\0\0\0\0\1")
-_OPT = (b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + bytes(6), b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big")
-        + b"\0\0\x80\0\0\0")  # fmt: skip
-_LEAST_TYPE, _MOST_TYPE = 1, 248
+_QUERY_COUNTS = (b"\0\1\0\0\0\0\0\0", b"\0\1\0\0\0\0\0\1")
+_OPT_BY_DO_BIT = (
+    b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + bytes(6),
+    b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + b"\0\0\x80\0\0\0",
+)
+_MIN_TYPE, _MAX_TYPE = 1, 248
 _SLOW_PATH_TYPES = frozenset((Type.OPT, Type.DS, Type.NXNAME))
-_PROOFS = frozenset((46, 47))
+_PROOF_TYPES = frozenset((46, 47))
 """RRSIG and NSEC. A query for these types gets the proof itself as its answer."""
 
 
@@ -27,102 +29,138 @@ NegativeResponse = tuple[bytes, Rcode, int, AnswerDecision]
 
 
 class NegativeResponder:
-    """Builds negative responses of at most `most` bytes from one table. It caches up to a few hundred
+    """Builds negative responses of at most `max_size` bytes from one table. It caches up to a few hundred
     rendered SOAs per zone, by offset and TTL. Without `signer`, signed denials use the slow path.
     """
 
-    __slots__ = ("_bent", "_blobs", "_flat", "_most", "_recent", "_signed", "_table")
+    __slots__ = (
+        "_has_no_nested_zones",
+        "_max_size",
+        "_recent_zone",
+        "_redirects_by_origin",
+        "_signed_denials",
+        "_soa_sections",
+        "_table",
+    )
 
     def __init__(self, table: AnswerTable, most: int = UDP_SIZE, signer: Signer | None = None) -> None:
-        self._signed = SignedDenials(table, signer) if signer is not None else None
+        self._signed_denials = SignedDenials(table, signer) if signer is not None else None
         self._table = table
-        self._most = most
-        self._blobs: dict[tuple[bytes, int, int | None], bytes] = {}
-        self._bent: dict[bytes, bool] = {}
-        self._flat = not any(_is_nested_zone(key, table) for key in table.zones)
-        self._recent: tuple[bytes, ZoneTable] | None = None
+        self._max_size = most
+        self._soa_sections: dict[tuple[bytes, int, int | None], bytes] = {}
+        self._redirects_by_origin: dict[bytes, bool] = {}
+        self._has_no_nested_zones = not any(_is_nested_zone(key, table) for key in table.zones)
+        self._recent_zone: tuple[bytes, ZoneTable] | None = None
 
     def answer(self, query: bytes, now: float = 0, *, over_tcp: bool = False) -> NegativeResponse | None:
         """Return the negative response, or None if the query needs a full lookup."""
         counts = query[4:12]
         size = len(query)
-        if counts not in _COUNTS or query[2] & 0xFE or self._table.not_ready:
+        if counts not in _QUERY_COUNTS or query[2] & 0xFE or self._table.not_ready:
             return None
-        end = query.find(b"\0", 12) + 5  # end of the question; a label with a zero byte never matches
-        plain_end = end + 11 if counts[7] else end
-        if size != plain_end or not 17 <= end <= 271 or query[end - 2 : end] != b"\0\1":
+        question_end = (
+            query.find(b"\0", 12) + 5
+        )  # end of the question; a label with a zero byte never matches
+        expected_size = question_end + 11 if counts[7] else question_end
+        if (
+            size != expected_size
+            or not 17 <= question_end <= 271
+            or query[question_end - 2 : question_end] != b"\0\1"
+        ):
             return None
-        qtype = (query[end - 4] << 8) | query[end - 3]
-        if not _LEAST_TYPE <= qtype <= _MOST_TYPE or qtype in _SLOW_PATH_TYPES:
+        qtype = (query[question_end - 4] << 8) | query[question_end - 3]
+        if not _MIN_TYPE <= qtype <= _MAX_TYPE or qtype in _SLOW_PATH_TYPES:
             return None
-        return self._find(query, end, qtype, now, over_tcp)
+        return self._find(query, question_end, qtype, now, over_tcp)
 
     def _find(
-        self, query: bytes, end: int, qtype: int, now: float, over_tcp: bool
+        self, query: bytes, question_end: int, qtype: int, now: float, over_tcp: bool
     ) -> NegativeResponse | None:
         """Strip labels until the closest encloser is found. A match also proves that suffix well-formed."""
-        name = query[12 : end - 4].lower()
-        zone = self._zone(name)
+        name = query[12 : question_end - 4].lower()
+        zone = self._find_zone(name)
         if zone is None or (self._table.missing and self._table.is_missing(name, zone)):
             return None
-        sealed = zone.signing is not None and len(query) > end and query[end + 7] & 0x80
+        needs_signing = (
+            zone.signing is not None and len(query) > question_end and query[question_end + 7] & 0x80
+        )
         nodes = zone.nodes
-        apex = len(name) - len(zone.origin)
+        origin_offset = len(name) - len(zone.origin)
         start = 0
         while (node := nodes.get(name[start:])) is None:
             length = name[start]
             start += 1 + length
-            if length > 63 or start > apex:
+            if length > 63 or start > origin_offset:
                 return None
-        if self._bends(name[apex:], zone) and _is_redirected(nodes, name, start, apex):
+        if self._has_redirects(name[origin_offset:], zone) and _is_redirected(
+            nodes, name, start, origin_offset
+        ):
             return None
         if start == 0:
-            return None if sealed else self._no_data(query, end, qtype, zone, node, apex)
+            return (
+                None
+                if needs_signing
+                else self._no_data(query, question_end, qtype, zone, node, origin_offset)
+            )
         if b"\1*" + name[start:] in nodes:
             return None
-        if sealed:
-            return self._sign(query, end, qtype, zone, apex, now, over_tcp)
-        return self._render(query, end, qtype, zone, Rcode.NXDOMAIN, apex, None)
+        if needs_signing:
+            return self._sign(query, question_end, qtype, zone, origin_offset, now, over_tcp)
+        return self._render(query, question_end, qtype, zone, Rcode.NXDOMAIN, origin_offset, None)
 
     def _sign(
-        self, query: bytes, end: int, qtype: int, zone: ZoneTable, apex: int, now: float, over_tcp: bool
+        self,
+        query: bytes,
+        question_end: int,
+        qtype: int,
+        zone: ZoneTable,
+        origin_offset: int,
+        now: float,
+        over_tcp: bool,
     ) -> NegativeResponse | None:
         """Return a signed denial, if the OPT record has no options and the response fits."""
-        tail = query[end:]
-        if self._signed is None or tail[:3] != b"\0\0\x29" or tail[5:7] != b"\0\0" or tail[9:] != b"\0\0":
+        query_opt = query[question_end:]
+        if (
+            self._signed_denials is None
+            or query_opt[:3] != b"\0\0\x29"
+            or query_opt[5:7] != b"\0\0"
+            or query_opt[9:] != b"\0\0"
+        ):
             return None
-        if qtype in _PROOFS:
+        if qtype in _PROOF_TYPES:
             return None
-        found = self._signed.answer(query, end, zone, apex, now, over_tcp=over_tcp)
-        if found is None or len(found[0]) > min(max(512, (tail[3] << 8) | tail[4]), self._most):
+        denial = self._signed_denials.answer(query, question_end, zone, origin_offset, now, over_tcp=over_tcp)
+        if denial is None or len(denial[0]) > min(
+            max(512, (query_opt[3] << 8) | query_opt[4]), self._max_size
+        ):
             return None
-        cut = found[0][2] & 0x02
-        return *found, qtype, AnswerDecision.ERROR if cut else AnswerDecision.NXDOMAIN
+        is_truncated = denial[0][2] & 0x02
+        return *denial, qtype, AnswerDecision.ERROR if is_truncated else AnswerDecision.NXDOMAIN
 
-    def _bends(self, origin: bytes, zone: ZoneTable) -> bool:
+    def _has_redirects(self, origin: bytes, zone: ZoneTable) -> bool:
         """Return whether the zone has any delegation or DNAME. The result is cached."""
-        found = self._bent.get(origin)
-        if found is None:
-            found = self._bent[origin] = any(map(_redirects, zone.nodes.values()))
-        return found
+        has_redirects = self._redirects_by_origin.get(origin)
+        if has_redirects is None:
+            has_redirects = self._redirects_by_origin[origin] = any(map(_redirects, zone.nodes.values()))
+        return has_redirects
 
-    def _zone(self, name: bytes) -> ZoneTable | None:
+    def _find_zone(self, name: bytes) -> ZoneTable | None:
         """Find the zone by longest match. If no zones are nested, try the most recent match first."""
-        recent = self._recent
+        recent = self._recent_zone
         if recent is not None and name.endswith(recent[0]):
             return recent[1]
-        zones, at = self._table.zones, 0
-        while (zone := zones.get(name[at:])) is None:
-            length = name[at] if at < len(name) else 0
+        zones, offset = self._table.zones, 0
+        while (zone := zones.get(name[offset:])) is None:
+            length = name[offset] if offset < len(name) else 0
             if not length or length > 63:
                 return zones.get(b"\0")
-            at += 1 + length
-        if self._flat:
-            self._recent = (name[at:], zone)
+            offset += 1 + length
+        if self._has_no_nested_zones:
+            self._recent_zone = (name[offset:], zone)
         return zone
 
     def _no_data(
-        self, query: bytes, end: int, qtype: int, zone: ZoneTable, node: Node, apex: int
+        self, query: bytes, question_end: int, qtype: int, zone: ZoneTable, node: Node, origin_offset: int
     ) -> NegativeResponse | None:
         if (
             qtype in node.sets
@@ -131,41 +169,48 @@ class NegativeResponder:
             or Type.CNAME in node.steered
         ):
             return None
-        return self._render(query, end, qtype, zone, Rcode.NOERROR, apex, node.steered_ttl)
+        return self._render(query, question_end, qtype, zone, Rcode.NOERROR, origin_offset, node.steered_ttl)
 
     def _render(
-        self, query: bytes, end: int, qtype: int, zone: ZoneTable, rcode: Rcode, apex: int, limit: int | None
+        self,
+        query: bytes,
+        question_end: int,
+        qtype: int,
+        zone: ZoneTable,
+        rcode: Rcode,
+        origin_offset: int,
+        ttl_limit: int | None,
     ) -> NegativeResponse | None:
         """Build the response: QR and AA set, RD, CD and the question copied, then the SOA and OPT."""
-        opt, room = b"", 512
-        if len(query) > end:
-            tail = query[end:]
-            if tail[:3] != b"\0\0\x29" or tail[5:7] != b"\0\0" or tail[9:] != b"\0\0":
+        opt, max_size = b"", 512
+        if len(query) > question_end:
+            query_opt = query[question_end:]
+            if query_opt[:3] != b"\0\0\x29" or query_opt[5:7] != b"\0\0" or query_opt[9:] != b"\0\0":
                 return None
-            opt = _OPT[tail[7] >> 7]
-            room = min(max(512, (tail[3] << 8) | tail[4]), self._most)
-        key = (zone.origin, apex, limit)
-        blob = self._blobs.get(key)
-        if blob is None:
-            blob = self._blobs[key] = soa_section(self._table, zone, apex, limit)
-        if end + len(blob) + len(opt) > room:
+            opt = _OPT_BY_DO_BIT[query_opt[7] >> 7]
+            max_size = min(max(512, (query_opt[3] << 8) | query_opt[4]), self._max_size)
+        key = (zone.origin, origin_offset, ttl_limit)
+        section = self._soa_sections.get(key)
+        if section is None:
+            section = self._soa_sections[key] = soa_section(self._table, zone, origin_offset, ttl_limit)
+        if question_end + len(section) + len(opt) > max_size:
             return None
         flags = bytes((0x84 | (query[2] & 1), (query[3] & 0x10) | rcode))
         counts = b"\0\1\0\0\0\1\0\1" if opt else b"\0\1\0\0\0\1\0\0"
         decision = AnswerDecision.NODATA if rcode == Rcode.NOERROR else AnswerDecision.NXDOMAIN
-        return query[:2] + flags + counts + query[12:end] + blob + opt, rcode, qtype, decision
+        return query[:2] + flags + counts + query[12:question_end] + section + opt, rcode, qtype, decision
 
 
 def _redirects(node: Node) -> bool:
     return node.cut or Type.DNAME in node.sets
 
 
-def _is_redirected(nodes: dict[bytes, Node], name: bytes, found: int, apex: int) -> bool:
+def _is_redirected(nodes: dict[bytes, Node], name: bytes, offset: int, origin_offset: int) -> bool:
     """Return whether there is a delegation or DNAME at or above the closest encloser."""
-    while found <= apex:
-        if _redirects(nodes[name[found:]]):
+    while offset <= origin_offset:
+        if _redirects(nodes[name[offset:]]):
             return True
-        found += 1 + name[found]
+        offset += 1 + name[offset]
     return False
 
 

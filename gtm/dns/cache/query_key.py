@@ -13,10 +13,10 @@ from gtm.dns.protocol.cookies import check_cookie
 from gtm.dns.protocol.edns import UDP_SIZE, Edns, read_edns, write_opt
 from gtm.dns.protocol.message import MalformedMessageError, RawRecord, Type
 
-_HEAD = b"\0\0\x29"
-_SIZE = 11
-_RDATA_AT = 9
-_SCOPE_AT = 2 + 4 + 3
+_OPT_PREFIX = b"\0\0\x29"
+_EMPTY_OPT_SIZE = 11
+_RDLENGTH_OFFSET = 9
+_SCOPE_OFFSET = 2 + 4 + 3
 """The offset of the ECS scope, counted from RDLENGTH. ECS is always written first."""
 
 _NO_OPTIONS = b"\0\0"
@@ -50,13 +50,13 @@ def parse_query_shape(
 
     Return None, for the slow path, on extra records, other EDNS versions, errors and rejected cookies.
     """
-    if tail[:3] != _HEAD or len(tail) < _SIZE or tail[6]:
+    if tail[:3] != _OPT_PREFIX or len(tail) < _EMPTY_OPT_SIZE or tail[6]:
         return None
-    if int.from_bytes(tail[_RDATA_AT:_SIZE], "big") != len(tail) - _SIZE:
+    if int.from_bytes(tail[_RDLENGTH_OFFSET:_EMPTY_OPT_SIZE], "big") != len(tail) - _EMPTY_OPT_SIZE:
         return None
-    size, ttl = int.from_bytes(tail[3:5], "big"), int.from_bytes(tail[5:9], "big")
+    udp_size, ttl = int.from_bytes(tail[3:5], "big"), int.from_bytes(tail[5:9], "big")
     try:
-        edns = read_edns([RawRecord(True, Type.OPT, size, ttl, tail[_SIZE:])], transport)
+        edns = read_edns([RawRecord(True, Type.OPT, udp_size, ttl, tail[_EMPTY_OPT_SIZE:])], transport)
     except MalformedMessageError:
         return None
     if edns is None or edns.fault:
@@ -65,52 +65,56 @@ def parse_query_shape(
 
 
 def _shape_from_edns(
-    edns: Edns, host: IPAddress, transport: str, secrets: Secrets, localities: ClientLocalities, now: float
+    edns: Edns, client: IPAddress, transport: str, secrets: Secrets, localities: ClientLocalities, now: float
 ) -> QueryShape | None:
-    server, trusted = b"", False
+    server_cookie, has_valid_cookie = b"", False
     if edns.cookie and secrets.cookies is not None:
-        found = check_cookie(edns.cookie, unmapped(host).packed, now, secrets.cookies)
-        server, trusted = found.server, found.valid
-        if transport == "udp" and secrets.strict and not trusted:
+        cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
+        server_cookie, has_valid_cookie = cookie.server, cookie.valid
+        if transport == "udp" and secrets.strict and not has_valid_cookie:
             return None
-    limit = min(max(edns.udp_size, 512), UDP_SIZE)
+    max_size = min(max(edns.udp_size, 512), UDP_SIZE)
     if secrets.nocookie_size:
-        limit = min(limit, max(secrets.nocookie_size, 512))
-    location = edns.subnet.client() if edns.subnet is not None and edns.subnet.source else None
-    scope = localities.scope(location) if location is not None else 0
-    plain = write_opt(
+        max_size = min(max_size, max(secrets.nocookie_size, 512))
+    ecs_address = edns.subnet.client() if edns.subnet is not None and edns.subnet.source else None
+    scope = localities.scope(ecs_address) if ecs_address is not None else 0
+    options_without_scope = write_opt(
         edns,
         nsid=secrets.nsid,
         keepalive_s=secrets.keepalive_s if transport == "tcp" else None,
-        server_cookie=server,
-    )[_RDATA_AT:]
-    steered = plain[:_SCOPE_AT] + bytes((scope,)) + plain[_SCOPE_AT + 1 :] if scope else plain
+        server_cookie=server_cookie,
+    )[_RDLENGTH_OFFSET:]
+    options_with_scope = (
+        options_without_scope[:_SCOPE_OFFSET] + bytes((scope,)) + options_without_scope[_SCOPE_OFFSET + 1 :]
+        if scope
+        else options_without_scope
+    )
     return QueryShape(
-        core=bare_opt_record(limit, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
-        limit=limit if transport == "udp" else 65535,
-        location=location,
-        steered=steered,
-        plain=plain,
-        trusted=trusted,
-        ages=bool(server),
-        cacheable=not (transport == "udp" and trusted and secrets.nocookie_size),
+        core=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
+        limit=max_size if transport == "udp" else 65535,
+        location=ecs_address,
+        steered=options_with_scope,
+        plain=options_without_scope,
+        trusted=has_valid_cookie,
+        ages=bool(server_cookie),
+        cacheable=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),
     )
 
 
 def bare_opt_record(limit: int, *, dnssec_ok: bool, compact_ok: bool) -> bytes:
     """Return an OPT record without options."""
     flags = bytes((0x80 * dnssec_ok | 0x40 * compact_ok, 0))
-    return _HEAD + limit.to_bytes(2, "big") + b"\0\0" + flags + _NO_OPTIONS
+    return _OPT_PREFIX + limit.to_bytes(2, "big") + b"\0\0" + flags + _NO_OPTIONS
 
 
 def is_valid_qname(query: bytes, end: int) -> bool:
     """Return whether the bytes from offset 12 to `end` are exactly one uncompressed name."""
-    at = 12
-    while at < end:
-        length = query[at]
-        at += 1 + length
+    offset = 12
+    while offset < end:
+        length = query[offset]
+        offset += 1 + length
         if not length:
-            return at == end and end <= 12 + 255
+            return offset == end and end <= 12 + 255
         if length > 63:
             return False
     return False

@@ -20,7 +20,7 @@ from gtm.dns.responder.response_rate_limit import (
     slip_response,
 )
 
-_HOST_LIMIT = 65536
+_MAX_HOSTS = 65536
 
 
 class RateLimitAccounts(Protocol):
@@ -35,42 +35,42 @@ class RateLimitAccounts(Protocol):
 
 
 class RateLimitedResponder:
-    """Applies rate limits to the responses of one worker. The compiled loop supplies `accounts`."""
+    """Applies rate limits to the responses of one worker. The compiled loop supplies `limiter`."""
 
     def __init__(
         self, hot: ResponseCache, limits: RateLimits, accounts: RateLimitAccounts | None = None
     ) -> None:
-        self._hot = hot
+        self._cache = hot
         self._limits = limits
         self._limiter = RateLimiter(limits) if accounts is None else accounts
         self._prefixes: dict[str, bytes] = {}
 
     def answer(self, query: bytes, host: str, now: float) -> bytes | None:
         """Return the response to a UDP query, a truncated one, or None to drop it. `now` is monotonic."""
-        hot = self._hot
-        entry = hot.cache_of(host).get(query[2:])
+        cache = self._cache
+        entry = cache.cache_of(host).get(query[2:])
         if entry is not None:
-            reply = hot.draw(entry, query[:2])
+            reply = cache.draw(entry, query[:2])
         else:
-            reply = hot.answer(query, host)
-            if hot.trusted:
+            reply = cache.answer(query, host)
+            if cache.trusted:
                 return reply
         if reply is None:
             return None
-        verdict = self._limiter.judge(self._prefix(host), *classify_response(reply), now)
-        if verdict is RateLimitAction.SEND:
+        action = self._limiter.judge(self._prefix(host), *classify_response(reply), now)
+        if action is RateLimitAction.SEND:
             return reply
-        return slip_response(reply, query) if verdict is RateLimitAction.SLIP else None
+        return slip_response(reply, query) if action is RateLimitAction.SLIP else None
 
     def counts(self) -> tuple[tuple[str, str, int], ...]:
         """Return (kind, verdict, count) for the responses limited so far."""
         return tuple((*key, count) for key, count in self._limiter.counts.items())
 
     def _prefix(self, host: str) -> bytes:
-        found = self._prefixes.get(host)
-        if found is None:
-            if len(self._prefixes) >= _HOST_LIMIT:
+        prefix = self._prefixes.get(host)
+        if prefix is None:
+            if len(self._prefixes) >= _MAX_HOSTS:
                 self._prefixes.clear()
             address = ip_address(host.partition("%")[0])
-            found = self._prefixes[host] = client_prefix(address, self._limits)
-        return found
+            prefix = self._prefixes[host] = client_prefix(address, self._limits)
+        return prefix

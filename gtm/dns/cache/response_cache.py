@@ -37,8 +37,8 @@ from gtm.dns.responder.lookup import LookupResult
 CACHE_LIMIT = 49152
 """The maximum entries per generation across all localities, and the maximum raw keys that point to them."""
 
-_HOST_LIMIT = 65536
-_SHAPE_LIMIT = 16384
+_MAX_HOSTS = 65536
+_MAX_SHAPES = 16384
 _SHAPE_AGE_S = 60.0
 _BARE_SIZES = frozenset((4, 15))
 """The bytes after the QNAME in a query without options: type and class, with or without an empty OPT."""
@@ -46,12 +46,12 @@ _BARE_SIZES = frozenset((4, 15))
 _CACHED_DENIAL_TYPES = frozenset((*range(1, 66), 257))
 """Signed denials are cached only for these types, so that a flood of types cannot evict everything else."""
 
-_ONE = static_cycle(1)
+_SINGLE_VARIANT_CYCLE = static_cycle(1)
 _ALWAYS_FIRST = cycle((0,)).__next__
 
 
 class ResponseCache:
-    """One worker's response cache. `begin(n)` returns a random start position in a cycle of length n.
+    """One worker's response cache. `random_start` returns a random position in a cycle of a given length.
 
     The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host. `trusted`
     means that the last query answered proved its source address.
@@ -64,12 +64,12 @@ class ResponseCache:
         begin: Callable[[int], int],
         front: FrontCache | None = None,
     ) -> None:
-        self._front = front
+        self._front_cache = front
         self._secrets = secrets
-        self._begin = begin
-        self._tallies: dict[QueryLabels, Tally] = {}
-        self._negative_tallies: dict[tuple[int, int, AnswerDecision], Tally] = {}
-        self._turns: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
+        self._random_start = begin
+        self._counters: dict[QueryLabels, Tally] = {}
+        self._negative_counters: dict[tuple[int, int, AnswerDecision], Tally] = {}
+        self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
         self.dropped = 0
         self.now = 0.0
         self.trusted = False
@@ -93,21 +93,23 @@ class ResponseCache:
         A name whose cycle is unchanged keeps its counter, so its shares stay exact.
         """
         self.table = table
-        if self._front is not None:
-            self._front.take(table, self._secrets)  # first, because it refers to the old table's counters
-        self._former = self._turns
-        self._turns = {}
-        cap = self._secrets.nocookie_size  # a query without options has no cookie
-        most = min(UDP_SIZE, max(cap, 512)) if cap else UDP_SIZE
-        self._negatives = NegativeResponder(table, most, self._secrets.signer)
-        self._plain = StaticResponder(table, most)
-        count = len(table.localities.names)
-        self._udp = [CachePool() for _ in range(count)]
-        self._tcp = [CachePool() for _ in range(count)]
-        self._kept = self._aliases = 0
+        if self._front_cache is not None:
+            self._front_cache.take(
+                table, self._secrets
+            )  # first, because it refers to the old table's counters
+        self._previous_rotations = self._rotations
+        self._rotations = {}
+        nocookie_size = self._secrets.nocookie_size  # a query without options has no cookie
+        max_size = min(UDP_SIZE, max(nocookie_size, 512)) if nocookie_size else UDP_SIZE
+        self._negative_responder = NegativeResponder(table, max_size, self._secrets.signer)
+        self._static_responder = StaticResponder(table, max_size)
+        locality_count = len(table.localities.names)
+        self._udp_pools = [CachePool() for _ in range(locality_count)]
+        self._tcp_pools = [CachePool() for _ in range(locality_count)]
+        self._entry_count = self._raw_key_count = 0
         self._hosts: dict[str, tuple[int, IPAddress]] = {}
         self.caches: dict[str, dict[bytes, CacheEntry]] = {}
-        self._forget_shapes()
+        self._clear_shapes()
 
     def _find(self, pool: CachePool, key: bytes) -> CacheEntry | None:
         """Return the entry for `key`, promoting it from the older generation if necessary."""
@@ -115,56 +117,56 @@ class ResponseCache:
         if entry is None and pool.old:
             entry = pool.old.pop(key, None)
             if entry is not None:
-                self._keep(pool, key, entry)
+                self._store(pool, key, entry)
         return entry
 
-    def _keep(self, pool: CachePool, key: bytes, entry: CacheEntry) -> None:
+    def _store(self, pool: CachePool, key: bytes, entry: CacheEntry) -> None:
         """Store an entry. When the young generations together reach the limit, evict all the old ones."""
-        if self._kept >= CACHE_LIMIT:
-            for each in (*self._udp, *self._tcp):
-                each.rotate()
-            self._kept = self._aliases = 0
-        self._kept += 1
+        if self._entry_count >= CACHE_LIMIT:
+            for locality_pool in (*self._udp_pools, *self._tcp_pools):
+                locality_pool.rotate()
+            self._entry_count = self._raw_key_count = 0
+        self._entry_count += 1
         pool.young[key] = entry
 
-    def _alias(self, pool: CachePool, raw: bytes, entry: CacheEntry) -> None:
+    def _index_raw(self, pool: CachePool, raw: bytes, entry: CacheEntry) -> None:
         """Also index the entry by these raw query bytes."""
-        if self._aliases >= CACHE_LIMIT:
-            for each in (*self._udp, *self._tcp):
-                each.raw.clear()
-            self._aliases = 0
-        self._aliases += 1
+        if self._raw_key_count >= CACHE_LIMIT:
+            for locality_pool in (*self._udp_pools, *self._tcp_pools):
+                locality_pool.raw.clear()
+            self._raw_key_count = 0
+        self._raw_key_count += 1
         pool.raw[raw] = entry
 
-    def _forget_shapes(self) -> None:
+    def _clear_shapes(self) -> None:
         self._udp_shapes: dict[tuple[str, bytes], QueryShape] = {}
         self._tcp_shapes: dict[tuple[str, bytes], QueryShape] = {}
         self._shapes_since = self.now
 
     def alone(self) -> dict[bytes, CacheEntry] | None:
         """Return the cache for plain UDP queries if there is only one locality, otherwise None."""
-        return self._udp[0].raw if len(self._udp) == 1 else None
+        return self._udp_pools[0].raw if len(self._udp_pools) == 1 else None
 
     def locality(self, host: str) -> int:
         """Return the locality index for a client address."""
-        return self._host(host)[0]
+        return self._locate_host(host)[0]
 
-    def _host(self, host: str) -> tuple[int, IPAddress]:
+    def _locate_host(self, host: str) -> tuple[int, IPAddress]:
         """Return the locality index and parsed address for `host`, using a bounded cache."""
-        found = self._hosts.get(host)
-        if found is None:
-            if len(self._hosts) >= _HOST_LIMIT:
+        located = self._hosts.get(host)
+        if located is None:
+            if len(self._hosts) >= _MAX_HOSTS:
                 self._hosts.clear()
             address = ip_address(host.partition("%")[0])
-            found = self._hosts[host] = (self.table.localities.locate(address), address)
-        return found
+            located = self._hosts[host] = (self.table.localities.locate(address), address)
+        return located
 
     def cache_of(self, host: str) -> dict[bytes, CacheEntry]:
         """Return the cache for this client's plain UDP queries."""
-        if len(self.caches) >= _HOST_LIMIT:
+        if len(self.caches) >= _MAX_HOSTS:
             self.caches.clear()
-        found = self.caches[host] = self._udp[self.locality(host)].raw
-        return found
+        cache = self.caches[host] = self._udp_pools[self.locality(host)].raw
+        return cache
 
     def draw(self, entry: CacheEntry, ident: bytes) -> bytes | None:
         """Return the next variant of a cached response with this message ID."""
@@ -182,47 +184,47 @@ class ResponseCache:
         cached, and a name that is well-formed up to that byte ends there.
         """
         self.trusted = False
-        end = query.find(b"\0", 12) + 1
-        if not end:
-            return self._uncached(query, host, transport)
-        name = query[12:end]
-        low = name.lower()
-        if len(query) - end in _BARE_SIZES:
-            return self._bare(query, end, name, low, host, transport)
-        shape = self._shape(host, query[end + 4 :], transport)
+        qname_end = query.find(b"\0", 12) + 1
+        if not qname_end:
+            return self._answer_uncached(query, host, transport)
+        name = query[12:qname_end]
+        lower_name = name.lower()
+        if len(query) - qname_end in _BARE_SIZES:
+            return self._answer_without_options(query, qname_end, name, lower_name, host, transport)
+        shape = self._query_shape(host, query[qname_end + 4 :], transport)
         self.trusted = shape is not None and shape.trusted
         if shape is None or not shape.cacheable:
-            return self._uncached(query, host, transport)
-        return self._shaped(query, end, low, shape, host, transport)
+            return self._answer_uncached(query, host, transport)
+        return self._answer_with_options(query, qname_end, lower_name, shape, host, transport)
 
-    def _bare(
-        self, query: bytes, end: int, name: bytes, low: bytes, host: str, transport: str
+    def _answer_without_options(
+        self, query: bytes, qname_end: int, name: bytes, lower_name: bytes, host: str, transport: str
     ) -> bytes | None:
         """Answer a query without options. An uncached lowercase name probably does not exist."""
-        if name == low:
-            negative = self._negative(query, transport)
+        if name == lower_name:
+            negative = self._answer_negative(query, transport)
             if negative is not None:
                 return negative
-        pool = (self._udp if transport == "udp" else self._tcp)[self.locality(host)]
-        key = query[2:12] + low + query[end:]
+        pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[self.locality(host)]
+        key = query[2:12] + lower_name + query[qname_end:]
         entry = self._find(pool, key)
         if entry is None:
-            negative = self._negative(query, transport) if name != low else None
+            negative = self._answer_negative(query, transport) if name != lower_name else None
             if negative is not None:
                 return negative
-            address = self._host(host)[1]
-            entry = self._make(b"\0\0" + key, end, address, transport, self.locality(host))
+            address = self._locate_host(host)[1]
+            entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, self.locality(host))
             if entry is None:
-                return self._uncached(query, host, transport)
-            self._keep(pool, key, entry)
-        if name == low:
+                return self._answer_uncached(query, host, transport)
+            self._store(pool, key, entry)
+        if name == lower_name:
             if transport == "udp":
-                self._alias(pool, key, entry)
+                self._index_raw(pool, key, entry)
             return self.draw(entry, query[:2])
         wire = self.draw(entry, query[:2])
-        return None if wire is None else wire[:12] + name + wire[end:]
+        return None if wire is None else wire[:12] + name + wire[qname_end:]
 
-    def _shape(self, host: str, tail: bytes, transport: str) -> QueryShape | None:
+    def _query_shape(self, host: str, opt_wire: bytes, transport: str) -> QueryShape | None:
         """Parse the bytes after the question, using a bounded cache. Results with a cookie last a minute."""
         if self.now - self._shapes_since > _SHAPE_AGE_S:
             self._shapes_since = self.now
@@ -230,67 +232,78 @@ class ResponseCache:
                 for key in [key for key, shape in shapes.items() if shape.ages]:
                     del shapes[key]
         shapes = self._udp_shapes if transport == "udp" else self._tcp_shapes
-        found = shapes.get((host, tail))
-        if found is None:
-            found = parse_query_shape(
-                tail, self._host(host)[1], transport, self._secrets, self.table.localities, self.now
+        query_shape = shapes.get((host, opt_wire))
+        if query_shape is None:
+            query_shape = parse_query_shape(
+                opt_wire,
+                self._locate_host(host)[1],
+                transport,
+                self._secrets,
+                self.table.localities,
+                self.now,
             )
-            if found is not None:
-                if len(shapes) >= _SHAPE_LIMIT:
+            if query_shape is not None:
+                if len(shapes) >= _MAX_SHAPES:
                     shapes.clear()
-                shapes[(host, tail)] = found
-        return found
+                shapes[(host, opt_wire)] = query_shape
+        return query_shape
 
-    def _shaped(
-        self, query: bytes, end: int, low: bytes, shape: QueryShape, host: str, transport: str
+    def _answer_with_options(
+        self, query: bytes, qname_end: int, lower_name: bytes, shape: QueryShape, host: str, transport: str
     ) -> bytes | None:
         """Answer from the normalized query's entry, with this query's QNAME case and EDNS options."""
-        location = shape.location
-        if location is not None and self.table.deaf and is_valid_qname(query, end):
-            location = location if self.table.hears(low) else None
-        locality = self.locality(host) if location is None else self.table.localities.locate(location)
-        pool = (self._udp if transport == "udp" else self._tcp)[locality]
-        key = query[2:12] + low + query[end : end + 4] + shape.core
+        ecs_address = shape.location
+        if ecs_address is not None and self.table.deaf and is_valid_qname(query, qname_end):
+            ecs_address = ecs_address if self.table.hears(lower_name) else None
+        locality = self.locality(host) if ecs_address is None else self.table.localities.locate(ecs_address)
+        pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[locality]
+        key = query[2:12] + lower_name + query[qname_end : qname_end + 4] + shape.core
         entry = self._find(pool, key)
         if entry is None:
-            if not is_valid_qname(query, end):
-                return self._uncached(query, host, transport)
-            core = query[: end + 4] + shape.core
-            wire = self._negative(core, transport, len(shape.plain), shape.limit)
+            if not is_valid_qname(query, qname_end):
+                return self._answer_uncached(query, host, transport)
+            normalized_query = query[: qname_end + 4] + shape.core
+            wire = self._answer_negative(normalized_query, transport, len(shape.plain), shape.limit)
             if wire is not None:
                 return wire[:-2] + shape.plain
-            entry = self._make(b"\0\0" + key, end, location or self._host(host)[1], transport, locality)
+            entry = self._create_entry(
+                b"\0\0" + key, qname_end, ecs_address or self._locate_host(host)[1], transport, locality
+            )
             if entry is None:
-                return self._uncached(query, host, transport)
-            self._keep(pool, key, entry)
+                return self._answer_uncached(query, host, transport)
+            self._store(pool, key, entry)
         index = entry.step()
         variant = entry.variants[index] or self.rendered(entry, index)
         if variant is None:
             return None
-        body, tally = variant
-        tally[0] += 1
-        options = shape.steered if entry.steered and location is shape.location else shape.plain
-        cut = 0
+        body, counter = variant
+        counter[0] += 1
+        options = shape.steered if entry.steered and ecs_address is shape.location else shape.plain
+        ede_size = 0
         if entry.told:  # the extended error follows all other options
-            told = next(told for told in entry.told if body.endswith(told))
-            cut = len(told)
-            options = (int.from_bytes(options[:2], "big") + cut).to_bytes(2, "big") + options[2:] + told
-        if len(body) - cut + len(options) > shape.limit:
-            response = self._respond(query, self._host(host)[1], transport, entry.cycle.draws[index])
+            ede_option = next(ede_option for ede_option in entry.told if body.endswith(ede_option))
+            ede_size = len(ede_option)
+            options = (
+                (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
+            )
+        if len(body) - ede_size + len(options) > shape.limit:
+            response = self._respond(query, self._locate_host(host)[1], transport, entry.cycle.draws[index])
             return response.wire if response else None
-        return query[:2] + body[:10] + query[12:end] + body[end - 2 : -2 - cut] + options
+        return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
 
-    def _negative(self, query: bytes, transport: str, more: int = 2, limit: int = 65535) -> bytes | None:
+    def _answer_negative(
+        self, query: bytes, transport: str, options_size: int = 2, max_size: int = 65535
+    ) -> bytes | None:
         """Return NXDOMAIN or NODATA if the fast path can prove it and the options still fit."""
-        found = self._negatives.answer(query, self.now, over_tcp=transport != "udp")
-        if found is None or len(found[0]) - 2 + more > limit:
+        negative = self._negative_responder.answer(query, self.now, over_tcp=transport != "udp")
+        if negative is None or len(negative[0]) - 2 + options_size > max_size:
             return None
-        wire, rcode, qtype, decision = found
-        tally = self._negative_tallies.get((qtype, rcode, decision))
-        if tally is None:
-            tally = self._tally(qtype, rcode, decision, "")
-            self._negative_tallies[qtype, rcode, decision] = tally
-        tally[0] += 1
+        wire, rcode, qtype, decision = negative
+        counter = self._negative_counters.get((qtype, rcode, decision))
+        if counter is None:
+            counter = self._counter(qtype, rcode, decision, "")
+            self._negative_counters[qtype, rcode, decision] = counter
+        counter[0] += 1
         if self.removed:
             self._count_removed(query, qtype)
         return wire
@@ -300,49 +313,55 @@ class ResponseCache:
         if name in self.removed and qtype in (Type.A, Type.AAAA):
             self.removed[name] += 1
 
-    def _make(
-        self, query: bytes, end: int, client: IPAddress, transport: str, locality: int
+    def _create_entry(
+        self, query: bytes, qname_end: int, client: IPAddress, transport: str, locality: int
     ) -> CacheEntry | None:
         """Create a cache entry, or return None unless the response is repeatable and the name exists."""
-        plain = self._plain.answer(query, end, transport) if is_valid_qname(query, end) else None
-        if plain is not None:
-            return self._made(query, client, transport, locality, *plain)
+        static_answer = (
+            self._static_responder.answer(query, qname_end, transport)
+            if is_valid_qname(query, qname_end)
+            else None
+        )
+        if static_answer is not None:
+            return self._create_static_entry(query, client, transport, locality, *static_answer)
         response = self._respond(query, client, transport, 0)
         if response is None or response.outcome is None or not response.repeatable:
             return None
-        outcome = response.outcome
-        if not outcome.exists or outcome.synthesised or not is_valid_qname(query, end):
+        result = response.outcome
+        if not result.exists or result.synthesised or not is_valid_qname(query, qname_end):
             return None
-        selected = outcome.sealed or outcome.use is not None  # a name with CNAME targets has both variants
-        if not outcome.answer and not (selected and response.qtype in _CACHED_DENIAL_TYPES):
+        is_signed_or_steered = (
+            result.sealed or result.use is not None
+        )  # a name with CNAME targets has both variants
+        if not result.answer and not (is_signed_or_steered and response.qtype in _CACHED_DENIAL_TYPES):
             return None
-        steps, step = self._turn(outcome, outcome.cycle(self.table))
+        variant_cycle, next_index = self._rotation(result, result.cycle(self.table))
         entry = CacheEntry(
-            step=step,
-            variants=[None] * len(steps.draws),
-            cycle=steps,
+            step=next_index,
+            variants=[None] * len(variant_cycle.draws),
+            cycle=variant_cycle,
             query=query,
             client=client,
             transport=transport,
             rcode=response.rcode,
             qtype=response.qtype,
             decision=decision_of(response),
-            steered=outcome.use is not None,
+            steered=result.use is not None,
             locality=locality,
-            told=caveat_options(outcome.caveat),
+            told=caveat_options(result.caveat),
         )
-        if steps.draws[0] == 0:
+        if variant_cycle.draws[0] == 0:
             self._render(entry, 0, response)
         return entry
 
-    def _made(
+    def _create_static_entry(
         self, query: bytes, client: IPAddress, transport: str, locality: int, wire: bytes, qtype: int
     ) -> CacheEntry:
         """Create an entry with a single variant."""
         return CacheEntry(
             step=_ALWAYS_FIRST,
-            variants=[(wire[2:], self._tally(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
-            cycle=_ONE,
+            variants=[(wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
+            cycle=_SINGLE_VARIANT_CYCLE,
             query=query,
             client=client,
             transport=transport,
@@ -353,20 +372,22 @@ class ResponseCache:
             locality=locality,
         )
 
-    def _turn(self, outcome: LookupResult, steps: VariantCycle) -> tuple[VariantCycle, Callable[[], int]]:
+    def _rotation(
+        self, result: LookupResult, variant_cycle: VariantCycle
+    ) -> tuple[VariantCycle, Callable[[], int]]:
         """Return the shared cycle and counter for (name, type, locality). One variant needs no counter."""
-        if len(steps.order) == 1:
-            return steps, _ALWAYS_FIRST
-        found = self._turns.get(outcome.turn) or self._former.get(outcome.turn)
-        if found is None or found[0] != steps:
-            found = (steps, self._started(steps.order))
-        self._turns[outcome.turn] = found
-        return found
+        if len(variant_cycle.order) == 1:
+            return variant_cycle, _ALWAYS_FIRST
+        rotation = self._rotations.get(result.turn) or self._previous_rotations.get(result.turn)
+        if rotation is None or rotation[0] != variant_cycle:
+            rotation = (variant_cycle, self._start_rotation(variant_cycle.order))
+        self._rotations[result.turn] = rotation
+        return rotation
 
-    def _started(self, order: tuple[int, ...]) -> Callable[[], int]:
-        start = self._begin(len(order))
+    def _start_rotation(self, order: tuple[int, ...]) -> Callable[[], int]:
+        start = self._random_start(len(order))
         order = order[start:] + order[:start]
-        shared = self._front.turn(order) if self._front is not None else None
+        shared = self._front_cache.turn(order) if self._front_cache is not None else None
         return cycle(order).__next__ if shared is None else shared
 
     def rendered(self, entry: CacheEntry, index: int) -> Variant | None:
@@ -377,44 +398,46 @@ class ResponseCache:
     def _render(self, entry: CacheEntry, index: int, response: Response) -> Variant:
         label = entry.cycle.labels[index]
         decision = with_fallback_decision(entry.decision, label)
-        variant = (response.wire[2:], self._tally(entry.qtype, entry.rcode, decision, label))
+        variant = (response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
         entry.variants[index] = variant
-        if self._front is not None:
-            kind = query_labels(entry.qtype, entry.rcode, decision, label)
-            kept = to_native_entry(entry, index, response, kind, has_signed=self.table.signed)
-            if kept is not None and not self._front.keep(kept):
+        if self._front_cache is not None:
+            labels = query_labels(entry.qtype, entry.rcode, decision, label)
+            native_entry = to_native_entry(entry, index, response, labels, has_signed=self.table.signed)
+            if native_entry is not None and not self._front_cache.keep(native_entry):
                 self._clear_caches(entry, index)
-                self._front.keep(kept)
+                self._front_cache.keep(native_entry)
         return variant
 
     def _clear_caches(self, entry: CacheEntry, index: int) -> None:
-        """Clear Python's cache with the front's. Otherwise entries in Python would never reach the front."""
-        assert self._front is not None
-        self._front.forget()
-        for pool in (*self._udp, *self._tcp):
+        """Clear both caches. Otherwise entries in Python would never reach the front cache again."""
+        assert self._front_cache is not None
+        self._front_cache.forget()
+        for pool in (*self._udp_pools, *self._tcp_pools):
             pool.rotate()
             pool.old = {}
-        self._kept = self._aliases = 0
-        entry.variants[:] = [variant if at == index else None for at, variant in enumerate(entry.variants)]
+        self._entry_count = self._raw_key_count = 0
+        entry.variants[:] = [
+            variant if position == index else None for position, variant in enumerate(entry.variants)
+        ]
 
-    def _uncached(self, query: bytes, host: str, transport: str) -> bytes | None:
+    def _answer_uncached(self, query: bytes, host: str, transport: str) -> bytes | None:
         """Answer without caching, but advance the same counters as cached responses do."""
-        client = self._host(host)[1]
+        client = self._locate_host(host)[1]
         response = self._respond(query, client, transport, 0)
         if response is None:
             self.dropped += 1
             return None
         label = ""
-        outcome = response.outcome
-        if outcome is not None and (outcome.answer or outcome.use):
-            steps = outcome.cycle(self.table)
-            if len(steps.order) > 1:
-                steps, step = self._turn(outcome, steps)
-                index = step()
-                label = steps.labels[index]
-                response = self._respond(query, client, transport, steps.draws[index]) or response
-            elif steps.labels:
-                label = steps.labels[0]
+        result = response.outcome
+        if result is not None and (result.answer or result.use):
+            variant_cycle = result.cycle(self.table)
+            if len(variant_cycle.order) > 1:
+                variant_cycle, next_index = self._rotation(result, variant_cycle)
+                index = next_index()
+                label = variant_cycle.labels[index]
+                response = self._respond(query, client, transport, variant_cycle.draws[index]) or response
+            elif variant_cycle.labels:
+                label = variant_cycle.labels[0]
         elif self.removed:
             self._count_removed(query, response.qtype)
         self._count(
@@ -427,20 +450,21 @@ class ResponseCache:
             query, client, self.table, transport=transport, now=self.now, draw=draw, secrets=self._secrets
         )
 
-    def _tally(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> Tally:
-        return self._tallies.setdefault(query_labels(qtype, rcode, decision, cluster), [0])
+    def _counter(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> Tally:
+        return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster), [0])
 
     def _count(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str = "") -> None:
-        self._tally(qtype, rcode, decision, cluster)[0] += 1
+        self._counter(qtype, rcode, decision, cluster)[0] += 1
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""
-        end = query.find(b"\0", 12) + 1
-        self._count((query[end] << 8) | query[end + 1], Rcode.NOERROR, AnswerDecision.STATIC)
+        qname_end = query.find(b"\0", 12) + 1
+        self._count((query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerDecision.STATIC)
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield query counts by type, RCODE, decision and cluster. The counts survive table changes."""
-        found = {kind: tally[0] for kind, tally in self._tallies.items()}
-        for kind, count in self._front.counts() if self._front is not None else ():
-            found[kind] = found.get(kind, 0) + count
-        yield from found.items()
+        counts = {labels: counter[0] for labels, counter in self._counters.items()}
+        if self._front_cache is not None:
+            for labels, count in self._front_cache.counts():
+                counts[labels] = counts.get(labels, 0) + count
+        yield from counts.items()

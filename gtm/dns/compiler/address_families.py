@@ -20,7 +20,7 @@ Weights = Mapping[str, int]
 
 FAMILIES = {int(Type.A): "IPv4", int(Type.AAAA): "IPv6"}
 
-_RAMPS = (Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPARING)
+_RAMP_REASONS = (Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPARING)
 
 
 def family_weights(
@@ -32,18 +32,27 @@ def family_weights(
     other family's clusters hold more. So at least one family always remains. IPv4 also remains while a
     cluster that has it is ramping, because many clients cannot use IPv6 instead.
     """
-    found: dict[int, Weights] = {
+    by_family: dict[int, Weights] = {
         rtype: {name: weight for name, weight in weights.items() if records[name].get(rtype)}
         for rtype in FAMILIES
     }
-    v4, v6 = found.values()
+    v4, v6 = by_family.values()
     if partial or v4 == v6:
-        return found
+        return by_family
     total = sum({**v4, **v6}.values())
-    most = [rtype for rtype, having in found.items() if 2 * sum(having.values()) > total]
-    if most and route and any(to.cluster in v4 and to.because.reason in _RAMPS for to in route.targets):
-        most.append(Type.A)
-    return {rtype: having if rtype in most or not most else {} for rtype, having in found.items()}
+    majority_types = [
+        rtype for rtype, cluster_weights in by_family.items() if 2 * sum(cluster_weights.values()) > total
+    ]
+    if (
+        majority_types
+        and route
+        and any(target.cluster in v4 and target.because.reason in _RAMP_REASONS for target in route.targets)
+    ):
+        majority_types.append(Type.A)
+    return {
+        rtype: cluster_weights if rtype in majority_types or not majority_types else {}
+        for rtype, cluster_weights in by_family.items()
+    }
 
 
 def fail_over_families(
@@ -62,15 +71,17 @@ def fail_over_families(
             continue
         types = (Type.A, Type.CNAME) if rtype == Type.A else (Type.AAAA,)
         usable = {name for name in records.keys() - down if any(map(records[name].get, types))}
-        moved = _without_clusters(weights, down, usable, route)
-        if not moved and rtype == Type.A:
+        failover_weights = _without_clusters(weights, down, usable, route)
+        if not failover_weights and rtype == Type.A:
             # IPv6 needs no last resort: an empty answer makes dual-stack clients use IPv4.
             if settings.fails_open:
                 continue
-            moved = {FALLBACK: 1} if FALLBACK in usable else {}
-        answered[rtype] = family_weights(moved, records, route, partial=settings.partial_family)[rtype]
-        if rtype == Type.A and moved:
-            cname_weights = moved
+            failover_weights = {FALLBACK: 1} if FALLBACK in usable else {}
+        answered[rtype] = family_weights(failover_weights, records, route, partial=settings.partial_family)[
+            rtype
+        ]
+        if rtype == Type.A and failover_weights:
+            cname_weights = failover_weights
     return answered, cname_weights
 
 
@@ -90,25 +101,28 @@ def partial_family_warnings(
     """Describe each family that only some clusters of a route have. `answered` holds each route's result of
     `family_weights`.
     """
-    if len({(not found.get(Type.A), not found.get(Type.AAAA)) for found in records.values() if found}) < 2:
+    if (
+        len({(not rdatas.get(Type.A), not rdatas.get(Type.AAAA)) for rdatas in records.values() if rdatas})
+        < 2
+    ):
         return []
     warnings = []
     for rtype, family in FAMILIES.items():
-        lacking, withheld = set[str](), False
+        without_family, is_withheld = set[str](), False
         for weights, result in zip(routes, answered, strict=True):
-            addressed = {name for name in weights if any(map(records[name].get, FAMILIES))}
-            having = {name for name in addressed if records[name].get(rtype)}
-            if having and having != addressed:
-                lacking |= addressed - having
-                withheld |= not result[rtype]
-        if lacking:
+            with_address = {name for name in weights if any(map(records[name].get, FAMILIES))}
+            with_family = {name for name in with_address if records[name].get(rtype)}
+            if with_family and with_family != with_address:
+                without_family |= with_address - with_family
+                is_withheld |= not result[rtype]
+        if without_family:
             effect = (
                 "get no addresses unless the clusters with one hold most of the weight"
-                if withheld
+                if is_withheld
                 else "go only to the other clusters, regardless of the weights"
             )
             warnings.append(
-                f"no {family} address in {', '.join(sorted(lacking))}, so {Type(rtype).name} queries "
+                f"no {family} address in {', '.join(sorted(without_family))}, so {Type(rtype).name} queries "
                 f"{effect}; add one, or see dns.partialFamily"
             )
     return warnings

@@ -26,30 +26,30 @@ def with_address_weights(
     weighted = {name: cluster.weights for name, cluster in plan.clusters.items() if cluster.weights}
     if not weighted:
         return sets
-    result = {}
+    weighted_sets = {}
     for rtype, steered in sets.items():
         by_rdata = {name: _by_rdata(weights, rtype, flattened) for name, weights in weighted.items()}
         address_weights = tuple(
             integer_weights([by_rdata[name][rdata] for rdata in rdatas]) if name in by_rdata else ()
             for name, rdatas in zip(steered.clusters, steered.addresses, strict=True)
         )
-        result[rtype] = msgspec.structs.replace(steered, address_weights=address_weights)
-    return result
+        weighted_sets[rtype] = msgspec.structs.replace(steered, address_weights=address_weights)
+    return weighted_sets
 
 
 def _by_rdata(
     weights: Mapping[str, float], rtype: int, flattened: Mapping[bytes, Outside]
 ) -> dict[bytes, float]:
     """Return a cluster's weights by RDATA. The addresses of a flattened CNAME share its weight."""
-    result: dict[bytes, float] = {}
+    rdata_weights: dict[bytes, float] = {}
     for value, weight in weights.items():
         rdata = ip_address(value).packed if is_address(value) else name_from_text(value + ".").lower()
         rdatas: tuple[bytes, ...] = (rdata,)
         if rdata in flattened:
             rdatas = flattened[rdata].v6 if rtype == Type.AAAA else flattened[rdata].v4
         for rdata in rdatas:
-            result[rdata] = result.get(rdata, 0) + weight / len(rdatas)
-    return result
+            rdata_weights[rdata] = rdata_weights.get(rdata, 0) + weight / len(rdatas)
+    return rdata_weights
 
 
 def integer_weights(weights: Sequence[float]) -> tuple[int, ...]:

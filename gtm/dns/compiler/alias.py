@@ -27,20 +27,22 @@ _FAMILIES = (Type.A, Type.AAAA)
 
 def external_alias_targets(zones: Iterable[Zone]) -> frozenset[bytes]:
     """Return the ALIAS targets outside all the zones, following CNAME and ALIAS chains within them."""
-    by_key = {zone.key: zone for zone in zones}
-    found = set()
-    for zone in by_key.values():
+    zones_by_key = {zone.key: zone for zone in zones}
+    external_targets = set()
+    for zone in zones_by_key.values():
         for types in zone.records.values():
             alias, seen = types.get(Type.ALIAS), set[bytes]()
             while alias is not None and (target := alias.rdatas[0].lower()) not in seen:
                 seen.add(target)
-                apex = next((above for above in ancestors(target, ROOT) if above in by_key), None)
+                apex = next(
+                    (ancestor for ancestor in ancestors(target, ROOT) if ancestor in zones_by_key), None
+                )
                 if apex is None:
-                    found.add(target)
+                    external_targets.add(target)
                     break
-                there = by_key[apex].records.get(target, {})
-                alias = there.get(Type.CNAME) or there.get(Type.ALIAS)
-    return frozenset(found)
+                target_records = zones_by_key[apex].records.get(target, {})
+                alias = target_records.get(Type.CNAME) or target_records.get(Type.ALIAS)
+    return frozenset(external_targets)
 
 
 class ChainEnd(NamedTuple):
@@ -67,7 +69,7 @@ class AliasChains:
         ttl = MAX_TTL
         for _ in range(_MAX_CHAIN):
             apex = apex_of(self.tables, target)
-            key = self._key(apex, target) if apex is not None else None
+            key = self._answering_key(apex, target) if apex is not None else None
             if apex is None or key is None:
                 return ChainEnd(target, ttl)
             node = self.tables[apex].nodes[key]
@@ -77,17 +79,17 @@ class AliasChains:
             target, ttl = alias.rdatas[0].lower(), min(ttl, alias.ttl)
         return None
 
-    def _key(self, apex: bytes, target: bytes) -> bytes | None:
+    def _answering_key(self, apex: bytes, target: bytes) -> bytes | None:
         """Return the key of the exact or wildcard node that answers for a name, or None."""
         nodes = self.tables[apex].nodes
         encloser = apex
-        for above in reversed(ancestors(target, apex)):
-            node = nodes.get(above)
+        for ancestor in reversed(ancestors(target, apex)):
+            node = nodes.get(ancestor)
             if node is None:
                 break
-            if node.cut or (Type.DNAME in node.sets and above != target):
+            if node.cut or (Type.DNAME in node.sets and ancestor != target):
                 return None
-            encloser = above
+            encloser = ancestor
         if encloser == target:
             return target
         wildcard = WILDCARD + encloser
@@ -112,44 +114,46 @@ class AliasFlattener:
 
     def settle(self) -> tuple[str, ...]:
         """Give every alias its target's current addresses, and return the findings."""
-        for apex, owner, target, ttl in list(self._records()):
+        for apex, owner, target, ttl in list(self._alias_records()):
             if owner in self.taken:
-                self._tell(owner, f"{self.taken[owner]} claims the name; the ALIAS is ignored")
+                self._add_finding(owner, f"{self.taken[owner]} claims the name; the ALIAS is ignored")
                 continue
             nodes = self.tables[apex].nodes
             node = nodes.get(owner, Node())
-            nodes[owner] = self._filled(node, owner, target, ttl)
+            nodes[owner] = self._with_target_addresses(node, owner, target, ttl)
         return tuple(self.findings)
 
-    def _records(self) -> Iterator[tuple[bytes, bytes, bytes, int]]:
+    def _alias_records(self) -> Iterator[tuple[bytes, bytes, bytes, int]]:
         for apex, zone in self.zones.items():
             for owner, types in zone.records.items():
-                found = types.get(Type.ALIAS)
-                if found is not None:
-                    yield apex, owner, found.rdatas[0].lower(), found.ttl
+                alias = types.get(Type.ALIAS)
+                if alias is not None:
+                    yield apex, owner, alias.rdatas[0].lower(), alias.ttl
 
-    def _filled(self, node: Node, owner: bytes, target: bytes, ttl: int) -> Node:
+    def _with_target_addresses(self, node: Node, owner: bytes, target: bytes, ttl: int) -> Node:
         """Return the node with its target's addresses. An unresolved target gives errors with a short TTL."""
-        found = self._find(target, ttl)
-        if isinstance(found, Outside):
-            kept = {Type.A: found.v4, Type.AAAA: found.v6}
-            sets = {int(rtype): Records(found.ttl, packed) for rtype, packed in kept.items() if packed}
+        resolution = self._resolve(target, ttl)
+        if isinstance(resolution, Outside):
+            addresses = {Type.A: resolution.v4, Type.AAAA: resolution.v6}
+            sets = {
+                int(rtype): Records(resolution.ttl, packed) for rtype, packed in addresses.items() if packed
+            }
             return Node(dict(sorted({**node.sets, **sets}.items())))
-        if isinstance(found, str):
-            self._tell(owner, f"ALIAS {name_to_text(target)}: {found}")
-            return Node(node.sets, dict.fromkeys(map(int, _FAMILIES), self._nothing()), _RETRY_S)
-        key, there, ttl = found
-        if there.steered:
+        if isinstance(resolution, str):
+            self._add_finding(owner, f"ALIAS {name_to_text(target)}: {resolution}")
+            return Node(node.sets, dict.fromkeys(map(int, _FAMILIES), self._unresolved_set()), _RETRY_S)
+        key, target_node, ttl = resolution
+        if target_node.steered:
             self.followers[owner] = self.taken.get(key, "")
-            return Node(node.sets, there.steered, there.steered_ttl)
+            return Node(node.sets, target_node.steered, target_node.steered_ttl)
         copied = {
-            int(rtype): Records(min(ttl, there.sets[rtype].ttl), there.sets[rtype].rdatas)
+            int(rtype): Records(min(ttl, target_node.sets[rtype].ttl), target_node.sets[rtype].rdatas)
             for rtype in _FAMILIES
-            if rtype in there.sets
+            if rtype in target_node.sets
         }
         return Node(dict(sorted({**node.sets, **copied}.items())))
 
-    def _find(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
+    def _resolve(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
         end = AliasChains(self.tables, self.zones, self.taken).follow(target)
         if end is None:
@@ -158,15 +162,15 @@ class AliasFlattener:
             return end.key, end.node, min(ttl, end.ttl)
         if apex_of(self.tables, end.name) is not None:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
-        found = self.outside.get(end.name)
-        if found is None:
+        addresses = self.outside.get(end.name)
+        if addresses is None:
             return f"{name_to_text(end.name)} is not in any served zone"
-        return found._replace(ttl=min(ttl, end.ttl, found.ttl))
+        return addresses._replace(ttl=min(ttl, end.ttl, addresses.ttl))
 
-    def _nothing(self) -> bytes:
-        nowhere = (-1,) * self.localities
+    def _unresolved_set(self) -> bytes:
+        no_shares = (-1,) * self.localities
         caveats = (int(Caveat.UNRESOLVED),) * self.localities
-        return encode_steered(SteeredSet("", _RETRY_S, 1, (), (), (), nowhere, None, caveats))
+        return encode_steered(SteeredSet("", _RETRY_S, 1, (), (), (), no_shares, None, caveats))
 
-    def _tell(self, owner: bytes, reason: str) -> None:
+    def _add_finding(self, owner: bytes, reason: str) -> None:
         self.findings.append(f"{name_to_text(owner)} {reason}")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fits CNAME targets to the names of their services. Pure.
 
-A CNAME cannot stand beside other data (RFC 1034 section 3.6.2), so at an apex or beside other records it is
+A CNAME cannot coexist with other data (RFC 1034 section 3.6.2), so at an apex or beside other records it is
 flattened to its target's addresses. A target that loops, or that cannot be flattened, is not answered.
 """
 
@@ -22,7 +22,7 @@ _UNUSABLE = Outside(0, (), ())
 
 @dataclass(slots=True)
 class _Resolution:
-    """The addresses that a CNAME target leads to. `external` holds the names that need a resolver."""
+    """The addresses that a CNAME target resolves to. `external` holds the names that need a resolver."""
 
     ttls: list[int] = field(default_factory=list)
     addresses: dict[int, set[bytes]] = field(default_factory=lambda: {Type.A: set(), Type.AAAA: set()})
@@ -34,7 +34,7 @@ class _Resolution:
         self.addresses[rtype].update(rdatas)
 
     def flattened(self) -> Outside:
-        v4, v6 = (tuple(sorted(found)) for found in self.addresses.values())
+        v4, v6 = (tuple(sorted(addresses)) for addresses in self.addresses.values())
         return Outside(min(self.ttls), v4, v6) if (v4 or v6) and not self.loops else _UNUSABLE
 
 
@@ -65,64 +65,66 @@ class CnameTargets:
         flatten = flatten or bool(nodes[key].sets)
         replaced: dict[bytes, Outside] = {}
         for cname in cnames:
-            found = self._resolve(service, cname)
-            if flatten or found.loops:
-                replaced[cname] = found.flattened()
-                self._report(key, service, cname, found)
+            resolution = self._resolve(service, cname)
+            if flatten or resolution.loops:
+                replaced[cname] = resolution.flattened()
+                self._report(key, service, cname, resolution)
         sets, warnings = service_sets(service, self.sources, replaced)
-        self.findings += [text for text in warnings if text not in self.sources.steered[service].warnings]
+        self.findings += [
+            warning for warning in warnings if warning not in self.sources.steered[service].warnings
+        ]
         if self.chains.zones[apex].transfer is not None and _is_split(sets.get(Type.CNAME)):
             self.findings.append(
                 f"{service}: host {_text(key)}: a zone transfer cannot share a name between a CNAME and "
-                "other targets, so secondaries get only the side with most of the weight"
+                "other targets, so secondaries get only the targets with most of the weight"
             )
         nodes[key] = Node(nodes[key].sets, encode_families(sets), sets[Type.A].ttl)
 
-    def _report(self, key: bytes, service: str, cname: bytes, found: _Resolution) -> None:
-        head = f"{service}: host {_text(key)}: CNAME target {_text(cname)}"
-        if found.loops:
-            self.findings.append(f"{head} forms a loop, so it is not answered")
+    def _report(self, key: bytes, service: str, cname: bytes, resolution: _Resolution) -> None:
+        subject = f"{service}: host {_text(key)}: CNAME target {_text(cname)}"
+        if resolution.loops:
+            self.findings.append(f"{subject} forms a loop, so it is not answered")
             return
-        self.external |= found.external
-        if found.flattened() is _UNUSABLE:
+        self.external |= resolution.external
+        if resolution.flattened() is _UNUSABLE:
             self.unresolved[key] = (*self.unresolved.get(key, ()), cname)
             self.findings.append(
-                f"{head} must be flattened at this name, but no address is known for it, so it is not "
+                f"{subject} must be flattened at this name, but no address is known for it, so it is not "
                 "answered. Only DNS nodes resolve external names, through dns.resolvers"
             )
 
     def _resolve(self, service: str, cname: bytes) -> _Resolution:
         """Follow a target through the served zones. A steered name contributes all its current targets."""
-        found, pending, seen = _Resolution(), [cname], set[str]()
+        resolution, pending, seen = _Resolution(), [cname], set[str]()
         while pending:
             target = pending.pop()
             end = self.chains.follow(target)
-            other = self.chains.taken.get(end.key) if end is not None and end.key else None
-            if end is None or other == service:
-                found.loops |= end is not None or target == cname
+            claiming_service = self.chains.taken.get(end.key) if end is not None and end.key else None
+            if end is None or claiming_service == service:
+                resolution.loops |= end is not None or target == cname
                 continue
-            found.ttls.append(end.ttl)
-            if other is None:
-                self._add_static(found, end.name, end.node)
-            elif other not in seen:
-                seen.add(other)
-                for rtype, ttl, rdatas in self._current_targets(other):
+            resolution.ttls.append(end.ttl)
+            if claiming_service is None:
+                self._add_static(resolution, end.name, end.node)
+            elif claiming_service not in seen:
+                seen.add(claiming_service)
+                for rtype, ttl, rdatas in self._current_targets(claiming_service):
                     if rtype == Type.CNAME:
                         pending += rdatas
                     else:
-                        found.add(rtype, ttl, rdatas)
+                        resolution.add(rtype, ttl, rdatas)
         self.involved |= seen
-        return found
+        return resolution
 
-    def _add_static(self, found: _Resolution, name: bytes, node: Node | None) -> None:
+    def _add_static(self, resolution: _Resolution, name: bytes, node: Node | None) -> None:
         if node is not None:
-            for rtype in node.sets.keys() & found.addresses.keys():
-                found.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
+            for rtype in node.sets.keys() & resolution.addresses.keys():
+                resolution.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
             return
-        found.external.add(name)
-        if known := self.outside.get(name):
-            found.add(Type.A, known.ttl, known.v4)
-            found.add(Type.AAAA, known.ttl, known.v6)
+        resolution.external.add(name)
+        if addresses := self.outside.get(name):
+            resolution.add(Type.A, addresses.ttl, addresses.v4)
+            resolution.add(Type.AAAA, addresses.ttl, addresses.v6)
 
     def _current_targets(self, service: str) -> Iterator[tuple[int, int, tuple[bytes, ...]]]:
         for rtype, steered in service_sets(service, self.sources)[0].items():

@@ -20,38 +20,43 @@ from gtm.dns.protocol.name import MAX_NAME
 from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 
-_SRV_HEAD = struct.Struct("!HHH")
-_OUT = frozenset(
+_SRV_HEADER = struct.Struct("!HHH")
+_OUT_OF_ROTATION_REASONS = frozenset(
     (Reason.FORCED_DOWN, Reason.DRAINED, Reason.LOST, Reason.NOT_ACTIVE, Reason.UNREACHABLE, Reason.FORBIDDEN)
 )
 
 
 def with_ready_endpoints(services: Mapping[str, ServiceDns], plan: RoutingPlan) -> dict[str, ServiceDns]:
     """Limit each headless service to the endpoints of clusters in rotation, and set its TTL from the plan."""
-    found = dict(services)
+    updated_services = dict(services)
     for name, service in compress(services.items(), map(attrgetter("headless"), services.values())):
-        decided = plan.services.get(name)
-        if decided is None:
+        service_plan = plan.services.get(name)
+        if service_plan is None:
             continue
-        present = frozenset(
-            c for c in {e.cluster for e in service.endpoints} if _is_in_rotation(c, plan, decided)
-        )
-        endpoints = tuple(endpoint for endpoint in service.endpoints if endpoint.cluster in present)
-        found[name] = replace(service, endpoints=endpoints, ttl=decided.ttl_s)
-    return found
+        clusters = {endpoint.cluster for endpoint in service.endpoints}
+        in_rotation = {cluster for cluster in clusters if _is_in_rotation(cluster, plan, service_plan)}
+        endpoints = tuple(endpoint for endpoint in service.endpoints if endpoint.cluster in in_rotation)
+        updated_services[name] = replace(service, endpoints=endpoints, ttl=service_plan.ttl_s)
+    return updated_services
 
 
-def _is_in_rotation(cluster: str, plan: RoutingPlan, decided: ServicePlan) -> bool:
+def _is_in_rotation(cluster: str, plan: RoutingPlan, service_plan: ServicePlan) -> bool:
     """Return whether a cluster is in rotation. Clients reach endpoints directly, so gateways are ignored."""
     verdict = plan.clusters.get(cluster)
     if verdict is None or not verdict.active or verdict.liveness is Liveness.LOST:
         return False
-    out = [
-        any(entry.cluster == cluster and entry.because.reason in _OUT for entry in route.fallbacks)
-        or any(entry.cluster == cluster and entry.because.reason in _OUT for entry in route.excluded)
-        for route in decided.client_routes()
+    is_out_by_route = [
+        any(
+            entry.cluster == cluster and entry.because.reason in _OUT_OF_ROTATION_REASONS
+            for entry in route.fallbacks
+        )
+        or any(
+            entry.cluster == cluster and entry.because.reason in _OUT_OF_ROTATION_REASONS
+            for entry in route.excluded
+        )
+        for route in service_plan.client_routes()
     ]
-    return not out or not all(out)
+    return not is_out_by_route or not all(is_out_by_route)
 
 
 def endpoint_records(key: bytes, service: ServiceDns) -> Iterator[tuple[bytes, int, Records]]:
@@ -72,10 +77,10 @@ def endpoint_records(key: bytes, service: ServiceDns) -> Iterator[tuple[bytes, i
             targets[name] = None
     for (owner, rtype), packed in addresses.items():
         yield owner, rtype, Records(service.ttl, tuple(packed))
-    for port, number in service.ports:
-        owner = _label(f"_{port}") + b"\x04_tcp" + key
-        if targets and len(port) < 63 and len(owner) <= MAX_NAME:
-            rdatas = tuple(_SRV_HEAD.pack(0, 0, number) + target for target in targets)
+    for port_name, port in service.ports:
+        owner = _label(f"_{port_name}") + b"\x04_tcp" + key
+        if targets and len(port_name) < 63 and len(owner) <= MAX_NAME:
+            rdatas = tuple(_SRV_HEADER.pack(0, 0, port) + target for target in targets)
             yield owner, int(Type.SRV), Records(service.ttl, rdatas)
 
 

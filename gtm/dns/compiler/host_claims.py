@@ -24,11 +24,11 @@ from gtm.dns.protocol.name import (
 from gtm.dns.zone import Zone
 from gtm.model.plan import RoutingPlan, ServicePlan
 
-_ADDRESSES = frozenset({int(Type.A), int(Type.AAAA)})
+_ADDRESS_TYPES = frozenset({int(Type.A), int(Type.AAAA)})
 _SCHEMA_VERSION = b"\x051.0.0"
 _SCHEMA_TTL = 3600
 _PORT_TTL = 60
-_SRV_HEAD = struct.Struct("!HHH")
+_SRV_HEADER = struct.Struct("!HHH")
 
 
 @dataclass(slots=True)
@@ -50,24 +50,24 @@ class HostClaims:
         clusters report are assigned last.
         """
         self._add_schema_versions()
-        reported = []
-        for service in sorted(plan.services, key=lambda name: (self._of(name).created, name)):
-            decided = plan.services[service]
-            for host, key in self._names(service, decided):
+        reported_claims = []
+        for service in sorted(plan.services, key=lambda name: (self._service_dns(name).created, name)):
+            service_plan = plan.services[service]
+            for host, key in self._names(service, service_plan):
                 if self._is_reported(service, host):
-                    reported.append((service, decided, host, key))
+                    reported_claims.append((service, service_plan, host, key))
                 else:
-                    self._claim(service, decided, host, key)
-        for claim in reported:
+                    self._claim(service, service_plan, host, key)
+        for claim in reported_claims:
             self._claim(*claim, reported=True)
         return tuple(self.findings)
 
-    def _of(self, service: str) -> ServiceDns:
+    def _service_dns(self, service: str) -> ServiceDns:
         return self.services.get(service, DEFAULT_SERVICE_DNS)
 
-    def _names(self, service: str, decided: ServicePlan) -> Iterator[tuple[str, bytes]]:
+    def _names(self, service: str, service_plan: ServicePlan) -> Iterator[tuple[str, bytes]]:
         """Yield the service's hosts, and its name in each multicluster zone that allows its namespace."""
-        for host in decided.hosts:
+        for host in service_plan.hosts:
             yield host, name_from_text(host.rstrip(".") + ".").lower()
         namespace, _, name = service.partition("/")
         for zone in self.zones.values():
@@ -75,55 +75,57 @@ class HostClaims:
                 host = f"{name}.{namespace}.svc"
                 try:
                     key = name_from_text(host, zone.key)
-                except InvalidNameError as fault:
-                    self.findings.append(f"{service}: host {host}.{zone}: {fault}")
+                except InvalidNameError as error:
+                    self.findings.append(f"{service}: host {host}.{zone}: {error}")
                     continue
-                if self._of(service).headless:
+                if self._service_dns(service).headless:
                     self._claim_headless(zone, service, host, key)
                 else:
                     yield f"{host}.{zone}", key
 
     def _claim(
-        self, service: str, decided: ServicePlan, host: str, key: bytes, *, reported: bool = False
+        self, service: str, service_plan: ServicePlan, host: str, key: bytes, *, reported: bool = False
     ) -> None:
         apex = apex_of(self.tables, key)
         if apex is None:
             return
         zone = self.tables[apex]
-        fault = self._fault(zone, self.zones[apex].namespaces, key, service)
-        if fault is None and reported:
-            fault = _reported_host_error(self.zones[apex], zone, key)
-        if fault:
-            self.findings.append(f"{service}: host {host}: {fault}")
+        error = self._claim_error(zone, self.zones[apex].namespaces, key, service)
+        if error is None and reported:
+            error = _reported_host_error(self.zones[apex], zone, key)
+        if error:
+            self.findings.append(f"{service}: host {host}: {error}")
             return
         self.taken[key] = service
-        kept = _sets(zone, key)
-        sets = {rtype: found for rtype, found in kept.items() if rtype not in (Type.A, Type.AAAA)}
-        if len(sets) < len(kept):
+        zone_sets = _sets(zone, key)
+        sets = {rtype: records for rtype, records in zone_sets.items() if rtype not in (Type.A, Type.AAAA)}
+        if len(sets) < len(zone_sets):
             self.findings.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
         families = self.sources.steered[service].sets
-        zone.nodes[key] = Node(sets=sets, steered=families, steered_ttl=decided.ttl_s)
+        zone.nodes[key] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
         if Type.DNAME not in sets and not key.startswith(WILDCARD):
-            self._add_ports(zone, key, self._of(service))
+            self._add_ports(zone, key, self._service_dns(service))
 
     def _is_reported(self, service: str, host: str) -> bool:
         """Return whether the host comes only from clusters' ingress controllers and not from a resource."""
-        document = self._of(service).document
-        return document is not None and not document.spec.hosts and host in self.sources.plans[service].hosts
+        resource = self._service_dns(service).document
+        return resource is not None and not resource.spec.hosts and host in self.sources.plans[service].hosts
 
     def _claim_headless(self, zone: Zone, service: str, host: str, key: bytes) -> None:
         """Claim a headless service's name, and add the records of its endpoints."""
         table = self.tables[zone.key]
-        fault = self._fault(table, zone.namespaces, key, service)
-        if fault:
-            self.findings.append(f"{service}: host {host}.{zone}: {fault}")
+        error = self._claim_error(table, zone.namespaces, key, service)
+        if error:
+            self.findings.append(f"{service}: host {host}.{zone}: {error}")
             return
         self.direct[key] = service
         table.nodes.setdefault(key, Node())
-        for owner, rtype, records in endpoint_records(key, self._of(service)):
+        for owner, rtype, records in endpoint_records(key, self._service_dns(service)):
             _add_if_free(table, owner, rtype, records)
 
-    def _fault(self, zone: ZoneTable, namespaces: tuple[str, ...], key: bytes, service: str) -> str | None:
+    def _claim_error(
+        self, zone: ZoneTable, namespaces: tuple[str, ...], key: bytes, service: str
+    ) -> str | None:
         owner = self.taken.get(key) or self.direct.get(key)
         if owner:
             return f"already belongs to {owner}"
@@ -132,25 +134,25 @@ class HostClaims:
         node = zone.nodes.get(key)
         if node is not None and Type.CNAME in node.sets:
             return "the zone has a CNAME there; remove it"
-        above, apex = key, zone.origin.lower()
-        while above != apex:
-            node = zone.nodes.get(above)
+        ancestor, apex = key, zone.origin.lower()
+        while ancestor != apex:
+            node = zone.nodes.get(ancestor)
             if node is not None and node.cut:
-                return f"is below the delegation of {name_to_text(above)}"
-            above = parent_of(above)
-            parent = zone.nodes.get(above)
+                return f"is below the delegation of {name_to_text(ancestor)}"
+            ancestor = parent_of(ancestor)
+            parent = zone.nodes.get(ancestor)
             if parent is not None and Type.DNAME in parent.sets:
-                return f"is below the DNAME at {name_to_text(above)}"
+                return f"is below the DNAME at {name_to_text(ancestor)}"
         return None
 
     def _add_ports(self, zone: ZoneTable, key: bytes, service: ServiceDns) -> None:
         """Add `_port._tcp.host SRV 0 0 number host` (RFC 2782). The zone's own records take precedence."""
-        for name, number in service.ports:
+        for name, port in service.ports:
             label = b"_" + name.encode()
             owner = bytes((len(label),)) + label + b"\x04_tcp" + key
             if len(owner) > MAX_NAME or len(label) > 63:
                 continue
-            rdata = _SRV_HEAD.pack(0, 0, number) + key
+            rdata = _SRV_HEADER.pack(0, 0, port) + key
             _add_if_free(zone, owner, Type.SRV, Records(_PORT_TTL, (rdata,)))
 
     def _add_schema_versions(self) -> None:
@@ -161,13 +163,11 @@ class HostClaims:
                 _add_if_free(self.tables[key], owner, Type.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,)))
 
 
-def _reported_host_error(terms: Zone, zone: ZoneTable, key: bytes) -> str | None:
+def _reported_host_error(zone: Zone, zone_table: ZoneTable, key: bytes) -> str | None:
     """Return why a host that only clusters report cannot be claimed, or None if it can."""
-    if not terms.cluster_hosts:
-        return (
-            f"only clusters report it; list it in the GlobalService's hosts, or set clusterHosts of {terms}"
-        )
-    if not _ADDRESSES.isdisjoint(_sets(zone, key)):
+    if not zone.cluster_hosts:
+        return f"only clusters report it; list it in the GlobalService's hosts, or set clusterHosts of {zone}"
+    if not _ADDRESS_TYPES.isdisjoint(_sets(zone_table, key)):
         return "the zone has its own addresses there, which a cluster-reported host cannot replace"
     return None
 

@@ -61,17 +61,17 @@ def _route_reasons(routes: Sequence[Route | None]) -> _RouteReasons:
     present = [route for route in routes if route]
     reasons = {target.because.reason for route in present if not route.outcome for target in route.targets}
     reasons |= {route.outcome.reason for route in present if route.outcome}
-    words = tuple(sorted(reason.value for reason in reasons))
-    if len(words) < 2:
-        return _RouteReasons((), words)
-    return _RouteReasons(tuple(_reasons(route) if route else {} for route in routes), words)
+    distinct = tuple(sorted(reason.value for reason in reasons))
+    if len(distinct) < 2:
+        return _RouteReasons((), distinct)
+    return _RouteReasons(tuple(_reasons(route) if route else {} for route in routes), distinct)
 
 
 def _reasons(route: Route) -> Mapping[str, str]:
     """Return the reason for each cluster. If all clusters are down, they share the route's reason."""
     if route.outcome is not None:
-        word = route.outcome.reason.value
-        return dict.fromkeys((FALLBACK, *(target.cluster for target in route.targets)), word)
+        reason = route.outcome.reason.value
+        return dict.fromkeys((FALLBACK, *(target.cluster for target in route.targets)), reason)
     return {target.cluster: target.because.reason.value for target in route.targets}
 
 
@@ -82,45 +82,56 @@ def compile_steered_sets(
     before: TableInputs | None,
 ) -> TableInputs:
     """Compile every service's steered sets, reusing those with the same plan, gateways and localities."""
-    edges = {cluster: _gateway_addresses(verdict) for cluster, verdict in plan.clusters.items()}
-    stale = frozenset(name for name, seen in plan.clusters.items() if seen.liveness is Liveness.STALE)
+    gateway_addresses = {cluster: _gateway_addresses(verdict) for cluster, verdict in plan.clusters.items()}
+    stale_clusters = frozenset(
+        name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.STALE
+    )
     steered: dict[str, ServiceSteeredSets] = {}
-    asked: Iterable[str] = plan.services
+    to_compile: Iterable[str] = plan.services
     if before is not None and before.localities == localities.names:
-        steered, asked = dict(before.steered), _changed(plan, services, edges, stale, before)
-    sources = TableInputs(localities.names, edges, plan.services, services, steered, stale)
-    for service in asked:
+        steered = dict(before.steered)
+        to_compile = _changed_services(plan, services, gateway_addresses, stale_clusters, before)
+    inputs = TableInputs(
+        localities.names, gateway_addresses, plan.services, services, steered, stale_clusters
+    )
+    for service in to_compile:
         if service in plan.services:
-            steered[service] = _compile_service(service, sources)
+            steered[service] = _compile_service(service, inputs)
         else:
             steered.pop(service, None)
-    return sources
+    return inputs
 
 
-def _changed(
+def _changed_services(
     plan: RoutingPlan,
     services: Mapping[str, ServiceDns],
-    edges: GatewayAddresses,
-    stale: frozenset[str],
-    before: TableInputs,
+    gateway_addresses: GatewayAddresses,
+    stale_clusters: frozenset[str],
+    previous: TableInputs,
 ) -> set[str]:
     """Return the services whose steered sets may have changed. An identity check skips most services."""
-    found = {
+    changed_services = {
         name
-        for name in changed_keys(plan.services, before.plans)
-        if plan.services.get(name) != before.plans.get(name)
+        for name in changed_keys(plan.services, previous.plans)
+        if plan.services.get(name) != previous.plans.get(name)
     }
-    found |= {
+    changed_services |= {
         name
-        for name in changed_keys(services, before.services)
+        for name in changed_keys(services, previous.services)
         if _steering_settings(services.get(name, DEFAULT_SERVICE_DNS))
-        != _steering_settings(before.services.get(name, DEFAULT_SERVICE_DNS))
+        != _steering_settings(previous.services.get(name, DEFAULT_SERVICE_DNS))
     }
-    every = edges.keys() | before.edges.keys()
-    moved = {name for name in every if edges.get(name) != before.edges.get(name)} | (stale ^ before.stale)
-    if moved:
-        found |= {name for name, known in before.steered.items() if not known.clusters.isdisjoint(moved)}
-    return found
+    clusters = gateway_addresses.keys() | previous.edges.keys()
+    changed_clusters = {
+        name for name in clusters if gateway_addresses.get(name) != previous.edges.get(name)
+    } | (stale_clusters ^ previous.stale)
+    if changed_clusters:
+        changed_services |= {
+            name
+            for name, service_sets in previous.steered.items()
+            if not service_sets.clusters.isdisjoint(changed_clusters)
+        }
+    return changed_services
 
 
 def _gateway_addresses(verdict: ClusterVerdict) -> dict[str, dict[int, tuple[bytes, ...]]]:
@@ -129,21 +140,25 @@ def _gateway_addresses(verdict: ClusterVerdict) -> dict[str, dict[int, tuple[byt
     If none is usable, all are returned, because a service that fails open may still name them.
     """
     usable = set(verdict.public_gateways) or {gateway.name for gateway in verdict.gateways}
-    return {item.name: _packed_gateway(item.addresses) for item in verdict.gateways if item.name in usable}
+    return {
+        gateway.name: _packed_gateway(gateway.addresses)
+        for gateway in verdict.gateways
+        if gateway.name in usable
+    }
 
 
-def _compile_service(service: str, sources: TableInputs) -> ServiceSteeredSets:
-    decided = sources.plans[service]
-    sets, warnings = service_sets(service, sources)
-    named = [
-        decided.fallback_cname,
-        *(name for part in decided.clusters.values() for name in part.cnames or ()),
+def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
+    service_plan = inputs.plans[service]
+    sets, warnings = service_sets(service, inputs)
+    cname_targets = [
+        service_plan.fallback_cname,
+        *(name for cluster in service_plan.clusters.values() for name in cluster.cnames or ()),
     ]
-    cnames = tuple(sorted({_wire_name(name) for name in named if name}))
+    cnames = tuple(sorted({_wire_name(name) for name in cname_targets if name}))
     # Any cluster may have to replace a failed family, or a CNAME that cannot be answered.
-    uses_fallbacks = cnames or _failed_families(decided)
-    routes = _client_routes(decided, sources.localities)
-    used = decided.clusters if uses_fallbacks else _target_clusters(routes)
+    uses_fallbacks = cnames or _failed_families(service_plan)
+    routes = _client_routes(service_plan, inputs.localities)
+    used = service_plan.clusters if uses_fallbacks else _target_clusters(routes)
     return ServiceSteeredSets(frozenset(used), encode_families(sets), cnames, warnings)
 
 
@@ -156,12 +171,12 @@ def service_sets(
     There is always an A and an AAAA set, so that a family without addresses answers NODATA. There is a CNAME
     set if a CNAME target has a share. It lists the other clusters too, without records.
     """
-    decided, settings = sources.plans[service], sources.services.get(service, DEFAULT_SERVICE_DNS)
-    routes = _client_routes(decided, sources.localities)
-    failed = _failed_families(decided)
-    clusters = decided.clusters.keys() if replaced or failed else set[str]()
+    service_plan, settings = sources.plans[service], sources.services.get(service, DEFAULT_SERVICE_DNS)
+    routes = _client_routes(service_plan, sources.localities)
+    failed = _failed_families(service_plan)
+    clusters = service_plan.clusters.keys() if replaced or failed else set[str]()
     records = {
-        name: _records(name, decided, sources.edges)
+        name: _cluster_records(name, service_plan, sources.edges)
         for name in {FALLBACK, *clusters, *_target_clusters(routes)}
     }
     weights = [_weights(route) for route in routes]
@@ -169,25 +184,38 @@ def service_sets(
     ttls = {}
     if replaced:
         ttls = _replace_cnames(records, replaced)
-        for at, route in enumerate(routes):
-            if route and not any(map(records.get, weights[at])) and not ttls.keys().isdisjoint(weights[at]):
-                weights[at] = _first_fallback(route, records)
-                caveats[at] = caveats[at] if weights[at] else Caveat.UNRESOLVED
+        for locality, route in enumerate(routes):
+            if (
+                route
+                and not any(map(records.get, weights[locality]))
+                and not ttls.keys().isdisjoint(weights[locality])
+            ):
+                weights[locality] = _first_fallback(route, records)
+                if not weights[locality]:
+                    caveats[locality] = Caveat.UNRESOLVED
     answered = [
-        family_weights(each, records, route, partial=settings.partial_family)
-        for each, route in zip(weights, routes, strict=True)
+        family_weights(route_weights, records, route, partial=settings.partial_family)
+        for route_weights, route in zip(weights, routes, strict=True)
     ]
-    warnings = tuple([f"{service}: {text}" for text in partial_family_warnings(weights, answered, records)])
-    for at, route in enumerate(routes):
+    warnings = tuple(
+        [f"{service}: {warning}" for warning in partial_family_warnings(weights, answered, records)]
+    )
+    for locality, route in enumerate(routes):
         if failed and route:
-            own = _last_resort_settings(settings, decided, route)
-            answered[at], weights[at] = fail_over_families(weights[at], records, failed, route, own)
+            route_settings = _last_resort_settings(settings, service_plan, route)
+            answered[locality], weights[locality] = fail_over_families(
+                weights[locality], records, failed, route, route_settings
+            )
     in_use = [*weights, *(family for families in answered for family in families.values())] if ttls else []
-    flattened = [ttl for name, ttl in ttls.items() if records[name] and any(name in each for each in in_use)]
-    plain = SteeredSet(
+    flattened_ttls = [
+        ttl
+        for name, ttl in ttls.items()
+        if records[name] and any(name in route_weights for route_weights in in_use)
+    ]
+    base_set = SteeredSet(
         service=service,
-        ttl=min([decided.ttl_s, *flattened]),
-        max_answers=decided.max_answers,
+        ttl=min([service_plan.ttl_s, *flattened_ttls]),
+        max_answers=service_plan.max_answers,
         clusters=(),
         addresses=(),
         shares=(),
@@ -195,15 +223,15 @@ def service_sets(
         affinity=settings.affinity,
         caveats=tuple(map(int, caveats)) if any(caveats) else (),
     )
-    sets = _family_sets(plain, routes, answered, records)
-    if any(Type.CNAME in found for found in records.values()):
-        sets |= _cname_set(plain, routes, weights, records)
-    return with_address_weights(sets, decided, replaced or {}), warnings
+    sets = _family_sets(base_set, routes, answered, records)
+    if any(Type.CNAME in rdatas for rdatas in records.values()):
+        sets |= _cname_set(base_set, routes, weights, records)
+    return with_address_weights(sets, service_plan, replaced or {}), warnings
 
 
-def _last_resort_settings(settings: ServiceDns, decided: ServicePlan, route: Route) -> ServiceDns:
+def _last_resort_settings(settings: ServiceDns, service_plan: ServicePlan, route: Route) -> ServiceDns:
     """Fail open to healthy IPv4 addresses that are only drained, whatever `routing.allDown` says."""
-    clusters = (decided.clusters[name] for name in route.weights if name in decided.clusters)
+    clusters = (service_plan.clusters[name] for name in route.weights if name in service_plan.clusters)
     is_drained = any(
         cluster.failed_family_is_drained
         and cluster.failed_addresses
@@ -213,46 +241,48 @@ def _last_resort_settings(settings: ServiceDns, decided: ServicePlan, route: Rou
     return dataclasses.replace(settings, fails_open=True) if is_drained else settings
 
 
-def _failed_families(decided: ServicePlan) -> dict[str, int]:
+def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
     """Return the record type of the address family that is down, by cluster."""
     return {
         name: Type.AAAA if ":" in cluster.failed_addresses[0] else Type.A
-        for name, cluster in decided.clusters.items()
+        for name, cluster in service_plan.clusters.items()
         if cluster.failed_addresses
     }
 
 
 def _family_sets(
-    plain: SteeredSet, routes: _Routes, answered: Sequence[Mapping[int, Weights]], records: ClusterRecords
+    base_set: SteeredSet, routes: _Routes, answered: Sequence[Mapping[int, Weights]], records: ClusterRecords
 ) -> dict[int, SteeredSet]:
     sets: dict[int, SteeredSet] = {}
-    like, before = plain, None
+    with_shares = base_set
+    previous_key = None
     for rtype in FAMILIES:
-        clusters = tuple(sorted([name for name, found in records.items() if rtype in found]))
-        weights = [each[rtype] for each in answered]
-        if (clusters, weights) != before:
-            like, before = _with_shares(plain, clusters, routes, weights), (clusters, weights)
+        clusters = tuple(sorted([name for name, rdatas in records.items() if rtype in rdatas]))
+        weights = [by_family[rtype] for by_family in answered]
+        if (clusters, weights) != previous_key:
+            with_shares = _with_shares(base_set, clusters, routes, weights)
+            previous_key = (clusters, weights)
         addresses = tuple([records[name][rtype] for name in clusters])
-        sets[rtype] = msgspec.structs.replace(like, addresses=addresses)
+        sets[rtype] = msgspec.structs.replace(with_shares, addresses=addresses)
     return sets
 
 
 def _cname_set(
-    plain: SteeredSet, routes: _Routes, weights: Sequence[Weights], records: ClusterRecords
+    base_set: SteeredSet, routes: _Routes, weights: Sequence[Weights], records: ClusterRecords
 ) -> dict[int, SteeredSet]:
     """Return the CNAME set, with shares only for the localities where a CNAME target has one."""
-    kept = [
-        {name: weight for name, weight in each.items() if records[name]}
-        if any(Type.CNAME in records[name] for name in each)
-        else {}
-        for each in weights
-    ]
-    clusters = tuple(sorted({name for each in kept for name in each}))
+    cname_weights: list[Weights] = []
+    for route_weights in weights:
+        if any(Type.CNAME in records[name] for name in route_weights):
+            cname_weights.append({name: weight for name, weight in route_weights.items() if records[name]})
+        else:
+            cname_weights.append({})
+    clusters = tuple(sorted({name for route_weights in cname_weights for name in route_weights}))
     if not clusters:
         return {}
     targets = tuple([records[name].get(Type.CNAME, ()) for name in clusters])
-    found = _with_shares(plain, clusters, routes, kept)
-    return {int(Type.CNAME): msgspec.structs.replace(found, addresses=targets)}
+    cname_set = _with_shares(base_set, clusters, routes, cname_weights)
+    return {int(Type.CNAME): msgspec.structs.replace(cname_set, addresses=targets)}
 
 
 def _replace_cnames(
@@ -260,13 +290,15 @@ def _replace_cnames(
 ) -> dict[str, int]:
     """Replace CNAME targets in `records`. Return the lowest TTL of each changed cluster."""
     ttls = {}
-    for name, found in records.items():
-        cnames = found.get(Type.CNAME, ())
-        if known := [replaced[cname] for cname in cnames if cname in replaced]:
-            ttls[name] = min((each.ttl for each in known if each.v4 or each.v6), default=MAX_TTL)
+    for name, rdatas in records.items():
+        cnames = rdatas.get(Type.CNAME, ())
+        if replacements := [replaced[cname] for cname in cnames if cname in replaced]:
+            ttls[name] = min(
+                (addresses.ttl for addresses in replacements if addresses.v4 or addresses.v6), default=MAX_TTL
+            )
             records[name] = _by_type(
-                [address for each in known for address in each.v4],
-                [address for each in known for address in each.v6],
+                [address for addresses in replacements for address in addresses.v4],
+                [address for addresses in replacements for address in addresses.v6],
                 [cname for cname in cnames if cname not in replaced],
             )
     return ttls
@@ -278,7 +310,7 @@ def _first_fallback(route: Route, records: ClusterRecords) -> Weights:
     return next(({name: 1} for name in names if records.get(name)), {})
 
 
-def _caveat(route: Route | None, stale: frozenset[str]) -> Caveat:
+def _caveat(route: Route | None, stale_clusters: frozenset[str]) -> Caveat:
     """Return the caveat for this route's clients. It is the same for both address families."""
     reason = route.outcome.reason if route is not None and route.outcome is not None else None
     if reason == Reason.FAIL_OPEN:
@@ -287,29 +319,31 @@ def _caveat(route: Route | None, stale: frozenset[str]) -> Caveat:
         return Caveat.FALLBACK
     if route is None or not route.targets:
         return Caveat.ALL_DOWN
-    held = stale and any(target.cluster in stale for target in route.targets)
-    return Caveat.STALE if held else Caveat.NONE
+    has_stale_target = stale_clusters and any(target.cluster in stale_clusters for target in route.targets)
+    return Caveat.STALE if has_stale_target else Caveat.NONE
 
 
-def _records(cluster: str, decided: ServicePlan, edges: GatewayAddresses) -> Mapping[int, tuple[bytes, ...]]:
+def _cluster_records(
+    cluster: str, service_plan: ServicePlan, gateway_addresses: GatewayAddresses
+) -> Mapping[int, tuple[bytes, ...]]:
     """Return a cluster's RDATA by type: its targets, or else its usable gateways' addresses in name order."""
-    part = decided.clusters.get(cluster)
+    cluster_plan = service_plan.clusters.get(cluster)
     cnames: Iterable[str] = ()
     packed: list[Mapping[int, tuple[bytes, ...]]]
     if cluster == FALLBACK:
-        packed = [_packed(decided.fallback_addresses)] if decided.fallback_addresses else []
-        cnames = (decided.fallback_cname,) if decided.fallback_cname else ()
-    elif part is None:
+        packed = [_packed(service_plan.fallback_addresses)] if service_plan.fallback_addresses else []
+        cnames = (service_plan.fallback_cname,) if service_plan.fallback_cname else ()
+    elif cluster_plan is None:
         return {}
-    elif part.addresses is not msgspec.UNSET or part.cnames is not msgspec.UNSET:
-        packed = [_packed((*(part.addresses or ()), *(part.failed_addresses or ())))]
-        cnames = part.cnames or ()
+    elif cluster_plan.addresses is not msgspec.UNSET or cluster_plan.cnames is not msgspec.UNSET:
+        packed = [_packed((*(cluster_plan.addresses or ()), *(cluster_plan.failed_addresses or ())))]
+        cnames = cluster_plan.cnames or ()
     else:
-        edge = edges.get(cluster, {})
-        packed = [edge[name] for name in sorted(part.public_gateways) if name in edge]
+        gateways = gateway_addresses.get(cluster, {})
+        packed = [gateways[name] for name in sorted(cluster_plan.public_gateways) if name in gateways]
     return _by_type(
-        [address for each in packed for address in each[Type.A]],
-        [address for each in packed for address in each[Type.AAAA]],
+        [address for by_type in packed for address in by_type[Type.A]],
+        [address for by_type in packed for address in by_type[Type.AAAA]],
         [_wire_name(name) for name in cnames],
     )
 
@@ -325,23 +359,23 @@ def _wire_name(text: str) -> bytes:
 
 
 def _packed(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
-    found: dict[int, dict[bytes, None]] = {Type.A: {}, Type.AAAA: {}}
+    by_type: dict[int, dict[bytes, None]] = {Type.A: {}, Type.AAAA: {}}
     for text in addresses:
         try:
             address = ip_address(text)
         except ValueError:
             continue  # an agent may report a host name, which cannot go into an A or AAAA record
-        found[Type.A if address.version == 4 else Type.AAAA][address.packed] = None
-    return {rtype: tuple(packed) for rtype, packed in found.items()}
+        by_type[Type.A if address.version == 4 else Type.AAAA][address.packed] = None
+    return {rtype: tuple(packed) for rtype, packed in by_type.items()}
 
 
 _packed_gateway = lru_cache(maxsize=1 << 14)(_packed)
 """Every compilation needs the addresses of all gateways, which rarely change."""
 
 
-def _client_routes(decided: ServicePlan, localities: Sequence[str]) -> list[Route | None]:
+def _client_routes(service_plan: ServicePlan, localities: Sequence[str]) -> list[Route | None]:
     """Return one route per locality. A locality that is not in the plan yet gets the first client route."""
-    routes = {route.source: route for route in decided.client_routes()}
+    routes = {route.source: route for route in service_plan.client_routes()}
     first = routes[min(routes)] if routes else None
     return [routes.get(Source(SourceKind.CLIENTS, name), first) for name in localities]
 
@@ -350,28 +384,37 @@ def _with_shares(
     steered: SteeredSet, clusters: tuple[str, ...], routes: _Routes, weights: Sequence[Weights]
 ) -> SteeredSet:
     """Add each locality's shares, in cluster name order."""
-    told = _route_reasons(routes)
+    route_reasons = _route_reasons(routes)
     index = {name: position for position, name in enumerate(clusters)}
-    words: dict[str, int] = {"": 0} if told.several else {}
+    reason_indices: dict[str, int] = {"": 0} if route_reasons.several else {}
     shares: dict[tuple[Shares, bytes], int] = {}
     by_locality = []
-    for number, each in enumerate(weights):
-        found = reduce_weights(sorted([(index[name], weight) for name, weight in each.items()]))
-        if not found:
+    for locality, route_weights in enumerate(weights):
+        route_shares = reduce_weights(
+            sorted([(index[name], weight) for name, weight in route_weights.items()])
+        )
+        if not route_shares:
             by_locality.append(-1)
             continue
         reasons = b""
-        if told.several:
-            known = told.by_route[number]
-            reasons = bytes([words.setdefault(known.get(clusters[at], ""), len(words)) for at, _ in found])
-        by_locality.append(shares.setdefault((found, reasons), len(shares)))
+        if route_reasons.several:
+            cluster_reasons = route_reasons.by_route[locality]
+            reasons = bytes(
+                [
+                    reason_indices.setdefault(
+                        cluster_reasons.get(clusters[position], ""), len(reason_indices)
+                    )
+                    for position, _ in route_shares
+                ]
+            )
+        by_locality.append(shares.setdefault((route_shares, reasons), len(shares)))
     return msgspec.structs.replace(
         steered,
         clusters=clusters,
-        shares=tuple([found for found, _ in shares]),
+        shares=tuple([route_shares for route_shares, _ in shares]),
         by_locality=tuple(by_locality),
-        reasons=tuple([reasons for _, reasons in shares]) if told.several else (),
-        words=tuple(words) if told.several else told.words,
+        reasons=tuple([reasons for _, reasons in shares]) if route_reasons.several else (),
+        words=tuple(reason_indices) if route_reasons.several else route_reasons.words,
     )
 
 

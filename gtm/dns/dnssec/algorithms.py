@@ -19,12 +19,13 @@ from gtm.dns.dnssec.signer import Sign
 def signing_functions(pairs: Iterable[KeyPair]) -> Mapping[bytes, Sign]:
     """Return a signing function for each key, indexed by DNSKEY RDATA."""
     scheme = _scheme()
-    return {
-        pair.key.dnskey: pair.private.sign
-        if isinstance(pair.private, Ed25519PrivateKey)
-        else _ecdsa(pair.private, scheme)
-        for pair in pairs
-    }
+    functions: dict[bytes, Sign] = {}
+    for pair in pairs:
+        if isinstance(pair.private, Ed25519PrivateKey):
+            functions[pair.key.dnskey] = pair.private.sign
+        else:
+            functions[pair.key.dnskey] = _ecdsa(pair.private, scheme)
+    return functions
 
 
 def _scheme() -> ECDSA:
@@ -34,9 +35,9 @@ def _scheme() -> ECDSA:
         return ECDSA(SHA256())
 
 
-def _ecdsa(private: EllipticCurvePrivateKey, scheme: ECDSA) -> Sign:
+def _ecdsa(private_key: EllipticCurvePrivateKey, scheme: ECDSA) -> Sign:
     def sign(data: bytes) -> bytes:
-        r, s = decode_dss_signature(private.sign(data, scheme))
+        r, s = decode_dss_signature(private_key.sign(data, scheme))
         return r.to_bytes(32, "big") + s.to_bytes(32, "big")
 
     return sign

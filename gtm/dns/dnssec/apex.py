@@ -48,9 +48,9 @@ def with_keys(zone: Zone, sets: KeySets, validity_s: int = VALIDITY_S, days: int
     """Return the zone with these keys and its serial increased by `days`. Existing DNSSEC records are dropped
     with a warning.
     """
-    left_out = any(not _GENERATED_TYPES.isdisjoint(types) for types in zone.records.values())
+    has_dnssec_records = any(not _GENERATED_TYPES.isdisjoint(types) for types in zone.records.values())
     records = {
-        owner: {rtype: found for rtype, found in types.items() if rtype not in _GENERATED_TYPES}
+        owner: {rtype: rrset for rtype, rrset in types.items() if rtype not in _GENERATED_TYPES}
         for owner, types in zone.records.items()
     }
     records[zone.key][Type.SOA] = _increase_serial(records[zone.key][Type.SOA], days)
@@ -63,7 +63,7 @@ def with_keys(zone: Zone, sets: KeySets, validity_s: int = VALIDITY_S, days: int
         zone,
         records={owner: types for owner, types in records.items() if types},
         signing=Signing(sets.signing, validity_s),
-        warnings=(*zone.warnings, warning) if left_out else zone.warnings,
+        warnings=(*zone.warnings, warning) if has_dnssec_records else zone.warnings,
     )
 
 
@@ -79,20 +79,20 @@ class SignedZones:
     """Applies key schedules to zones, and returns the same objects while nothing changes."""
 
     def __init__(self) -> None:
-        self._made: dict[bytes, _CachedZone] = {}
+        self._cache: dict[bytes, _CachedZone] = {}
 
     def sign(self, zones: Sequence[Zone], keys: Iterable[ZoneKey], now: float) -> list[Zone]:
         """Add keys to the zones that enable DNSSEC and have keys. Return other zones unchanged."""
         by_zone: dict[bytes, list[ZoneKey]] = {}
         for key in keys:
             by_zone.setdefault(key.zone, []).append(key)
-        wanted = [zone for zone in zones if zone.validity_s > 0 and zone.key in by_zone]
-        made = self._made = {zone.key: self._signed(zone, by_zone, now) for zone in wanted}
-        return [made[zone.key].zone if zone.key in made else zone for zone in zones]
+        to_sign = [zone for zone in zones if zone.validity_s > 0 and zone.key in by_zone]
+        cache = self._cache = {zone.key: self._signed(zone, by_zone, now) for zone in to_sign}
+        return [cache[zone.key].zone if zone.key in cache else zone for zone in zones]
 
     def _signed(self, zone: Zone, keys: Mapping[bytes, Sequence[ZoneKey]], now: float) -> _CachedZone:
         sets, days = key_sets(keys[zone.key], now), serial_days(zone, now)
-        before = self._made.get(zone.key)
-        if before is not None and before.before is zone and (before.sets, before.days) == (sets, days):
-            return before
+        cached = self._cache.get(zone.key)
+        if cached is not None and cached.before is zone and (cached.sets, cached.days) == (sets, days):
+            return cached
         return _CachedZone(zone, sets, days, with_keys(zone, sets, zone.validity_s, days))

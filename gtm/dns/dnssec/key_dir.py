@@ -32,7 +32,7 @@ class KeyDirectory:
         self.path = path
         self._stamps: dict[Path, tuple[int, int, int]] = {}
         self._pairs: dict[str, KeyPair] = {}
-        self._faults: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
 
     def read(self) -> LoadedKeys:
         """Reload changed files and return all known keys."""
@@ -45,23 +45,23 @@ class KeyDirectory:
         stamps = {file: file_change_stamp(file) for file in files}
         for file, stamp in stamps.items():
             if self._stamps.get(file) != stamp:
-                self._take(file)
+                self._load(file)
         self._stamps = stamps
-        there = {file.name.removesuffix(PRIVATE) for file in files}
-        self._faults = {stem: fault for stem, fault in self._faults.items() if stem in there}
-        lost = tuple(pair.key for stem, pair in self._pairs.items() if stem not in there)
-        return LoadedKeys(tuple(self._pairs.values()), tuple(self._faults.values()), lost)
+        present_stems = {file.name.removesuffix(PRIVATE) for file in files}
+        self._errors = {stem: message for stem, message in self._errors.items() if stem in present_stems}
+        missing_keys = tuple(pair.key for stem, pair in self._pairs.items() if stem not in present_stems)
+        return LoadedKeys(tuple(self._pairs.values()), tuple(self._errors.values()), missing_keys)
 
-    def _take(self, file: Path) -> None:
+    def _load(self, file: Path) -> None:
         stem = file.name.removesuffix(PRIVATE)
-        self._faults.pop(stem, None)
+        self._errors.pop(stem, None)
         try:
             require_private(file, 0o600)
             self._pairs[stem] = read_pair(stem, file.read_text(encoding="utf-8"))
         except (ConfigError, UnicodeDecodeError) as error:
-            self._faults[stem] = str(error)
+            self._errors[stem] = str(error)
         except OSError as error:
-            self._faults[stem] = f"{file}: {error.strerror}; check the path and its permissions"
+            self._errors[stem] = f"{file}: {error.strerror}; check the path and its permissions"
 
 
 def write_keys(folder: Path, pairs: Iterable[KeyPair], ttl: int) -> None:

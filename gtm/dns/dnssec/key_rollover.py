@@ -84,34 +84,34 @@ class RolloverState:
 
 def rollover_state(keys: Iterable[ZoneKey], now: float, *, entry: bool) -> RolloverState:
     """Return the rollover state of the KSK (`entry`) or the ZSK."""
-    leaving, coming = _outgoing_and_incoming(keys, now, entry=entry)
-    if not leaving or coming is None:
+    outgoing, incoming = _outgoing_and_incoming(keys, now, entry=entry)
+    if not outgoing or incoming is None:
         return RolloverState(entry, RolloverStage.NONE)
-    spread = coming.times.offer if entry else coming.times.activate
-    if spread is not None and spread > now:
-        return RolloverState(entry, RolloverStage.SPREADING, spread)
-    ends = [key.times.delete for key in leaving]
-    if None in ends:
+    propagated_at = incoming.times.offer if entry else incoming.times.activate
+    if propagated_at is not None and propagated_at > now:
+        return RolloverState(entry, RolloverStage.SPREADING, propagated_at)
+    delete_times = [key.times.delete for key in outgoing]
+    if None in delete_times:
         return RolloverState(entry, RolloverStage.OFFERED if entry else RolloverStage.SETTLING)
-    return RolloverState(entry, RolloverStage.SETTLING, max(end for end in ends if end is not None))
+    return RolloverState(entry, RolloverStage.SETTLING, max(end for end in delete_times if end is not None))
 
 
 def _outgoing_and_incoming(
     keys: Iterable[ZoneKey], now: float, *, entry: bool
 ) -> tuple[list[ZoneKey], ZoneKey | None]:
     """Return the outgoing keys that are not yet deleted, and the newest key that stays."""
-    there = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
-    staying = [key for key in there if key.times.inactive is None]
-    coming = max(staying, key=lambda key: (key.times.publish or 0, key.times.created), default=None)
-    return [key for key in there if key.times.inactive is not None], coming
+    present_keys = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
+    staying = [key for key in present_keys if key.times.inactive is None]
+    incoming = max(staying, key=lambda key: (key.times.publish or 0, key.times.created), default=None)
+    return [key for key in present_keys if key.times.inactive is not None], incoming
 
 
 def initial_key_times(now: int, waits: RolloverDelays, *, entry: bool) -> KeyTimes:
     """Schedule a zone's first key. It signs at once, and its CDS appears after unsigned answers have expired
     from caches.
     """
-    offer = now + waits.longest_ttl + waits.margin if entry else None
-    return KeyTimes(created=now, publish=now, activate=now, offer=offer)
+    sync_publish = now + waits.longest_ttl + waits.margin if entry else None
+    return KeyTimes(created=now, publish=now, activate=now, offer=sync_publish)
 
 
 def start_rollover(
@@ -122,23 +122,25 @@ def start_rollover(
     Expired keys that still sign are replaced too. A zone without a ZSK gets its first one. Raises ConfigError
     if this role is already rolling over or the zone has no key.
     """
-    standing = rollover_state(keys, now, entry=entry)
-    if standing.row is not None:
-        raise ConfigError([f"a rollover is under way and waits for {standing.row.waits_for}"])
-    entries = [key for key in keys if key.entry]
-    if not entries:
+    state = rollover_state(keys, now, entry=entry)
+    if state.row is not None:
+        raise ConfigError([f"a rollover is under way and waits for {state.row.waits_for}"])
+    ksks = [key for key in keys if key.entry]
+    if not ksks:
         raise ConfigError(["there is no key to replace; make one: gtm dns keys generate ZONE --keys DIR"])
-    old = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
-    if entry and not old:
-        old = [max(entries, key=lambda key: key.times.delete or 0)]
+    old_keys = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
+    if entry and not old_keys:
+        old_keys = [max(ksks, key=lambda key: key.times.delete or 0)]
     publish = now + waits.lead
-    ready = publish + waits.key_ttl + waits.margin
+    ready_at = publish + waits.key_ttl + waits.margin
     if entry:
-        new = KeyTimes(created=now, publish=publish, activate=publish, offer=ready)
-        return new, {key: replace(key.times, inactive=ready, withdraw=ready, delete=None) for key in old}
-    gone = ready + waits.longest_ttl + waits.margin
-    new = KeyTimes(created=now, publish=publish, activate=ready)
-    return new, {key: replace(key.times, inactive=ready, delete=gone) for key in old}
+        new_times = KeyTimes(created=now, publish=publish, activate=publish, offer=ready_at)
+        return new_times, {
+            key: replace(key.times, inactive=ready_at, withdraw=ready_at, delete=None) for key in old_keys
+        }
+    delete_at = ready_at + waits.longest_ttl + waits.margin
+    new_times = KeyTimes(created=now, publish=publish, activate=ready_at)
+    return new_times, {key: replace(key.times, inactive=ready_at, delete=delete_at) for key in old_keys}
 
 
 def confirm_parent_ds(
@@ -150,19 +152,19 @@ def confirm_parent_ds(
     """
     if rollover_state(keys, now, entry=True).stage is not RolloverStage.OFFERED:
         return {}
-    leaving, coming = _outgoing_and_incoming(keys, now, entry=True)
-    if coming is None or not at_parent or not all(has_ds(coming, found) for found in at_parent):
+    outgoing, incoming = _outgoing_and_incoming(keys, now, entry=True)
+    if incoming is None or not at_parent or not all(has_ds(incoming, ds_rdatas) for ds_rdatas in at_parent):
         return {}
     return {
         key: replace(key.times, delete=_last_use(key, now, waits))
-        for key in leaving
+        for key in outgoing
         if key.times.delete is None
     }
 
 
-def _last_use(key: ZoneKey, now: int, waits: RolloverDelays) -> int:
+def _last_use(key: ZoneKey, now: int, delays: RolloverDelays) -> int:
     """Return the time when the old DS and the key's signatures have expired from all caches."""
-    return max(now + waits.ds_ttl, (key.times.inactive or now) + waits.longest_ttl) + waits.margin
+    return max(now + delays.ds_ttl, (key.times.inactive or now) + delays.longest_ttl) + delays.margin
 
 
 def has_ds(key: ZoneKey, found: Iterable[bytes]) -> bool:

@@ -20,8 +20,8 @@ _log = structlog.get_logger()
 
 
 class ZoneKeyStore:
-    """The keys of one node. `folder=None` disables signing. `findings` lists problems, and `validity_s` is
-    the default signature validity.
+    """The keys of one node. Without a directory, signing is off. `findings` lists problems, and
+    `validity_s` is the default signature validity.
 
     Raises ConfigError if the directory is missing, because a node must not start without its keys.
     """
@@ -29,20 +29,20 @@ class ZoneKeyStore:
     def __init__(self, folder: Path | None, registry: CollectorRegistry) -> None:
         if folder is not None and not folder.is_dir():
             raise ConfigError([f"dnssec keys {folder}: no such directory; mount or create it"])
-        self._folder = KeyDirectory(folder) if folder is not None else None
+        self._directory = KeyDirectory(folder) if folder is not None else None
         self.validity_s = VALIDITY_S if folder is not None else 0
-        self._read = LoadedKeys()
-        self._signed = SignedZones()
-        self._next: float | None = None
+        self._loaded_keys = LoadedKeys()
+        self._signed_zones = SignedZones()
+        self._next_change_at: float | None = None
         self.findings: tuple[str, ...] = ()
-        names = ["zone", "key", "role"]
-        self._created = Gauge(
+        label_names = ["zone", "key", "role"]
+        self._created_gauge = Gauge(
             "gtm_dns_key_created_timestamp_seconds",
             "Creation time of a published key",
-            names,
+            label_names,
             registry=registry,
         )
-        self._ends = Gauge(
+        self._expiry_gauge = Gauge(
             "gtm_dns_keys_end_timestamp_seconds",
             "Expiry time of a signed zone's last active key; absent if it never expires",
             ["zone"],
@@ -51,45 +51,52 @@ class ZoneKeyStore:
 
     def is_due(self) -> bool:
         """Return whether key files changed or a scheduled event is due, so that `sign` must run again."""
-        if self._folder is None:
+        if self._directory is None:
             return False
-        return (self._next is not None and self._next <= time.time()) or self._folder.read() != self._read
+        return (
+            self._next_change_at is not None and self._next_change_at <= time.time()
+        ) or self._directory.read() != self._loaded_keys
 
     def sign(self, zones: Sequence[Zone]) -> list[Zone]:
         """Return the zones with their current keys. Unsigned zones are unchanged."""
         now = time.time()
-        if self._folder is not None:
-            self._read = self._folder.read()
-        wanted = [zone for zone in zones if zone.validity_s]
-        origins = {zone.key for zone in wanted}
-        keys = [pair.key for pair in self._read.pairs if pair.key.zone in origins]
+        if self._directory is not None:
+            self._loaded_keys = self._directory.read()
+        signed_zones = [zone for zone in zones if zone.validity_s]
+        origins = {zone.key for zone in signed_zones}
+        keys = [pair.key for pair in self._loaded_keys.pairs if pair.key.zone in origins]
         changes = [next_change(keys, now)]
-        changes += [next_day(now) for zone in wanted if serial_days(zone, now)]
-        self._next = min((at for at in changes if at is not None), default=None)
-        self._tell(wanted, keys, now)
-        return self._signed.sign(zones, keys, now)
+        changes += [next_day(now) for zone in signed_zones if serial_days(zone, now)]
+        self._next_change_at = min(
+            (change_at for change_at in changes if change_at is not None), default=None
+        )
+        self._report_status(signed_zones, keys, now)
+        return self._signed_zones.sign(zones, keys, now)
 
-    def _tell(self, zones: Sequence[Zone], keys: Sequence[ZoneKey], now: float) -> None:
-        self._created.clear()
-        self._ends.clear()
-        worries = [
+    def _report_status(self, zones: Sequence[Zone], keys: Sequence[ZoneKey], now: float) -> None:
+        self._created_gauge.clear()
+        self._expiry_gauge.clear()
+        warnings = [
             f"the file of key {name_to_text(key.zone)} {key.tag} is missing while the key is in use; "
             "restore it"
-            for key in self._read.lost
+            for key in self._loaded_keys.lost
             if phase_of(key, now) is not KeyPhase.GONE
         ]
         for zone in zones:
-            own, name = [key for key in keys if key.zone == zone.key], name_to_text(zone.key).rstrip(".")
-            worries.append(key_expiry_warning(name, own, now))
-            end = ends_at(own, now)
-            if end is not None:
-                self._ends.labels(name).set(end)
-            for key in own:
+            zone_keys = [key for key in keys if key.zone == zone.key]
+            name = name_to_text(zone.key).rstrip(".")
+            warnings.append(key_expiry_warning(name, zone_keys, now))
+            expires_at = ends_at(zone_keys, now)
+            if expires_at is not None:
+                self._expiry_gauge.labels(name).set(expires_at)
+            for key in zone_keys:
                 if phase_of(key, now) in (KeyPhase.PUBLISHED, KeyPhase.ACTIVE, KeyPhase.RETIRED):
                     role = "entry" if key.entry else "data"
-                    self._created.labels(name, str(key.tag), role).set(key.times.created)
-        found = tuple(f"DNSSEC: {text}" for text in (*self._read.faults, *filter(None, worries)))
-        for text in found:
-            if text not in self.findings:
-                _log.error("dnssec_needs_attention", reason=text)
-        self.findings = found
+                    self._created_gauge.labels(name, str(key.tag), role).set(key.times.created)
+        findings = tuple(
+            f"DNSSEC: {finding}" for finding in (*self._loaded_keys.faults, *filter(None, warnings))
+        )
+        for finding in findings:
+            if finding not in self.findings:
+                _log.error("dnssec_needs_attention", reason=finding)
+        self.findings = findings

@@ -29,8 +29,8 @@ class KeyTimes:
     withdraw: int | None = None
 
     def all(self) -> tuple[int, ...]:
-        found = (self.publish, self.activate, self.inactive, self.delete, self.offer, self.withdraw)
-        return tuple(at for at in found if at is not None)
+        times = (self.publish, self.activate, self.inactive, self.delete, self.offer, self.withdraw)
+        return tuple(timestamp for timestamp in times if timestamp is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,17 +67,17 @@ class KeyPhase(StrEnum):
 
 def phase_of(key: ZoneKey, now: float) -> KeyPhase:
     times = key.times
-    if _passed(times.delete, now):
+    if _has_passed(times.delete, now):
         return KeyPhase.GONE
-    if _passed(times.inactive, now):
+    if _has_passed(times.inactive, now):
         return KeyPhase.RETIRED
-    if _passed(times.activate, now):
+    if _has_passed(times.activate, now):
         return KeyPhase.ACTIVE
     return KeyPhase.PUBLISHED if times.publish is None or times.publish <= now else KeyPhase.WAITING
 
 
-def _passed(at: int | None, now: float) -> bool:
-    return at is not None and at <= now
+def _has_passed(timestamp: int | None, now: float) -> bool:
+    return timestamp is not None and timestamp <= now
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,23 +96,25 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
     A KSK signs DNSKEY, CDS and CDNSKEY from activation to deletion, so both keys sign during a rollover. One
     key per algorithm signs all other RRsets: the oldest active ZSK, or else the oldest active KSK.
     """
-    once = {key.dnskey: key for key in keys}.values()  # two files may contain the same key
-    ordered = sorted(once, key=lambda key: (not key.entry, key.tag, key.public))
-    there = _published_keys(ordered, now)
-    entries = [key for key in there if key.entry and phase_of(key, now) is not KeyPhase.PUBLISHED]
-    entries = entries or [key for key in there if key.entry]
-    data = [_signer_of(there, algorithm, now) for algorithm in sorted({key.algorithm for key in there})]
+    unique_keys = {key.dnskey: key for key in keys}.values()  # two files may contain the same key
+    ordered = sorted(unique_keys, key=lambda key: (not key.entry, key.tag, key.public))
+    published = _published_keys(ordered, now)
+    ksks = [key for key in published if key.entry and phase_of(key, now) is not KeyPhase.PUBLISHED]
+    ksks = ksks or [key for key in published if key.entry]
+    data_signers = [
+        _signer_of(published, algorithm, now) for algorithm in sorted({key.algorithm for key in published})
+    ]
     signing = tuple(
-        SigningKey(key.tag, key.dnskey, key in entries, key in data)
-        for key in there
-        if key in entries or key in data
+        SigningKey(key.tag, key.dnskey, key in ksks, key in data_signers)
+        for key in published
+        if key in ksks or key in data_signers
     )
     offered = [
-        key for key in entries if _passed(key.times.offer, now) and not _passed(key.times.withdraw, now)
+        key for key in ksks if _has_passed(key.times.offer, now) and not _has_passed(key.times.withdraw, now)
     ]
     return KeySets(
         signing,
-        tuple(key.dnskey for key in there),
+        tuple(key.dnskey for key in published),
         tuple(key.ds for key in offered),
         tuple(key.dnskey for key in offered),
     )
@@ -120,24 +122,25 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
 
 def _published_keys(keys: Sequence[ZoneKey], now: float) -> list[ZoneKey]:
     """Return the published keys. If all KSKs are deleted, keep the last one."""
-    there = [key for key in keys if phase_of(key, now) not in (KeyPhase.WAITING, KeyPhase.GONE)]
-    if not any(key.entry for key in there):
-        gone = [key for key in keys if key.entry and phase_of(key, now) is KeyPhase.GONE]
-        there += [max(gone, key=lambda key: key.times.delete or 0)] if gone else []
-    return there
+    published = [key for key in keys if phase_of(key, now) not in (KeyPhase.WAITING, KeyPhase.GONE)]
+    if not any(key.entry for key in published):
+        deleted_ksks = [key for key in keys if key.entry and phase_of(key, now) is KeyPhase.GONE]
+        if deleted_ksks:
+            published.append(max(deleted_ksks, key=lambda key: key.times.delete or 0))
+    return published
 
 
-def _signer_of(there: Sequence[ZoneKey], algorithm: int, now: float) -> ZoneKey:
-    same = [key for key in there if key.algorithm == algorithm]
-    active = [key for key in same if phase_of(key, now) is KeyPhase.ACTIVE]
-    found = [key for key in active if not key.entry] or active
-    if found:
-        return min(found, key=lambda key: (key.times.activate or 0, key.tag))
-    return max(same, key=lambda key: (key.times.inactive or 0, key.entry, key.tag))
+def _signer_of(published: Sequence[ZoneKey], algorithm: int, now: float) -> ZoneKey:
+    same_algorithm = [key for key in published if key.algorithm == algorithm]
+    active = [key for key in same_algorithm if phase_of(key, now) is KeyPhase.ACTIVE]
+    candidates = [key for key in active if not key.entry] or active
+    if candidates:
+        return min(candidates, key=lambda key: (key.times.activate or 0, key.tag))
+    return max(same_algorithm, key=lambda key: (key.times.inactive or 0, key.entry, key.tag))
 
 
 def next_change(keys: Iterable[ZoneKey], now: float) -> int | None:
-    return min((at for key in keys for at in key.times.all() if at > now), default=None)
+    return min((timestamp for key in keys for timestamp in key.times.all() if timestamp > now), default=None)
 
 
 # Warnings about keys that expire without a successor.
@@ -150,14 +153,18 @@ EXPIRY_WARNING_S = 14 * 86400
 def ends_at(keys: Iterable[ZoneKey], now: float) -> int | None:
     """Return when the zone data or the DNSKEY RRset loses its last active key, or None."""
     keys = tuple(keys)
-    moments = sorted({int(now), *(at for key in keys for at in key.times.all() if at > now)})
-    return next((at for at in moments if not _has_active_keys(keys, at)), None)
+    moments = sorted(
+        {int(now), *(timestamp for key in keys for timestamp in key.times.all() if timestamp > now)}
+    )
+    return next((timestamp for timestamp in moments if not _has_active_keys(keys, timestamp)), None)
 
 
-def _has_active_keys(keys: Sequence[ZoneKey], at: float) -> bool:
-    phases = [(key.entry, phase_of(key, at)) for key in keys]
-    signs = any(phase is KeyPhase.ACTIVE for _, phase in phases)
-    return signs and any(entry and phase in (KeyPhase.ACTIVE, KeyPhase.RETIRED) for entry, phase in phases)
+def _has_active_keys(keys: Sequence[ZoneKey], timestamp: float) -> bool:
+    phases = [(key.entry, phase_of(key, timestamp)) for key in keys]
+    has_active_key = any(phase is KeyPhase.ACTIVE for _, phase in phases)
+    return has_active_key and any(
+        is_ksk and phase in (KeyPhase.ACTIVE, KeyPhase.RETIRED) for is_ksk, phase in phases
+    )
 
 
 def key_expiry_warning(zone: str, keys: Sequence[ZoneKey], now: float) -> str:

@@ -26,12 +26,9 @@ from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.model.errors import ConfigError
 
 PrivateKey = EllipticCurvePrivateKey | Ed25519PrivateKey
-_SIZE = 32
+_PRIVATE_KEY_BYTES = 32
 _STEM = re.compile(r"K([!-~]*\.)[+_](\d{3})[+_](\d{5})")
-_TIMES: Mapping[str, str] = {
-    "Created": "created", "Publish": "publish", "Activate": "activate", "Inactive": "inactive",
-    "Delete": "delete", "SyncPublish": "offer", "SyncDelete": "withdraw",
-}  # fmt: skip
+_TIME_FIELDS = ("Created", "Publish", "Activate", "Inactive", "Delete", "SyncPublish", "SyncDelete")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,60 +46,71 @@ class KeyPair:
 
 def generate_key_pair(zone: str, algorithm: Algorithm, times: KeyTimes, *, entry: bool) -> KeyPair:
     """Generate a key pair. `entry` sets the SEP flag."""
-    curve = algorithm is Algorithm.ECDSAP256SHA256
-    private: PrivateKey = generate_private_key(SECP256R1()) if curve else Ed25519PrivateKey.generate()
+    is_ecdsa = algorithm is Algorithm.ECDSAP256SHA256
+    private_key: PrivateKey = generate_private_key(SECP256R1()) if is_ecdsa else Ed25519PrivateKey.generate()
     owner = name_from_text(zone.rstrip(".") + ".").lower()
-    return KeyPair(_public(owner, algorithm, private, times, entry=entry), private)
+    return KeyPair(_zone_key(owner, algorithm, private_key, times, entry=entry), private_key)
 
 
-def _public(zone: bytes, algorithm: int, private: PrivateKey, times: KeyTimes, *, entry: bool) -> ZoneKey:
+def _zone_key(
+    zone: bytes, algorithm: int, private_key: PrivateKey, times: KeyTimes, *, entry: bool
+) -> ZoneKey:
     """Return the public key in DNSKEY format (RFC 6605 section 4, RFC 8080 section 3)."""
-    if isinstance(private, Ed25519PrivateKey):
-        octets = private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
+    if isinstance(private_key, Ed25519PrivateKey):
+        key_bytes = private_key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
     else:
-        octets = private.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)[1:]
-    return ZoneKey(zone=zone, algorithm=algorithm, public=octets, entry=entry, times=times)
+        key_bytes = private_key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)[1:]
+    return ZoneKey(zone=zone, algorithm=algorithm, public=key_bytes, entry=entry, times=times)
 
 
 def read_pair(stem: str, text: str) -> KeyPair:
     """Parse the `.private` file named `stem`. Raises ConfigError, which never quotes the file."""
     zone, algorithm, tag = _parse_stem(stem)
     fields = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-    number = fields.get("Algorithm", "").split()
-    if number[:1] != [str(algorithm)] or algorithm not in set(Algorithm):
+    algorithm_field = fields.get("Algorithm", "").split()
+    if algorithm_field[:1] != [str(algorithm)] or algorithm not in set(Algorithm):
         raise ConfigError([f"{stem}.private: unsupported algorithm; use 13 or 15"])
     try:
-        octets = base64.b64decode(fields.get("PrivateKey", "").strip(), validate=True)
-        private = _private(algorithm, octets)
+        key_bytes = base64.b64decode(fields.get("PrivateKey", "").strip(), validate=True)
+        private_key = _private_key_from_bytes(algorithm, key_bytes)
         times = _read_times(fields)
     except (binascii.Error, ValueError):
         raise ConfigError([f"{stem}.private: invalid private key or timestamp"]) from None
-    for entry in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
-        key = _public(zone, algorithm, private, times, entry=entry)
+    for is_ksk in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
+        key = _zone_key(zone, algorithm, private_key, times, entry=is_ksk)
         if key.tag == tag:
-            return KeyPair(key, private)
+            return KeyPair(key, private_key)
     raise ConfigError([f"{stem}.private: the key tag does not match the file name"])
 
 
 def _parse_stem(stem: str) -> tuple[bytes, int, int]:
     """Parse zone, algorithm and key tag. `_` may replace `+`, which Secret keys cannot contain."""
-    found = _STEM.fullmatch(stem)
-    if found is None:
+    match = _STEM.fullmatch(stem)
+    if match is None:
         raise ConfigError([f"{stem}.private: isn't named K<zone>.+<algorithm>+<tag>.private"])
-    return name_from_text(found[1]).lower(), int(found[2]), int(found[3])
+    return name_from_text(match[1]).lower(), int(match[2]), int(match[3])
 
 
-def _private(algorithm: int, octets: bytes) -> PrivateKey:
-    if len(octets) != _SIZE:
-        raise ValueError(len(octets))
+def _private_key_from_bytes(algorithm: int, key_bytes: bytes) -> PrivateKey:
+    if len(key_bytes) != _PRIVATE_KEY_BYTES:
+        raise ValueError(len(key_bytes))
     if algorithm == Algorithm.ED25519:
-        return Ed25519PrivateKey.from_private_bytes(octets)
-    return derive_private_key(int.from_bytes(octets, "big"), SECP256R1())
+        return Ed25519PrivateKey.from_private_bytes(key_bytes)
+    return derive_private_key(int.from_bytes(key_bytes, "big"), SECP256R1())
 
 
 def _read_times(fields: Mapping[str, str]) -> KeyTimes:
     """Parse the timing metadata. A key without a schedule is active from its creation."""
-    times = KeyTimes(**{_TIMES[name]: _parse_time(fields[name]) for name in _TIMES if name in fields})
+    parsed = {name: _parse_time(fields[name]) for name in _TIME_FIELDS if name in fields}
+    times = KeyTimes(
+        created=parsed.get("Created", 0),
+        publish=parsed.get("Publish"),
+        activate=parsed.get("Activate"),
+        inactive=parsed.get("Inactive"),
+        delete=parsed.get("Delete"),
+        offer=parsed.get("SyncPublish"),
+        withdraw=parsed.get("SyncDelete"),
+    )
     return times if times.all() else replace(times, publish=times.created, activate=times.created)
 
 
@@ -113,15 +121,15 @@ def _parse_time(text: str) -> int:
 def write_private(pair: KeyPair) -> str:
     """Return the text of the `.private` file."""
     if isinstance(pair.private, Ed25519PrivateKey):
-        octets = pair.private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
+        key_bytes = pair.private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
     else:
-        octets = pair.private.private_numbers().private_value.to_bytes(_SIZE, "big")
+        key_bytes = pair.private.private_numbers().private_value.to_bytes(_PRIVATE_KEY_BYTES, "big")
     algorithm = Algorithm(pair.key.algorithm)
     lines = [
         "Private-key-format: v1.3",
         f"Algorithm: {int(algorithm)} ({algorithm.name})",
-        f"PrivateKey: {base64.b64encode(octets).decode()}",
-        *(f"{name}: {_format_time(at)}" for name, at in _set_times(pair.key.times)),
+        f"PrivateKey: {base64.b64encode(key_bytes).decode()}",
+        *(f"{name}: {_format_time(timestamp)}" for name, timestamp in _set_times(pair.key.times)),
     ]
     return "\n".join(lines) + "\n"
 
@@ -130,22 +138,30 @@ def write_public(pair: KeyPair, ttl: int) -> str:
     """Return the text of the `.key` file: the DNSKEY record, with timing metadata as comments."""
     key = pair.key
     kind = "key-signing" if key.entry else "zone-signing"
-    head = [f"; This is a {kind} key, keyid {key.tag}, for {name_to_text(key.zone)}"]
-    head += [f"; {name}: {_format_time(at)}" for name, at in _set_times(key.times)]
+    comments = [f"; This is a {kind} key, keyid {key.tag}, for {name_to_text(key.zone)}"]
+    comments += [f"; {name}: {_format_time(timestamp)}" for name, timestamp in _set_times(key.times)]
     flags = int.from_bytes(key.dnskey[:2], "big")
     public = base64.b64encode(key.public).decode()
     return "\n".join(
-        (*head, f"{name_to_text(key.zone)} {ttl} IN DNSKEY {flags} 3 {key.algorithm} {public}\n")
+        (*comments, f"{name_to_text(key.zone)} {ttl} IN DNSKEY {flags} 3 {key.algorithm} {public}\n")
     )
 
 
 def _set_times(times: KeyTimes) -> list[tuple[str, int]]:
-    found = ((name, getattr(times, attribute)) for name, attribute in _TIMES.items())
-    return [(name, at) for name, at in found if at is not None]
+    timestamps = {
+        "Created": times.created,
+        "Publish": times.publish,
+        "Activate": times.activate,
+        "Inactive": times.inactive,
+        "Delete": times.delete,
+        "SyncPublish": times.offer,
+        "SyncDelete": times.withdraw,
+    }
+    return [(name, timestamp) for name, timestamp in timestamps.items() if timestamp is not None]
 
 
-def _format_time(at: int) -> str:
-    return datetime.fromtimestamp(at, UTC).strftime("%Y%m%d%H%M%S")
+def _format_time(timestamp: int) -> str:
+    return datetime.fromtimestamp(timestamp, UTC).strftime("%Y%m%d%H%M%S")
 
 
 def with_times(pair: KeyPair, times: KeyTimes) -> KeyPair:

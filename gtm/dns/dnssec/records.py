@@ -17,7 +17,7 @@ KEY_TYPES = frozenset((DNSKEY, CDS, CDNSKEY))
 ZONE_FLAG, SEP_FLAG = 0x0100, 0x0001
 SHA256, SHA384 = 2, 4
 _RRSIG_HEAD = struct.Struct("!HBBIIIH")
-_RECORD = struct.Struct("!HHIH")
+_RR_HEADER = struct.Struct("!HHIH")
 
 
 class Algorithm(IntEnum):
@@ -40,8 +40,8 @@ def key_tag(dnskey: bytes) -> int:
 
 def ds_rdata(owner: bytes, dnskey: bytes, digest: int = SHA256) -> bytes:
     """Return the DS or CDS RDATA of a key at the apex `owner` (RFC 4034 section 5.1.4)."""
-    made = (sha384 if digest == SHA384 else sha256)(owner.lower() + dnskey).digest()
-    return struct.pack("!HBB", key_tag(dnskey), dnskey[3], digest) + made
+    digest_value = (sha384 if digest == SHA384 else sha256)(owner.lower() + dnskey).digest()
+    return struct.pack("!HBB", key_tag(dnskey), dnskey[3], digest) + digest_value
 
 
 NXNAME_BITMAP = type_bitmap(frozenset((RRSIG, NSEC, NXNAME)))
@@ -66,8 +66,8 @@ def _name_after_subtree(name: bytes) -> bytes:
     if size < MAX_LABEL and len(name) < MAX_NAME:
         return bytes((size + 1,)) + name[1 : 1 + size] + b"\0" + name[1 + size :]
     label = name[1 : 1 + size].rstrip(b"\xff") or b"\xfe"
-    raised = label[-1] + 1 if label[-1] != 0x40 else 0x5B  # upper case sorts as lower case
-    return bytes((len(label),)) + label[:-1] + bytes((raised,)) + name[1 + size :]
+    next_byte = label[-1] + 1 if label[-1] != 0x40 else 0x5B  # upper case sorts as lower case
+    return bytes((len(label),)) + label[:-1] + bytes((next_byte,)) + name[1 + size :]
 
 
 def rrsig_head(
@@ -81,7 +81,7 @@ def rrsig_head(
 def canonical_rrset(rrset: Rrset, ttl: int) -> bytes:
     """Return the RRset in canonical form and order, for signing (RFC 4034 section 3.1.8.1)."""
     owner = rrset.owner.lower()
-    found = b""
+    wire = b""
     for rdata in sorted({canonical_rdata(rrset.rtype, rdata) for rdata in rrset.rdatas}):
-        found += owner + _RECORD.pack(rrset.rtype, CLASS_IN, ttl, len(rdata)) + rdata
-    return found
+        wire += owner + _RR_HEADER.pack(rrset.rtype, CLASS_IN, ttl, len(rdata)) + rdata
+    return wire

@@ -14,13 +14,13 @@ from gtm.dns.protocol.message import Rrset, Type
 from gtm.dns.protocol.name import is_within, labels_of
 from gtm.dns.protocol.rdatatype import type_bitmap
 
-_OF_PARENT = frozenset((Type.NS, Type.DS))
+_PARENT_SIDE_TYPES = frozenset((Type.NS, Type.DS))
 
 
 def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) -> Iterator[Rrset]:
     """Yield `rrsets`, which must be the whole zone, and then their NSEC and RRSIG records.
 
-    Apart from one sort the work is lazy, so no step blocks the caller for long. Raises NoKey.
+    Apart from one sort the work is lazy, so no step blocks the caller for long. Raises MissingPrivateKey.
     """
     assert zone.signing is not None
     apex = zone.origin.lower()
@@ -34,12 +34,16 @@ def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) ->
         by_owner.setdefault(owner, {})[rrset.rtype] = rrset
     soa = by_owner[apex][Type.SOA]
     ttl = min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
-    owned = _authoritative_names(sorted(order, key=order.__getitem__), by_owner, apex)
-    for (owner, is_cut), (following, _) in pairwise(chain(owned, ((apex, False),))):
-        mine = {t: found for t, found in by_owner[owner].items() if not is_cut or t in _OF_PARENT}
-        denial = Rrset(owner, NSEC, ttl, (following + type_bitmap(frozenset((*mine, NSEC, RRSIG))),))
-        yield denial
-        for rrset in (*mine.values(), denial):
+    names = _authoritative_names(sorted(order, key=order.__getitem__), by_owner, apex)
+    for (owner, is_cut), (next_name, _) in pairwise(chain(names, ((apex, False),))):
+        own_rrsets = {
+            rtype: owned_rrset
+            for rtype, owned_rrset in by_owner[owner].items()
+            if not is_cut or rtype in _PARENT_SIDE_TYPES
+        }
+        nsec = Rrset(owner, NSEC, ttl, (next_name + type_bitmap(frozenset((*own_rrsets, NSEC, RRSIG))),))
+        yield nsec
+        for rrset in (*own_rrsets.values(), nsec):
             if not is_cut or rrset.rtype != Type.NS:
                 yield signer.sign(rrset, zone.origin, zone.signing)
 

@@ -48,20 +48,20 @@ class SigningBudgetExceeded(Exception):
 
 
 class SigningBudget:
-    """A token bucket of `rate` signatures per second (0 is unlimited). `refused` counts rejections."""
+    """A token bucket of `rate_per_s` signatures (0 is unlimited). `refused` counts rejections."""
 
-    __slots__ = ("_at", "_left", "_most", "_rate", "refused")
+    __slots__ = ("_capacity", "_rate", "_tokens", "_updated_at", "refused")
 
     def __init__(self, rate: float) -> None:
         self._rate = rate
-        self._most = max(rate, _MIN_BURST)
-        self._left = self._most
-        self._at = 0.0
+        self._capacity = max(rate, _MIN_BURST)
+        self._tokens = self._capacity
+        self._updated_at = 0.0
         self.refused = 0
 
     def is_spent(self, now: float) -> bool:
         """Return whether the bucket is empty, and count a rejection if it is."""
-        spent = self._rate > 0 and self._left + max(0.0, now - self._at) * self._rate < 1
+        spent = self._rate > 0 and self._tokens + max(0.0, now - self._updated_at) * self._rate < 1
         self.refused += spent
         return spent
 
@@ -69,13 +69,13 @@ class SigningBudget:
         """Take `cost` tokens at wall time `now`. Raises SigningBudgetExceeded."""
         if not self._rate:
             return
-        since = max(0.0, now - self._at)
-        self._at = now
-        self._left = min(self._most, self._left + since * self._rate)
-        if self._left < cost:
+        elapsed_s = max(0.0, now - self._updated_at)
+        self._updated_at = now
+        self._tokens = min(self._capacity, self._tokens + elapsed_s * self._rate)
+        if self._tokens < cost:
             self.refused += 1
             raise SigningBudgetExceeded
-        self._left -= cost
+        self._tokens -= cost
 
 
 class _Pool:
@@ -88,10 +88,10 @@ class _Pool:
         self._old: dict[bytes, bytes] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        found = self._young.get(key)
-        if found is None and (found := self._old.pop(key, None)) is not None:
-            self.keep(key, found)
-        return found
+        signature = self._young.get(key)
+        if signature is None and (signature := self._old.pop(key, None)) is not None:
+            self.keep(key, signature)
+        return signature
 
     def keep(self, key: bytes, signature: bytes) -> None:
         if len(self._young) >= _MAX_CACHED // 2:
@@ -100,24 +100,24 @@ class _Pool:
 
 
 class SignatureCache:
-    """A server's signature cache. Nonexistent names are unbounded, so they use a separate pool (`passing`).
+    """A server's signature cache. Nonexistent names are unbounded, so they use a separate pool.
     `made` counts new signatures and `used` counts cache hits.
     """
 
-    __slots__ = ("_lasting", "_passing", "made", "used")
+    __slots__ = ("_existing_names", "_nonexistent_names", "made", "used")
 
     def __init__(self) -> None:
-        self._lasting, self._passing = _Pool(), _Pool()
+        self._existing_names, self._nonexistent_names = _Pool(), _Pool()
         self.made = self.used = 0
 
     def get(self, key: bytes, *, passing: bool) -> bytes | None:
-        found = (self._passing if passing else self._lasting).get(key)
-        self.used += found is not None
-        return found
+        signature = (self._nonexistent_names if passing else self._existing_names).get(key)
+        self.used += signature is not None
+        return signature
 
     def keep(self, key: bytes, signature: bytes, *, passing: bool) -> None:
         self.made += 1
-        (self._passing if passing else self._lasting).keep(key, signature)
+        (self._nonexistent_names if passing else self._existing_names).keep(key, signature)
 
 
 class Signer:
@@ -160,38 +160,41 @@ class Signer:
     ) -> Rrset:
         """Return the RRSIG records of `rrset`. `ttl` is the original TTL, if a lower one is served.
 
-        Pass `spend` for a nonexistent name. It is called on each cache miss and may raise. Raises NoKey.
+        Pass `spend` for a nonexistent name. It is called on each cache miss and may raise.
+        Raises MissingPrivateKey.
         """
-        original = rrset.ttl if ttl is None else ttl
-        entry = rrset.rtype in KEY_TYPES
-        window = self._window(rrset, signing.validity_s)
-        octets = canonical_rrset(rrset, original)
+        signed_ttl = rrset.ttl if ttl is None else ttl
+        is_key_rrset = rrset.rtype in KEY_TYPES
+        window = self._validity_window(rrset, signing.validity_s)
+        rrset_wire = canonical_rrset(rrset, signed_ttl)
         rdatas = tuple(
-            self._signed(
-                key, rrsig_head(rrset, original, zone, key.algorithm, key.tag, *window), octets, spend
+            self._rrsig_rdata(
+                key, rrsig_head(rrset, signed_ttl, zone, key.algorithm, key.tag, *window), rrset_wire, spend
             )
             for key in signing.keys
-            if (key.entry if entry else key.data)
+            if (key.entry if is_key_rrset else key.data)
         )
         return Rrset(rrset.owner, RRSIG, rrset.ttl, rdatas)
 
-    def _signed(self, key: SigningKey, head: bytes, octets: bytes, spend: Callable[[], None] | None) -> bytes:
-        name = blake2b(head + octets, digest_size=16, key=key.dnskey[-32:]).digest()
-        passing = spend is not None
-        signature = self.kept.get(name, passing=passing)
+    def _rrsig_rdata(
+        self, key: SigningKey, rrsig_header: bytes, rrset_wire: bytes, spend: Callable[[], None] | None
+    ) -> bytes:
+        cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=key.dnskey[-32:]).digest()
+        is_nonexistent = spend is not None
+        signature = self.kept.get(cache_key, passing=is_nonexistent)
         if signature is None:
             sign = self.keys.get(key.dnskey)
             if sign is None:
                 raise MissingPrivateKey(key.tag)
             if spend is not None:
                 spend()
-            signature = sign(head + octets)
-            self.kept.keep(name, signature, passing=passing)
-        return head + signature
+            signature = sign(rrsig_header + rrset_wire)
+            self.kept.keep(cache_key, signature, passing=is_nonexistent)
+        return rrsig_header + signature
 
-    def _window(self, rrset: Rrset, validity_s: int) -> tuple[int, int]:
+    def _validity_window(self, rrset: Rrset, validity_s: int) -> tuple[int, int]:
         """Return inception and expiration, staggered by RRset so that signatures do not expire together."""
-        every = max(STEP_S, validity_s // _RENEWALS // STEP_S * STEP_S)
-        offset = crc32(rrset.owner.lower(), rrset.rtype) % (every // STEP_S) * STEP_S
-        begins = (self.at + offset) // every * every - offset
-        return begins - _SKEW_S, begins + validity_s
+        renewal_s = max(STEP_S, validity_s // _RENEWALS // STEP_S * STEP_S)
+        offset = crc32(rrset.owner.lower(), rrset.rtype) % (renewal_s // STEP_S) * STEP_S
+        inception = (self.at + offset) // renewal_s * renewal_s - offset
+        return inception - _SKEW_S, inception + validity_s

@@ -19,9 +19,9 @@ class SignerLoader:
     """Provides a worker's signer. `fault` lists missing keys, and `seconds` is the time spent signing."""
 
     def __init__(self, folder: Path, denials_per_s: float) -> None:
-        self._folder = KeyDirectory(folder)
-        self._allowances = (SigningBudget(denials_per_s), SigningBudget(denials_per_s))
-        self._read: object = None
+        self._directory = KeyDirectory(folder)
+        self._budgets = (SigningBudget(denials_per_s), SigningBudget(denials_per_s))
+        self._loaded_pairs: object = None
         self.seconds = 0.0
         self._signer: Signer | None = None
         self.fault = ""
@@ -30,34 +30,34 @@ class SignerLoader:
         """Return the current signer, reusing it if nothing changed. None until a zone is signed."""
         if not table.signed:
             return self._signer
-        pairs = self._folder.read().pairs
+        pairs = self._directory.read().pairs
         keys = None
-        if pairs != self._read:
+        if pairs != self._loaded_pairs:
             keys = {dnskey: self._timed(sign) for dnskey, sign in signing_functions(pairs).items()}
-        self._read = pairs
+        self._loaded_pairs = pairs
         if self._signer is None:
-            self._signer = Signer(keys or {}, now, None, self._allowances)
+            self._signer = Signer(keys or {}, now, None, self._budgets)
         else:
             self._signer = self._signer.renewed(now, keys)
-        self.fault = _missing(table, self._signer)
+        self.fault = _missing_keys_error(table, self._signer)
         return self._signer
 
     def _timed(self, sign: Sign) -> Sign:
         def timed(data: bytes) -> bytes:
-            began = perf_counter()
+            started_at = perf_counter()
             signature = sign(data)
-            self.seconds += perf_counter() - began
+            self.seconds += perf_counter() - started_at
             return signature
 
         return timed
 
 
-def _missing(table: AnswerTable, signer: Signer) -> str:
+def _missing_keys_error(table: AnswerTable, signer: Signer) -> str:
     """Return an error message that lists the table's missing private keys, or ""."""
-    missing = [
-        f"{name_to_text(zone.origin)} {key.tag}"
-        for zone in table.zones.values()
-        for key in (zone.signing.keys if zone.signing is not None else ())
-        if key.dnskey not in signer.keys
-    ]
+    missing: list[str] = []
+    for zone in table.zones.values():
+        if zone.signing is None:
+            continue
+        tags = [key.tag for key in zone.signing.keys if key.dnskey not in signer.keys]
+        missing += [f"{name_to_text(zone.origin)} {tag}" for tag in tags]
     return f"no private key here for {', '.join(missing)}" if missing else ""

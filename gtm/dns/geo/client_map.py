@@ -40,20 +40,20 @@ class Places:
 
     def find(self, continent: str, country: str, subdivisions: Iterable[str]) -> int:
         """Return the index of the locality, or NOWHERE."""
-        for part in subdivisions:
-            if (found := self.subdivisions.get(f"{country}-{part}")) is not None:
-                return found
-        found = self.countries.get(country)
-        return self.continents.get(continent, NOWHERE) if found is None else found
+        for subdivision in subdivisions:
+            if (locality := self.subdivisions.get(f"{country}-{subdivision}")) is not None:
+                return locality
+        locality = self.countries.get(country)
+        return self.continents.get(continent, NOWHERE) if locality is None else locality
 
 
 def places_of(spec: ClientMapSpec) -> Places:
     """Return the continents, countries and subdivisions that the localities list."""
     index = {name: position for position, name in enumerate(_names(spec))}
     return Places(
-        {place: index[part.name] for part in spec.localities for place in part.continents},
-        {place: index[part.name] for part in spec.localities for place in part.countries},
-        {place: index[part.name] for part in spec.localities for place in part.subdivisions},
+        {place: index[locality.name] for locality in spec.localities for place in locality.continents},
+        {place: index[locality.name] for locality in spec.localities for place in locality.countries},
+        {place: index[locality.name] for locality in spec.localities for place in locality.subdivisions},
     )
 
 
@@ -71,31 +71,35 @@ def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: P
         return "there is no client map: all clients are in one locality"
     client = unmapped(client)
     address = int(client)
-    fitting = []
-    for part in spec.localities:
-        for cidr in part.cidrs:
+    matches = []
+    for locality in spec.localities:
+        for cidr in locality.cidrs:
             bits, start, length = parse_prefix(cidr)
             if bits == client.max_prefixlen and not (address ^ start) >> (bits - length):
-                fitting.append((length, cidr, part.name))
-    if fitting:
-        _, cidr, name = max(fitting)
+                matches.append((length, cidr, locality.name))
+    if matches:
+        _, cidr, name = max(matches)
         return f"its longest prefix in the client map is {cidr}, of {name}"
     otherwise = f"{spec.default} is the map's default"
     if not spec.maxmind:
         return f"no prefix covers it, and {otherwise}"
     if place is None:
         return f"no prefix covers it: its location in {spec.maxmind} applies, or else {otherwise}"
-    codes = (*(f"{place.country}-{part}" for part in place.subdivisions), place.country, place.continent)
-    where = ", ".join(filter(None, codes))
-    if not where:
+    codes = (
+        *(f"{place.country}-{subdivision}" for subdivision in place.subdivisions),
+        place.country,
+        place.continent,
+    )
+    location = ", ".join(filter(None, codes))
+    if not location:
         return f"no prefix covers it, {spec.maxmind} has no location for it, and {otherwise}"
-    located = f"no prefix covers it, and {spec.maxmind} locates it in {where}"
-    listed = places_of(spec).find(*place) != NOWHERE
-    return located if listed else f"{located}, which no locality lists; {otherwise}"
+    located = f"no prefix covers it, and {spec.maxmind} locates it in {location}"
+    is_listed = places_of(spec).find(*place) != NOWHERE
+    return located if is_listed else f"{located}, which no locality lists; {otherwise}"
 
 
 def _names(spec: ClientMapSpec) -> tuple[str, ...]:
-    return tuple(sorted(part.name for part in spec.localities))
+    return tuple(sorted(locality.name for locality in spec.localities))
 
 
 def compile_client_map(spec: ClientMapSpec | None, geography: Geography | None = None) -> ClientLocalities:
@@ -113,23 +117,23 @@ def _compile(spec: ClientMapSpec, geography: Geography | None) -> ClientLocaliti
     names = _names(spec)
     index = {name: position for position, name in enumerate(names)}
     networks: dict[int, list[tuple[int, int, int]]] = {32: [], 128: []}
-    for part in spec.localities:
-        for cidr in part.cidrs:
+    for locality in spec.localities:
+        for cidr in locality.cidrs:
             bits, start, length = parse_prefix(cidr)
-            networks[bits].append((start, length, index[part.name]))
-    rest = index[spec.default]
+            networks[bits].append((start, length, index[locality.name]))
+    default_locality = index[spec.default]
     base = geography or Geography()
     return ClientLocalities(
         names,
-        _overlay_intervals(base.v4, _flatten_prefixes(32, networks[32]), rest),
-        _overlay_intervals(base.v6, _flatten_prefixes(128, networks[128]), rest),
+        _overlay_intervals(base.v4, _flatten_prefixes(32, networks[32]), default_locality),
+        _overlay_intervals(base.v6, _flatten_prefixes(128, networks[128]), default_locality),
     )
 
 
 def _flatten_prefixes(bits: int, networks: Sequence[tuple[int, int, int]]) -> list[tuple[int, int]]:
     """Flatten nested prefixes into (start, owner) points. The innermost prefix owns each address."""
     # One integer per prefix sorts several times faster than tuples, and the sort blocks all other threads.
-    ordered = sorted(networks, key=lambda item: item[0] << 8 | item[1])
+    ordered = sorted(networks, key=lambda network: network[0] << 8 | network[1])
     points: list[tuple[int, int]] = [(0, NOWHERE)]
     open_until: list[tuple[int, int]] = []
 
@@ -147,25 +151,32 @@ def _flatten_prefixes(bits: int, networks: Sequence[tuple[int, int, int]]) -> li
     return points
 
 
-def _overlay_intervals(base: Intervals, points: Sequence[tuple[int, int]], rest: int) -> Intervals:
-    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `rest`."""
-    return merge_intervals(base.bits, _overlay_points(base, merge_intervals(base.bits, points), rest))
+def _overlay_intervals(
+    base: Intervals, points: Sequence[tuple[int, int]], default_locality: int
+) -> Intervals:
+    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality`."""
+    return merge_intervals(
+        base.bits, _overlay_points(base, merge_intervals(base.bits, points), default_locality)
+    )
 
 
-def _overlay_points(base: Intervals, above: Intervals, rest: int) -> Iterator[tuple[int, int]]:
+def _overlay_points(base: Intervals, overlay: Intervals, default_locality: int) -> Iterator[tuple[int, int]]:
     position = 0
-    for index, (start, owner) in enumerate(zip(above.starts, above.owners, strict=True)):
-        end = above.starts[index + 1] if index + 1 < len(above.starts) else 1 << base.bits
+    for index, (start, owner) in enumerate(zip(overlay.starts, overlay.owners, strict=True)):
+        end = overlay.starts[index + 1] if index + 1 < len(overlay.starts) else 1 << base.bits
         if owner != NOWHERE:
             yield start, owner
             continue
         while position + 1 < len(base.starts) and base.starts[position + 1] <= start:
             position += 1
-        here = position
-        while here < len(base.starts) and base.starts[here] < end:
-            owned = base.owners[here]
-            yield max(start, base.starts[here]), rest if owned == NOWHERE else owned
-            here += 1
+        base_index = position
+        while base_index < len(base.starts) and base.starts[base_index] < end:
+            base_owner = base.owners[base_index]
+            yield (
+                max(start, base.starts[base_index]),
+                default_locality if base_owner == NOWHERE else base_owner,
+            )
+            base_index += 1
 
 
 def merge_intervals(bits: int, points: Iterable[tuple[int, int]]) -> Intervals:

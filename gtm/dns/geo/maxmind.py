@@ -28,8 +28,8 @@ class GeographyFile:
 
     def __init__(self) -> None:
         self._lock = Lock()
-        self._key: tuple[object, ...] = ()
-        self._found = Geography()
+        self._cache_key: tuple[object, ...] = ()
+        self._geography = Geography()
 
     def read(self, spec: ClientMapSpec | None) -> Geography | None:
         """Return the geography, or None without a file. Read errors raise ConfigError and keep the cache."""
@@ -39,10 +39,10 @@ class GeographyFile:
         with self._lock, _as_config_error(path):
             status = path.stat()
             key = (path, status.st_mtime_ns, status.st_size, status.st_ino, spec.localities)
-            if key != self._key:
-                self._found = read_geography(path, places_of(spec))
-                self._key = key
-            return self._found
+            if key != self._cache_key:
+                self._geography = read_geography(path, places_of(spec))
+                self._cache_key = key
+            return self._geography
 
 
 @contextmanager
@@ -72,24 +72,24 @@ def read_geography(path: Path, places: Places) -> Geography:
                 owners[place] = places.find(*place)
             _append(v4 if network.version == 4 else v6, network, owners[place])
     return Geography(
-        merge_intervals(32, _closed(v4, 32)),
-        merge_intervals(128, _closed(v6, 128)),
+        merge_intervals(32, _within_address_space(v4, 32)),
+        merge_intervals(128, _within_address_space(v6, 128)),
         tuple(_missing_fields(path, owners, places)),
     )
 
 
-def _missing_fields(path: Path, found: Collection[Place], places: Places) -> Iterator[str]:
+def _missing_fields(path: Path, seen_places: Collection[Place], places: Places) -> Iterator[str]:
     """Yield a warning for each kind of place that the client map needs and that no record has."""
-    if not any(place.continent or place.country for place in found):
+    if not any(place.continent or place.country for place in seen_places):
         yield (
             f"ClientMap: {path} has no usable location fields, so clients that match no prefix get the "
             "default locality; use a country or city database"
         )
         return
     for kind, listed, present in (
-        ("continent", places.continents, any(place.continent for place in found)),
-        ("country", places.countries, any(place.country for place in found)),
-        ("subdivision", places.subdivisions, any(place.subdivisions for place in found)),
+        ("continent", places.continents, any(place.continent for place in seen_places)),
+        ("country", places.countries, any(place.country for place in seen_places)),
+        ("subdivision", places.subdivisions, any(place.subdivisions for place in seen_places)),
     ):
         if listed and not present:
             yield (
@@ -108,5 +108,5 @@ def _append(points: list[tuple[int, int]], network: IPv4Network | IPv6Network, o
     points.append((start + network.num_addresses, NOWHERE))
 
 
-def _closed(points: list[tuple[int, int]], bits: int) -> Iterator[tuple[int, int]]:
+def _within_address_space(points: list[tuple[int, int]], bits: int) -> Iterator[tuple[int, int]]:
     return (point for point in points if point[0] < 1 << bits)

@@ -67,8 +67,8 @@ class ClientLocalities:
             return self.v4.scope(int(client))
         if unmapped(client) is not client:
             return _MAPPED_BITS + self.v4.scope(int(unmapped(client)))
-        apart = (int(client) ^ _MAPPED).bit_length()
-        return max(self.v6.scope(int(client)), 128 - apart + 1)
+        differing_bits = (int(client) ^ _MAPPED).bit_length()
+        return max(self.v6.scope(int(client)), 128 - differing_bits + 1)
 
 
 def unmapped(client: IPAddress) -> IPAddress:
@@ -95,6 +95,9 @@ def unpack_intervals(bits: int, data: bytes) -> Intervals:
         starts = struct.unpack_from(f"!{count}I", data)
     else:
         starts = tuple(
-            [int.from_bytes(data[at : at + width], "big") for at in range(0, count * width, width)]
+            [
+                int.from_bytes(data[offset : offset + width], "big")
+                for offset in range(0, count * width, width)
+            ]
         )
     return Intervals(bits, starts, struct.unpack_from(f"!{count}H", data, count * width))

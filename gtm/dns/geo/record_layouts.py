@@ -42,8 +42,12 @@ def place_of(record: object) -> Place:
 def _nested_place(record: Mapping[str, object]) -> Place:
     """Use the registered country if the client's country is unknown."""
     country = _text(record.get("country"), "iso_code") or _text(record.get("registered_country"), "iso_code")
-    parts = record.get("subdivisions")
-    codes = [_text(part, "iso_code") for part in reversed(parts)] if isinstance(parts, list) else []
+    subdivisions = record.get("subdivisions")
+    codes = (
+        [_text(subdivision, "iso_code") for subdivision in reversed(subdivisions)]
+        if isinstance(subdivisions, list)
+        else []
+    )
     return Place(_text(record.get("continent"), "code"), country, tuple(filter(None, codes)))
 
 
@@ -60,6 +64,6 @@ def _two_letter_code(record: Mapping[str, object], key: str) -> str:
     return value.upper() if len(value) == 2 and value.isascii() and value.isalpha() else ""
 
 
-def _text(part: object, key: str) -> str:
-    value = part.get(key) if isinstance(part, dict) else None
+def _text(record: object, key: str) -> str:
+    value = record.get(key) if isinstance(record, dict) else None
     return value if isinstance(value, str) else ""

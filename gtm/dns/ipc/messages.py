@@ -22,32 +22,41 @@ class WorkerCommand(msgspec.Struct, frozen=True):
 
 
 class WorkerStatus(msgspec.Struct, frozen=True):
-    """A worker's reply to every command. Counters are cumulative.
-
-    `counts` rows are (type, rcode, decision, cluster, queries), `limited` rows are (kind, verdict, responses)
-    and `ended` rows are (reason, TCP connections). `signatures` is (created, reused). `unsigned` counts
-    rate-limited denials. `secrets_fault` reports unreadable cookie secrets and `signing_fault` missing keys.
-    `loop` is COMPILED, or the reason for the fallback to Python. `removed` rows are (watched name, queries
-    since the last reply). It is None from a worker of release 0.2.0, which cannot count them.
-    """
+    """A worker's reply to every command. Counters are cumulative."""
 
     protocol: int
+    """The control protocol version."""
     pid: int
     listen: tuple[str, ...]
     digest: str
+    """The digest of the answer table that the worker serves."""
     serial: int
     fault: str = ""
+    """The reason why the last table could not be loaded."""
     options: str = ""
+    """The worker's ServerOptions as JSON."""
     secrets_fault: str = ""
+    """The reason why a cookie secret, TSIG key or certificate could not be loaded."""
     dropped: int = 0
+    """The number of datagrams that got no response."""
     counts: tuple[tuple[int, int, str, str, int], ...] = ()
+    """Answered queries, as rows of type, RCODE, decision, cluster and count."""
     limited: tuple[tuple[str, str, int], ...] = ()
+    """Rate-limited responses, as rows of kind, action and count."""
     connections: int = 0
+    """The number of open TCP connections."""
     accepted: int = 0
+    """The number of accepted TCP connections."""
     loop: str = ""
+    """COMPILED, or the reason for the fallback to Python."""
     ended: tuple[tuple[str, int], ...] = ()
+    """TCP connections that the server closed, as rows of reason and count."""
     signatures: tuple[int, int] = (0, 0)
+    """The numbers of created and reused DNSSEC signatures."""
     signing_s: float = 0.0
     unsigned: int = 0
+    """The number of denials that the signing rate limit rejected."""
     signing_fault: str = ""
+    """An error message that lists the missing private keys."""
     removed: tuple[tuple[bytes, int], ...] | None = None
+    """Each watched name and its queries since the last reply. A worker of release 0.2.0 sends None."""

@@ -35,8 +35,8 @@ def save_table(state_dir: Path, table: AnswerTable, age_s: float = 0.0) -> None:
             staged.unlink()  # a partial file only wastes space
         raise
     if age_s > 0:
-        at = time.time() - age_s
-        os.utime(staged, (at, at))
+        mtime = time.time() - age_s
+        os.utime(staged, (mtime, mtime))
     staged.replace(state_dir / TABLE_FILE)
 
 
@@ -45,14 +45,14 @@ def table_in_memory(table: AnswerTable) -> int:
 
     Raises OSError if memory is exhausted.
     """
-    with os.fdopen(os.memfd_create("gtm-answer-table"), "wb") as out:
-        out.write(table.to_bytes())
-        out.flush()
-        return os.dup(out.fileno())
+    with os.fdopen(os.memfd_create("gtm-answer-table"), "wb") as stream:
+        stream.write(table.to_bytes())
+        stream.flush()
+        return os.dup(stream.fileno())
 
 
 def read_table(file: int) -> AnswerTable:
-    """Read a table from `table_in_memory`, regardless of the file offset. Raises TableFault."""
+    """Read a table from `table_in_memory`, regardless of the file offset. Raises AnswerTableError."""
     return AnswerTable.from_bytes(os.pread(file, os.fstat(file).st_size, 0))
 
 
@@ -63,7 +63,7 @@ def flush_table(state_dir: Path) -> None:
 
 
 def load_table(state_dir: Path) -> AnswerTable | None:
-    """Return the saved table, or None if there is none. Raises TableFault if it is unreadable."""
+    """Return the saved table, or None if there is none. Raises AnswerTableError if it is unreadable."""
     try:
         data = (state_dir / TABLE_FILE).read_bytes()
     except FileNotFoundError:
@@ -74,15 +74,15 @@ def load_table(state_dir: Path) -> AnswerTable | None:
         ) from error
     try:
         return AnswerTable.from_bytes(data)
-    except AnswerTableError as fault:
-        raise AnswerTableError(f"{state_dir / TABLE_FILE}: {fault}") from fault
+    except AnswerTableError as parse_error:
+        raise AnswerTableError(f"{state_dir / TABLE_FILE}: {parse_error}") from parse_error
 
 
 def confirm_table(state_dir: Path, age_s: float = 0.0) -> None:
     """Record that the saved table was current `age_s` seconds ago."""
     with contextlib.suppress(OSError):
-        at = time.time() - age_s
-        os.utime(state_dir / TABLE_FILE, (at, at))
+        mtime = time.time() - age_s
+        os.utime(state_dir / TABLE_FILE, (mtime, mtime))
 
 
 def table_age_s(state_dir: Path) -> float | None:
@@ -99,50 +99,50 @@ def renew_cookie_secret(state_dir: Path) -> bool:
     Return whether the secret changed. Raises OSError.
     """
     path = state_dir / COOKIE_FILE
-    former: tuple[bytes, ...] = ()
+    previous_secrets: tuple[bytes, ...] = ()
     try:
         if time.time() - path.stat().st_mtime < _SECRET_AGE_S:
             return False
-        former = parse_secrets(path.read_text(), str(path))[:1]
+        previous_secrets = parse_secrets(path.read_text(), str(path))[:1]
     except (FileNotFoundError, ConfigError, UnicodeDecodeError):
-        former = ()
+        previous_secrets = ()
     staged = state_dir / "cookie.next"
     staged.unlink(missing_ok=True)
-    file = os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(file, "w") as out:
-        out.writelines(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *former))
+    fd = os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(fd, "w") as stream:
+        stream.writelines(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
     staged.replace(path)
     return True
 
 
 def load_cookie_secrets(paths: Sequence[Path]) -> CookieSecrets:
     """Load cookie secrets in order. Raises ConfigError, which never quotes a file's content."""
-    found: list[bytes] = []
+    secrets: list[bytes] = []
     for path in paths:
         try:
-            found += parse_secrets(path.read_text(), str(path))
+            secrets += parse_secrets(path.read_text(), str(path))
         except UnicodeDecodeError as error:
             raise ConfigError([f"{path}: isn't text; a cookie secret is 32 hexadecimal digits"]) from error
         except OSError as error:
             raise ConfigError([f"{path}: {error.strerror}; check the path and its permissions"]) from error
-    return CookieSecrets(tuple(dict.fromkeys(found)))
+    return CookieSecrets(tuple(dict.fromkeys(secrets)))
 
 
 def load_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
     """Load TSIG keys, indexed by name. Raises ConfigError, which never quotes a secret."""
-    found: list[TsigKey] = []
+    keys: list[TsigKey] = []
     for path in paths:
         try:
             if path.stat().st_mode & 0o007:
                 raise ConfigError([f"{path}: is world-readable; run `chmod 0600 {path}`"])
-            found += parse_keys(path.read_text(), str(path))
+            keys += parse_keys(path.read_text(), str(path))
         except UnicodeDecodeError as error:
             raise ConfigError(
                 [f"{path}: isn't text; it must contain the output of `tsig-keygen NAME`"]
             ) from error
         except OSError as error:
             raise ConfigError([f"{path}: {error.strerror}; check the path and its permissions"]) from error
-    return keys_by_name(found)
+    return keys_by_name(keys)
 
 
 def socket_path(state_dir: Path, slot: int) -> Path:
@@ -189,8 +189,8 @@ def connect_control(state_dir: Path, slot: int) -> socket.socket:
 @contextlib.contextmanager
 def _short_socket_path(path: Path) -> Iterator[str]:
     """Yield an equivalent path that fits the 108-byte limit of a Unix socket address."""
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield f"/proc/self/fd/{folder}/{path.name}"
+        yield f"/proc/self/fd/{directory_fd}/{path.name}"
     finally:
-        os.close(folder)
+        os.close(directory_fd)

@@ -28,16 +28,16 @@ CACHE_BYTES = 16 * 1024 * 1024
 """The cache size limit in bytes. A full cache is cleared and refilled on demand."""
 
 _ABI = 6
-_BATCH = 64
+_BATCH_SIZE = 64
 MAX_QUERIES_PER_CALL = 1024
 """The most queries that one call handles if none falls back to Python."""
 
 _BUSY_S = 0.1
-_TYPES = 66
-_TALLIES = 8192
-_MOST_VARIANTS = 255
-_HOSTS = 65536
-_HEAD = struct.Struct("=II")
+_COUNTED_TYPES = 66
+_MAX_COUNTERS = 8192
+_MAX_VARIANTS = 255
+_MAX_HOSTS = 65536
+_ROTATION_HEADER = struct.Struct("=II")
 _RATE_LIMITS = struct.Struct("=10I16s")
 _KINDS, _ACTIONS = tuple(ResponseKind), tuple(RateLimitAction)
 _DROPPED = ctypes.c_size_t(-1).value
@@ -46,17 +46,19 @@ _DROPPED = ctypes.c_size_t(-1).value
 class SharedRotation:
     """A position in a rotation of answer variants, shared between Python and C."""
 
-    __slots__ = ("_at", "_order", "octets")
+    __slots__ = ("_order", "_position", "octets")
 
     def __init__(self, order: Sequence[int]) -> None:
-        self.octets = ctypes.create_string_buffer(_HEAD.pack(0, len(order)) + bytes(order), 8 + len(order))
-        self._at = memoryview(self.octets).cast("B")[:4].cast("I")
+        self.octets = ctypes.create_string_buffer(
+            _ROTATION_HEADER.pack(0, len(order)) + bytes(order), 8 + len(order)
+        )
+        self._position = memoryview(self.octets).cast("B")[:4].cast("I")
         self._order = bytes(order)
 
     def __call__(self) -> int:
-        at = self._at[0]
-        self._at[0] = at + 1 if at + 1 < len(self._order) else 0
-        return self._order[at]
+        position = self._position[0]
+        self._position[0] = position + 1 if position + 1 < len(self._order) else 0
+        return self._order[position]
 
 
 class _UnhandledQuery(ctypes.Structure):
@@ -90,44 +92,44 @@ def load_library() -> ctypes.CDLL:
     if not path.exists():
         raise NotBuilt("the compiled loop isn't built; run: python -m gtm.native.build")
     try:
-        found = ctypes.CDLL(str(path))
+        library = ctypes.CDLL(str(path))
     except OSError as error:
         raise NotBuilt(f"the compiled loop can't be loaded: {error}") from error
-    if found.gtm_abi() != _ABI:
+    if library.gtm_abi() != _ABI:
         raise NotBuilt("the compiled loop has the wrong version; run: python -m gtm.native.build")
-    return _typed(found)
+    return _declare_signatures(library)
 
 
-def _typed(found: ctypes.CDLL) -> ctypes.CDLL:
+def _declare_signatures(library: ctypes.CDLL) -> ctypes.CDLL:
     pointer, size, number = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_uint32
-    octets = ctypes.c_char_p
+    buffer = ctypes.c_char_p
     signatures = {
         "gtm_new": (pointer, (number,)),
         "gtm_free": (None, (pointer,)),
         "gtm_forget": (None, (pointer,)),
-        "gtm_removed": (None, (pointer, octets, size, ctypes.c_uint64)),
-        "gtm_take": (ctypes.c_int, (pointer, octets, size, ctypes.c_uint64)),
+        "gtm_removed": (None, (pointer, buffer, size, ctypes.c_uint64)),
+        "gtm_take": (ctypes.c_int, (pointer, buffer, size, ctypes.c_uint64)),
         "gtm_soa": (
-            ctypes.c_int, (pointer, octets, size, octets, size, pointer, size, number, number),
+            ctypes.c_int, (pointer, buffer, size, buffer, size, pointer, size, number, number),
         ),
-        "gtm_secrets": (ctypes.c_int, (pointer, octets, size, octets, size, ctypes.c_int, number)),
+        "gtm_secrets": (ctypes.c_int, (pointer, buffer, size, buffer, size, ctypes.c_int, number)),
         "gtm_tallies": (ctypes.POINTER(ctypes.c_uint64), (pointer,)),
         "gtm_dropped": (ctypes.POINTER(ctypes.c_uint64), (pointer,)),
         "gtm_keep": (ctypes.c_int, (pointer, pointer)),
-        "gtm_answer": (size, (pointer, octets, size, octets, size, number, number, ctypes.c_int, octets)),
-        "gtm_limit": (ctypes.POINTER(ctypes.c_uint64), (pointer, octets)),
-        "gtm_charge": (ctypes.c_int, (pointer, octets, size, number, octets, size, number)),
+        "gtm_answer": (size, (pointer, buffer, size, buffer, size, number, number, ctypes.c_int, buffer)),
+        "gtm_limit": (ctypes.POINTER(ctypes.c_uint64), (pointer, buffer)),
+        "gtm_charge": (ctypes.c_int, (pointer, buffer, size, number, buffer, size, number)),
         "gtm_tcp": (pointer, (pointer,)),
-        "gtm_offload": (None, (pointer, ctypes.c_int, octets, size)),
+        "gtm_offload": (None, (pointer, ctypes.c_int, buffer, size)),
         "gtm_serve": (
             ctypes.c_int, (pointer, ctypes.c_int, pointer, number, ctypes.c_double, number, pointer, pointer),
         ),
         "gtm_turn": (ctypes.c_int, (pointer, ctypes.c_int, number, number, pointer, pointer)),
     }  # fmt: skip
     for name, (result, arguments) in signatures.items():
-        function = getattr(found, name)
+        function = getattr(library, name)
         function.restype, function.argtypes = result, arguments
-    return found
+    return library
 
 
 class CompiledLoop:
@@ -141,16 +143,16 @@ class CompiledLoop:
         self._server = found.gtm_new(entry_octets)
         if not self._server:
             raise NotBuilt("the compiled loop is out of memory")
-        self._octets = b""
+        self._table_bytes = b""
         self.refused = False
-        self._held: dict[int, SharedRotation] = {}
-        self._kinds: dict[QueryLabels, int] = {}
+        self._rotations: dict[int, SharedRotation] = {}
+        self._counter_indices: dict[QueryLabels, int] = {}
         self._hosts: dict[bytes, str] = {}
-        self._left = (_UnhandledQuery * _BATCH)()
-        self._drained, self._from = ctypes.c_int(), ctypes.c_int()
-        self._udp = (ctypes.c_int * 0)()
+        self._unhandled = (_UnhandledQuery * _BATCH_SIZE)()
+        self._drained, self._source_fd = ctypes.c_int(), ctypes.c_int()
+        self._udp_fds = (ctypes.c_int * 0)()
         self._reply = ctypes.create_string_buffer(1232)
-        self._tallies = found.gtm_tallies(self._server)
+        self._counters = found.gtm_tallies(self._server)
         self._dropped = found.gtm_dropped(self._server)
 
     def __del__(self) -> None:
@@ -168,17 +170,17 @@ class CompiledLoop:
 
     def turn(self, order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared rotation counter, or None if there are too many variants."""
-        return SharedRotation(order) if max(order) < _MOST_VARIANTS else None
+        return SharedRotation(order) if max(order) < _MAX_VARIANTS else None
 
     def take(self, table: AnswerTable, secrets: Secrets) -> bool:
         """Switch to `table`. Return False if C cannot use it, so that Python must answer all queries."""
-        octets = b"" if table.not_ready else table.octets
-        self.refused = bool(octets)
-        taken = self._lib.gtm_take(self._server, octets or None, len(octets), self._seed)
-        self._octets = octets
-        self._held.clear()
+        table_bytes = b"" if table.not_ready else table.octets
+        self.refused = bool(table_bytes)
+        is_accepted = self._lib.gtm_take(self._server, table_bytes or None, len(table_bytes), self._seed)
+        self._table_bytes = table_bytes
+        self._rotations.clear()
         cookies = secrets.cookies.secrets if secrets.cookies else ()
-        if not taken or not self._lib.gtm_secrets(
+        if not is_accepted or not self._lib.gtm_secrets(
             self._server, secrets.nsid, len(secrets.nsid), b"".join(cookies), len(cookies),
             secrets.strict, max(secrets.nocookie_size, 512) if secrets.nocookie_size else 0,
         ):  # fmt: skip
@@ -191,30 +193,32 @@ class CompiledLoop:
 
     def _add_soa(self, table: AnswerTable, key: bytes, zone: ZoneTable) -> None:
         """Register the SOA for a zone's negative answers, and the compression pointers to relocate."""
-        blob = soa_section(table, zone, 0, None)
-        pointers, ttl_at = _pointers(blob)
+        soa_wire = soa_section(table, zone, 0, None)
+        pointers, ttl_offset = _soa_offsets(soa_wire)
         self._lib.gtm_soa(
-            self._server, key, len(key), blob, len(blob),
+            self._server, key, len(key), soa_wire, len(soa_wire),
             (ctypes.c_uint16 * len(pointers))(*pointers), len(pointers),
-            ttl_at, int.from_bytes(blob[ttl_at : ttl_at + 4], "big"),
+            ttl_offset, int.from_bytes(soa_wire[ttl_offset : ttl_offset + 4], "big"),
         )  # fmt: skip
 
     def keep(self, kept: NativeCacheEntry) -> bool:
         """Cache an answer. Return False if the cache is full and must be cleared first."""
-        turn = kept.step if isinstance(kept.step, SharedRotation) else None
-        tally = self._tally(kept.kind)
-        if tally is None or kept.count > _MOST_VARIANTS or (turn is None and kept.count > 1):
+        rotation = kept.step if isinstance(kept.step, SharedRotation) else None
+        counter_index = self._counter_index(kept.kind)
+        if counter_index is None or kept.count > _MAX_VARIANTS or (rotation is None and kept.count > 1):
             return True
-        address = ctypes.addressof(turn.octets) if turn is not None else None
-        rcode, counts = kept.head[3] & 0xF, struct.unpack("!HHH", kept.head[6:12])
-        found = _CacheEntry(
-            kept.name, kept.body, kept.told, address, len(kept.name), len(kept.body), len(kept.told), tally,
-            kept.qtype, kept.locality, kept.count, kept.index, *counts, kept.head[2] & 0x7E, rcode,
-            kept.steered, kept.sealed,
+        address = ctypes.addressof(rotation.octets) if rotation is not None else None
+        rcode = kept.head[3] & 0xF
+        counts = struct.unpack("!HHH", kept.head[6:12])
+        c_entry = _CacheEntry(
+            kept.name, kept.body, kept.told, address,
+            len(kept.name), len(kept.body), len(kept.told), counter_index,
+            kept.qtype, kept.locality, kept.count, kept.index,
+            *counts, kept.head[2] & 0x7E, rcode, kept.steered, kept.sealed,
         )  # fmt: skip
-        if turn is not None and address is not None:
-            self._held[address] = turn
-        return bool(self._lib.gtm_keep(self._server, ctypes.byref(found)))
+        if rotation is not None and address is not None:
+            self._rotations[address] = rotation
+        return bool(self._lib.gtm_keep(self._server, ctypes.byref(c_entry)))
 
     def pass_on(self, removed_names: Sequence[bytes]) -> None:
         """Leave the negative answers to address queries for these names to Python."""
@@ -224,25 +228,25 @@ class CompiledLoop:
     def forget(self) -> None:
         """Clear the answer cache."""
         self._lib.gtm_forget(self._server)
-        self._held.clear()
+        self._rotations.clear()
 
-    def _tally(self, kind: QueryLabels) -> int | None:
-        """Return the counter index of `kind`, or None if all counters are in use."""
-        found = self._kinds.get(kind)
-        if found is None and 3 * _TYPES + len(self._kinds) < _TALLIES:
-            found = self._kinds[kind] = 3 * _TYPES + len(self._kinds)
-        return found
+    def _counter_index(self, labels: QueryLabels) -> int | None:
+        """Return the counter index of `labels`, or None if all counters are in use."""
+        index = self._counter_indices.get(labels)
+        if index is None and 3 * _COUNTED_TYPES + len(self._counter_indices) < _MAX_COUNTERS:
+            index = self._counter_indices[labels] = 3 * _COUNTED_TYPES + len(self._counter_indices)
+        return index
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield the number of queries answered in C by kind. A kind may appear twice."""
         fixed = (("static", Rcode.NOERROR), ("nodata", Rcode.NOERROR), ("nxdomain", Rcode.NXDOMAIN))
         for group, (decision, rcode) in enumerate(fixed):
-            for qtype in range(_TYPES):
-                count = self._tallies[group * _TYPES + qtype]
+            for qtype in range(_COUNTED_TYPES):
+                count = self._counters[group * _COUNTED_TYPES + qtype]
                 if count:
                     yield (qtype, int(rcode), decision, ""), count
-        for kind, index in self._kinds.items():
-            yield kind, self._tallies[index]
+        for labels, index in self._counter_indices.items():
+            yield labels, self._counters[index]
 
     def answer(
         self, query: bytes, address: bytes, now: int, monotonic: int = 0, *, tcp: bool = False
@@ -263,36 +267,48 @@ class CompiledLoop:
         socket is drained. If it is not, call again.
         """
         count = self._lib.gtm_turn(
-            self._server, fd, now & 0xFFFFFFFF, MAX_QUERIES_PER_CALL, self._left, ctypes.byref(self._drained)
+            self._server,
+            fd,
+            now & 0xFFFFFFFF,
+            MAX_QUERIES_PER_CALL,
+            self._unhandled,
+            ctypes.byref(self._drained),
         )
-        found = [self._read(self._left[index]) for index in range(count)] if count else []
-        return found, bool(self._drained.value)
+        unhandled = [self._read_unhandled(self._unhandled[index]) for index in range(count)] if count else []
+        return unhandled, bool(self._drained.value)
 
     def watch(self, sockets: Sequence[int]) -> None:
         """Set the UDP sockets that `wait` serves."""
-        self._udp = (ctypes.c_int * len(sockets))(*sockets)
+        self._udp_fds = (ctypes.c_int * len(sockets))(*sockets)
 
     def wait(self, epoll: int) -> tuple[list[tuple[bytes, Peer]], int]:
         """Serve until a query or another descriptor of `epoll` needs Python. Return the unhandled queries and
         their socket. Returns within about 1 s when idle and 100 ms when busy.
         """
         count = self._lib.gtm_serve(
-            self._server, epoll, self._udp, len(self._udp), _BUSY_S, MAX_QUERIES_PER_CALL, self._left,
-            ctypes.byref(self._from),
+            self._server, epoll, self._udp_fds, len(self._udp_fds), _BUSY_S, MAX_QUERIES_PER_CALL,
+            self._unhandled, ctypes.byref(self._source_fd),
         )  # fmt: skip
-        return [self._read(self._left[index]) for index in range(count)], self._from.value
+        return [self._read_unhandled(self._unhandled[index]) for index in range(count)], self._source_fd.value
 
-    def _read(self, left: _UnhandledQuery) -> tuple[bytes, Peer]:
-        query = ctypes.string_at(left.query, left.size)
-        packed = bytes(left.address[: left.address_size])
+    def _read_unhandled(self, unhandled: _UnhandledQuery) -> tuple[bytes, Peer]:
+        query = ctypes.string_at(unhandled.query, unhandled.size)
+        packed = bytes(unhandled.address[: unhandled.address_size])
         host = self._hosts.get(packed)
         if host is None:
-            if len(self._hosts) >= _HOSTS:
+            if len(self._hosts) >= _MAX_HOSTS:
                 self._hosts.clear()
             family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
             host = self._hosts[packed] = socket.inet_ntop(family, packed)
-        peer: Peer = (host, left.port) if len(packed) == 4 else (host, left.port, left.flow, left.scope_id)
-        return query, (*peer, bytes(left.asked[: left.asked_size])) if left.asked_size else peer
+        peer: Peer = (
+            (host, unhandled.port)
+            if len(packed) == 4
+            else (host, unhandled.port, unhandled.flow, unhandled.scope_id)
+        )
+        return query, (
+            *peer,
+            bytes(unhandled.asked[: unhandled.asked_size]),
+        ) if unhandled.asked_size else peer
 
 
 class CompiledRateLimiter:
@@ -333,20 +349,20 @@ def load_loop(options: ServerOptions) -> tuple[CompiledLoop, CompiledRateLimiter
     return loop, CompiledRateLimiter(loop, options.rates) if options.rates.active() else None
 
 
-def _pointers(blob: bytes) -> tuple[list[int], int]:
+def _soa_offsets(soa_wire: bytes) -> tuple[list[int], int]:
     """Return the offsets of an SOA record's compression pointers and of its TTL."""
-    found: list[int] = []
-    at = _skip(blob, 0, found)
-    ttl_at = at + 4
-    at = _skip(blob, at + 10, found)
-    _skip(blob, at, found)
-    return found, ttl_at
+    pointers: list[int] = []
+    offset = _skip_name(soa_wire, 0, pointers)
+    ttl_offset = offset + 4
+    offset = _skip_name(soa_wire, offset + 10, pointers)
+    _skip_name(soa_wire, offset, pointers)
+    return pointers, ttl_offset
 
 
-def _skip(blob: bytes, at: int, found: list[int]) -> int:
-    while length := blob[at]:
+def _skip_name(soa_wire: bytes, offset: int, pointers: list[int]) -> int:
+    while length := soa_wire[offset]:
         if length >= 0xC0:
-            found.append(at)
-            return at + 2
-        at += 1 + length
-    return at + 1
+            pointers.append(offset)
+            return offset + 2
+        offset += 1 + length
+    return offset + 1

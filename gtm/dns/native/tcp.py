@@ -6,7 +6,7 @@ import socket
 
 from gtm.dns.native.loop import CompiledLoop
 
-_ACTIVITIES = 1024
+_MAX_ACTIVITIES = 1024
 
 
 class _Activity(ctypes.Structure):
@@ -21,7 +21,7 @@ class _Report(ctypes.Structure):
         ("output_size", ctypes.c_uint32),
         ("fd", ctypes.c_int),
         ("activity_count", ctypes.c_uint32),
-        ("activities", _Activity * _ACTIVITIES),
+        ("activities", _Activity * _MAX_ACTIVITIES),
     )
 
 
@@ -48,7 +48,7 @@ class CompiledTcp:
     def activity(self) -> list[tuple[float, int]]:
         """Return the monotonic time of the last answer and the descriptor of each connection served."""
         count = self._report.activity_count
-        return [(each.at, each.fd) for each in self._report.activities[:count]] if count else []
+        return [(activity.at, activity.fd) for activity in self._report.activities[:count]] if count else []
 
     def unfinished(self) -> tuple[int, bytes, bytes] | None:
         """Return the descriptor, unanswered input and unsent output of the connection that needs Python."""

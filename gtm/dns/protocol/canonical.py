@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from gtm.dns.protocol.message import Type
 
 _NAPTR = 35
-_NAMES_FROM: Mapping[int, int] = {
+_NAME_OFFSETS: Mapping[int, int] = {
     **dict.fromkeys((Type.NS, 3, 4, Type.CNAME, 7, 8, 9, Type.PTR, 14, 17, Type.DNAME, Type.ALIAS), 0),
     **dict.fromkeys((Type.MX, 18, 21, 26, 36), 2),
     Type.SRV: 6,
@@ -21,24 +21,24 @@ def canonical_rdata(rtype: int, rdata: bytes) -> bytes:
     """Lowercase the names in RDATA for the types listed in RFC 4034, as corrected by RFC 6840 section 5.1.
     Equivalent records give equal results (RFC 4343 section 3).
     """
-    start = _NAMES_FROM.get(rtype)
+    start = _NAME_OFFSETS.get(rtype)
     if start is not None:
         return rdata[:start] + rdata[start:].lower()
     if rtype == Type.SOA:
-        times = len(rdata) - 20
-        return rdata[:times].lower() + rdata[times:]
+        timers_offset = len(rdata) - 20
+        return rdata[:timers_offset].lower() + rdata[timers_offset:]
     if rtype == _NAPTR:
-        at = 4
+        offset = 4
         for _ in range(3):
-            at += 1 + (rdata[at] if at < len(rdata) else 0)
-        return rdata[:at] + rdata[at:].lower()
+            offset += 1 + (rdata[offset] if offset < len(rdata) else 0)
+        return rdata[:offset] + rdata[offset:].lower()
     return rdata
 
 
 def count_labels(owner: bytes) -> int:
     """Return the RRSIG label count, which excludes the root and a wildcard (RFC 4034 section 3.1.3)."""
-    count, at = 0, 0
-    while owner[at]:
+    count, offset = 0, 0
+    while owner[offset]:
         count += 1
-        at += 1 + owner[at]
+        offset += 1 + owner[offset]
     return count - (owner[:2] == b"\1*")

@@ -13,7 +13,7 @@ from gtm.model.errors import ConfigError
 CLIENT_SIZE = 8
 SECRET_SIZE = 16
 _SERVER_SIZE = 16
-_OLDEST_S, _NEWEST_S, _RENEW_S = 3600, 300, 1800
+_MAX_AGE_S, _MAX_CLOCK_SKEW_S, _RENEW_S = 3600, 300, 1800
 _VERSION = b"\x01\0\0\0"
 _MASK = 0xFFFFFFFFFFFFFFFF
 _KEY = struct.Struct("<QQ")
@@ -39,7 +39,7 @@ def parse_secrets(text: str, name: str) -> tuple[bytes, ...]:
 
     Raises ConfigError with the line number, but never the line's content.
     """
-    found = []
+    secrets = []
     for number, line in enumerate(text.splitlines(), 1):
         word = line.partition("#")[0].strip()
         if not word:
@@ -50,10 +50,10 @@ def parse_secrets(text: str, name: str) -> tuple[bytes, ...]:
             secret = b""
         if len(secret) != SECRET_SIZE:
             raise ConfigError([f"{name}: line {number}: a cookie secret must be 32 hexadecimal digits"])
-        found.append(secret)
-    if not found:
+        secrets.append(secret)
+    if not secrets:
         raise ConfigError([f"{name}: has no cookie secret; write 32 hexadecimal digits into it"])
-    return tuple(found)
+    return tuple(secrets)
 
 
 def is_valid_cookie_length(data: bytes) -> bool:
@@ -67,25 +67,26 @@ def check_cookie(data: bytes, address: bytes, now: float, known: CookieSecrets) 
     A valid cookie is echoed unless it is over 30 minutes old, is dated in the future or uses an older secret.
     In all other cases the response gets a new cookie (RFC 9018 section 4.3).
     """
-    client, server = data[:CLIENT_SIZE], data[CLIENT_SIZE:]
+    client_cookie, server_cookie = data[:CLIENT_SIZE], data[CLIENT_SIZE:]
     seconds = int(now) & 0xFFFFFFFF
-    valid = renew = False
-    if len(server) == _SERVER_SIZE and server[0] == 1:
-        age = _age(seconds, int.from_bytes(server[4:8], "big"))
-        if -_NEWEST_S <= age <= _OLDEST_S:
+    is_valid = needs_renewal = False
+    if len(server_cookie) == _SERVER_SIZE and server_cookie[0] == 1:
+        age = _age(seconds, int.from_bytes(server_cookie[4:8], "big"))
+        if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
             for index, secret in enumerate(known.secrets):
-                if siphash24(secret, client + server[:8] + address) == server[8:]:
-                    valid, renew = True, bool(index) or age > _RENEW_S or age < 0
+                if siphash24(secret, client_cookie + server_cookie[:8] + address) == server_cookie[8:]:
+                    is_valid = True
+                    needs_renewal = bool(index) or age > _RENEW_S or age < 0
                     break
-    if valid and not renew:
-        return CookieCheck(server, True)
-    return CookieCheck(make_cookie(client, address, now, known), valid)
+    if is_valid and not needs_renewal:
+        return CookieCheck(server_cookie, True)
+    return CookieCheck(make_cookie(client_cookie, address, now, known), is_valid)
 
 
 def make_cookie(client: bytes, address: bytes, now: float, known: CookieSecrets) -> bytes:
     """Create a server cookie for this client cookie and address (RFC 9018 section 4)."""
-    head = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
-    return head + siphash24(known.secrets[0], client + head + address)
+    header = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
+    return header + siphash24(known.secrets[0], client + header + address)
 
 
 def _age(now: int, then: int) -> int:

@@ -57,15 +57,15 @@ class Ede(IntEnum):
 
 
 EDE_TEXTS = {
-    Ede.STALE_ANSWER: "health is not known at present; this is what was last known",
-    Ede.NO_SIGNATURES: "the zone is signed, and can't be signed here now; ask another server of the zone",
+    Ede.STALE_ANSWER: "health data is stale; this answer uses the last known state",
+    Ede.NO_SIGNATURES: "this server cannot sign the response at the moment; try another name server",
     Ede.PROHIBITED: "zone transfer is not allowed here",
     Ede.NOT_SUPPORTED: "this kind of query is not supported",
-    Ede.NOT_READY: "no current answers here yet; ask another server of the zone",
-    Ede.NOT_AUTHORITATIVE: "the name lies in no zone of this server",
-    Ede.INVALID_DATA: "the zone could not be loaded here; ask another server of the zone",
-    Ede.NO_REACHABLE_AUTHORITY: "the target of the name's ALIAS isn't known here",
-    Ede.INVALID_QUERY_TYPE: "the type only occurs in answers",
+    Ede.NOT_READY: "this server has no current data yet; try another name server",
+    Ede.NOT_AUTHORITATIVE: "this server is not authoritative for the name",
+    Ede.INVALID_DATA: "this server could not load the zone; try another name server",
+    Ede.NO_REACHABLE_AUTHORITY: "this server could not resolve the ALIAS target",
+    Ede.INVALID_QUERY_TYPE: "this type is not valid in a query",
 }
 """The EXTRA-TEXT of each error. It is omitted if it does not fit (RFC 8914 section 3)."""
 
@@ -118,13 +118,16 @@ class Edns:
 
 
 def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
-    """Parse the query's OPT, if any. Raises WireFault for two OPTs, a non-root owner or truncated options."""
-    found = [record for record in records if record.rtype == Type.OPT]
-    if not found:
+    """Parse the query's OPT record, if any.
+
+    Raises MalformedMessageError for two OPT records, a non-root owner or truncated options.
+    """
+    opt_records = [record for record in records if record.rtype == Type.OPT]
+    if not opt_records:
         return None
-    if len(found) > 1:
+    if len(opt_records) > 1:
         raise MalformedMessageError("more than one OPT record (RFC 6891 section 6.1.1)")
-    record = found[0]
+    record = opt_records[0]
     if not record.root:
         raise MalformedMessageError("the OPT record's owner isn't the root (RFC 6891 section 6.1.2)")
     base = Edns(
@@ -140,8 +143,8 @@ def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
 
 
 def split_options(data: bytes) -> list[tuple[int, bytes]]:
-    """Split OPT RDATA into (code, data) pairs. Raises WireFault if an option is truncated."""
-    found = []
+    """Split OPT RDATA into (code, data) pairs. Raises MalformedMessageError if an option is truncated."""
+    options = []
     offset = 0
     while offset < len(data):
         if offset + 4 > len(data):
@@ -150,17 +153,17 @@ def split_options(data: bytes) -> list[tuple[int, bytes]]:
         offset += 4
         if offset + length > len(data):
             raise MalformedMessageError("an EDNS option's data is truncated")
-        found.append((code, data[offset : offset + length]))
+        options.append((code, data[offset : offset + length]))
         offset += length
-    return found
+    return options
 
 
 def has_option(query: bytes, wanted: int) -> bool:
     """Return whether the query has an option with this code. A malformed query has none."""
     try:
         records, _ = read_records(query, read_question(query).end, sum(HEADER.unpack_from(query)[3:]))
-        found = [record.rdata for record in records if record.rtype == Type.OPT]
-        return any(code == wanted for rdata in found for code, _ in split_options(rdata))
+        opt_rdatas = [record.rdata for record in records if record.rtype == Type.OPT]
+        return any(code == wanted for rdata in opt_rdatas for code, _ in split_options(rdata))
     except MalformedMessageError:
         return False
 
@@ -169,34 +172,35 @@ def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: s
     subnet: ClientSubnet | None = None
     nsid = keepalive = False
     cookie = b""
-    fault: str | None = None
+    error: str | None = None
     for code, data in options:
         if code == ECS:
             parsed = read_subnet(data)
             if isinstance(parsed, str):
-                fault = parsed
+                error = parsed
             elif subnet is None:
                 subnet = parsed
         elif code == NSID:
             nsid = True
-            fault = "NSID carries data in a query (RFC 5001 section 2.1)" if data else fault
+            if data:
+                error = "NSID carries data in a query (RFC 5001 section 2.1)"
         elif code == KEEPALIVE and transport != "udp":
             keepalive = True
-            fault = "keep-alive carries data in a query (RFC 7828 section 3.2.1)" if data else fault
+            if data:
+                error = "keep-alive carries data in a query (RFC 7828 section 3.2.1)"
         elif code == COOKIE and not cookie:
             cookie = data
-            fault = (
-                fault if is_valid_cookie_length(data) else "invalid cookie length (RFC 7873 section 5.2.2)"
-            )
+            if not is_valid_cookie_length(data):
+                error = "invalid cookie length (RFC 7873 section 5.2.2)"
     return Edns(
         udp_size=base.udp_size,
         version=base.version,
         dnssec_ok=base.dnssec_ok,
-        subnet=None if fault else subnet,
-        nsid=nsid and not fault,
-        keepalive=keepalive and not fault,
-        cookie=b"" if fault else cookie,
-        fault=fault,
+        subnet=None if error else subnet,
+        nsid=nsid and not error,
+        keepalive=keepalive and not error,
+        cookie=b"" if error else cookie,
+        fault=error,
         repeatable=all(code == ECS for code, _ in options),
         compact_ok=base.compact_ok,
     )
@@ -256,7 +260,7 @@ def caveat_options(caveat: Caveat) -> tuple[bytes, ...]:
     if caveat == Caveat.NONE:
         return ()
     code, text = CAVEATS[caveat]
-    return tuple(option(EDE, code.to_bytes(2, "big") + told) for told in (text.encode(), b""))
+    return tuple(option(EDE, code.to_bytes(2, "big") + extra_text) for extra_text in (text.encode(), b""))
 
 
 def option(code: int, data: bytes) -> bytes:

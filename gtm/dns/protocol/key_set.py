@@ -10,14 +10,14 @@ VALIDITY_S = 14 * 86400
 
 
 class SigningKey(msgspec.Struct, frozen=True, array_like=True):
-    """An active key. `dnskey` is its RDATA. With `entry` it signs DNSKEY, CDS and CDNSKEY (the KSK role), and
-    with `data` it signs all other RRsets (the ZSK role).
-    """
+    """An active key. `dnskey` is its RDATA."""
 
     tag: int
     dnskey: bytes
     entry: bool
+    """Whether the key signs DNSKEY, CDS and CDNSKEY (the KSK role)."""
     data: bool
+    """Whether the key signs all other RRsets (the ZSK role)."""
 
     @property
     def algorithm(self) -> int:

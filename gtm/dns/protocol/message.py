@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Parses DNS queries and writes responses in wire format (RFC 1035 section 4).
 
-The parser does bounded work, never follows compression pointers and raises only WireFault. The writer
-compresses only the names that RFC 3597 section 4 allows.
+The parser does bounded work, never follows compression pointers and raises only MalformedMessageError. The
+writer compresses only the names that RFC 3597 section 4 allows.
 """
 
 import struct
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 HEADER = struct.Struct("!HHHHHH")
-_FIXED = struct.Struct("!HHIH")
+_RR_HEADER = struct.Struct("!HHIH")
 _QUESTION = struct.Struct("!HH")
 
 QR, AA, TC, RD, CD = 0x8000, 0x0400, 0x0200, 0x0100, 0x0010
@@ -126,20 +126,20 @@ class RawRecord:
 
 def read_records(message: bytes, offset: int, count: int) -> tuple[list[RawRecord], int]:
     """Parse `count` records at `offset`; return them and the next offset. Message size bounds the work."""
-    found: list[RawRecord] = []
+    records: list[RawRecord] = []
     for _ in range(count):
         start = offset
         offset = _skip_name(message, offset)
         if offset + 10 > len(message):
             raise MalformedMessageError("a record is truncated")
-        rtype, rclass, ttl, length = _FIXED.unpack_from(message, offset)
-        root = offset == start + 1
+        rtype, rclass, ttl, length = _RR_HEADER.unpack_from(message, offset)
+        has_root_owner = offset == start + 1
         offset += 10
         if offset + length > len(message):
             raise MalformedMessageError("a record's data is truncated")
-        found.append(RawRecord(root, rtype, rclass, ttl, message[offset : offset + length]))
+        records.append(RawRecord(has_root_owner, rtype, rclass, ttl, message[offset : offset + length]))
         offset += length
-    return found, offset
+    return records, offset
 
 
 def _skip_name(message: bytes, offset: int) -> int:
@@ -161,28 +161,28 @@ class MessageWriter:
     Name compression ignores case, so resolvers see the case of their own question (draft dns0x20).
     """
 
-    __slots__ = ("_known", "buffer")
+    __slots__ = ("_name_offsets", "buffer")
 
     def __init__(self, question: Question | None) -> None:
         self.buffer = bytearray(12)
-        self._known: dict[bytes, int] = {}
+        self._name_offsets: dict[bytes, int] = {}
         if question is not None:
             self.name(question.name)
             self.buffer += question.raw[-4:]
 
     def name(self, wire: bytes, *, compress: bool = True) -> None:
         """Write a name, using a compression pointer if one of its suffixes was already written."""
-        buffer, known = self.buffer, self._known
+        buffer, name_offsets = self.buffer, self._name_offsets
         position = 0
         key = wire.lower()
         while length := wire[position]:
             suffix = key[position:]
-            target = known.get(suffix) if compress else None
+            target = name_offsets.get(suffix) if compress else None
             if target is not None:
                 buffer += (0xC000 | target).to_bytes(2, "big")
                 return
             if len(buffer) < 0x4000:
-                known.setdefault(suffix, len(buffer))
+                name_offsets.setdefault(suffix, len(buffer))
             buffer += wire[position : position + 1 + length]
             position += 1 + length
         buffer.append(0)
@@ -191,7 +191,7 @@ class MessageWriter:
         """Write an RRset and return the number of records."""
         for rdata in rrset.rdatas:
             self.name(rrset.owner)
-            self.buffer += _FIXED.pack(rrset.rtype, CLASS_IN, rrset.ttl, 0)
+            self.buffer += _RR_HEADER.pack(rrset.rtype, CLASS_IN, rrset.ttl, 0)
             start = len(self.buffer)
             self._rdata(rrset.rtype, rdata)
             self.buffer[start - 2 : start] = (len(self.buffer) - start).to_bytes(2, "big")
@@ -208,11 +208,11 @@ class MessageWriter:
             self.buffer += rdata[:2]
             self.name(rdata[2:])
         elif rtype == Type.SOA:
-            second = name_end(rdata, 0)
-            third = name_end(rdata, second)
-            self.name(rdata[:second])
-            self.name(rdata[second:third])
-            self.buffer += rdata[third:]
+            mname_end = name_end(rdata, 0)
+            rname_end = name_end(rdata, mname_end)
+            self.name(rdata[:mname_end])
+            self.name(rdata[mname_end:rname_end])
+            self.buffer += rdata[rname_end:]
         else:
             self.buffer += rdata
 
@@ -230,11 +230,11 @@ def render_section(origin: bytes, apex: int, rrsets: Iterable[Rrset]) -> bytes:
     The placeholder labels match no real name, so the compression pointers are valid for every such question.
     """
     prefix = b""
-    left = apex
-    while left:
-        size = min(left, 62) if left != 63 else 61
+    remaining = apex
+    while remaining:
+        size = min(remaining, 62) if remaining != 63 else 61
         prefix += bytes((size - 1,)) + b"\xff" * (size - 1)
-        left -= size
+        remaining -= size
     writer = MessageWriter(Question(prefix + origin, 1, 1, b"\0\1\0\1", 0))
     start = len(writer.buffer)
     writer.rrsets(rrsets)

@@ -12,8 +12,8 @@ MAX_NAME = 255
 MAX_LABEL = 63
 WILDCARD = b"\x01*"
 
-_USUAL = re.compile(r"[A-Za-z0-9_*/-]{1,63}(?:\.[A-Za-z0-9_*/-]{1,63})*\.?")
-_PLAIN = re.compile(r"^[A-Za-z0-9_*/-]+$")
+_UNESCAPED_NAME = re.compile(r"[A-Za-z0-9_*/-]{1,63}(?:\.[A-Za-z0-9_*/-]{1,63})*\.?")
+_UNESCAPED_LABEL = re.compile(r"^[A-Za-z0-9_*/-]+$")
 
 
 class InvalidNameError(ValueError):
@@ -23,8 +23,8 @@ class InvalidNameError(ValueError):
 def name_from_text(text: str, origin: bytes | None = None) -> bytes:
     """Convert a name from presentation format to wire format, preserving case.
 
-    A name without a final dot is relative to `origin`, and `@` is the origin. Raises NameFault (RFC 1035
-    sections 2.3.4 and 5.1).
+    A name without a final dot is relative to `origin`, and `@` is the origin. Raises InvalidNameError
+    (RFC 1035 sections 2.3.4 and 5.1).
     """
     if text == "@":
         if origin is None:
@@ -34,7 +34,7 @@ def name_from_text(text: str, origin: bytes | None = None) -> bytes:
         return ROOT
     if not text:
         raise InvalidNameError("the name is empty")
-    labels, absolute = _split_unescaped(text) if _USUAL.fullmatch(text) else _split(text)
+    labels, absolute = _split_unescaped(text) if _UNESCAPED_NAME.fullmatch(text) else _split(text)
     wire = b"".join(bytes((len(label),)) + label for label in labels)
     if absolute:
         wire += ROOT
@@ -58,20 +58,20 @@ def _split_unescaped(text: str) -> tuple[list[bytes], bool]:
 def _split(text: str) -> tuple[list[bytes], bool]:
     labels: list[bytes] = []
     current = bytearray()
-    position, ended = 0, False
+    position, ends_with_dot = 0, False
     while position < len(text):
         char = text[position]
-        ended = char == "."
-        if ended:
+        ends_with_dot = char == "."
+        if ends_with_dot:
             labels.append(_label(bytes(current), text))
             current.clear()
             position += 1
             continue
-        octet, position = unescape(text, position)
-        current.append(octet)
-    if not ended:
+        byte, position = unescape(text, position)
+        current.append(byte)
+    if not ends_with_dot:
         labels.append(_label(bytes(current), text))
-    return labels, ended
+    return labels, ends_with_dot
 
 
 def _label(label: bytes, text: str) -> bytes:
@@ -101,28 +101,28 @@ def unescape(text: str, position: int) -> tuple[int, int]:
 
 def name_to_text(wire: bytes) -> str:
     """Return the fully qualified name in presentation format."""
-    parts = []
+    labels = []
     for label in labels_of(wire):
         text = label.decode("latin-1")
-        parts.append(text if _PLAIN.match(text) else "".join(_escape(octet) for octet in label))
-    return ".".join(parts) + "."
+        labels.append(text if _UNESCAPED_LABEL.match(text) else "".join(_escape(byte) for byte in label))
+    return ".".join(labels) + "."
 
 
-def _escape(octet: int) -> str:
-    if octet <= 32 or octet > 126:
-        return f"\\{octet:03d}"
-    char = chr(octet)
+def _escape(byte: int) -> str:
+    if byte <= 32 or byte > 126:
+        return f"\\{byte:03d}"
+    char = chr(byte)
     return "\\" + char if char in '.\\"$();@' else char
 
 
 def labels_of(wire: bytes) -> tuple[bytes, ...]:
     """Return the labels, without the root."""
-    found = []
+    labels = []
     position = 0
     while length := wire[position]:
-        found.append(wire[position + 1 : position + 1 + length])
+        labels.append(wire[position + 1 : position + 1 + length])
         position += 1 + length
-    return tuple(found)
+    return tuple(labels)
 
 
 def parent_of(wire: bytes) -> bytes:
@@ -139,8 +139,8 @@ def is_within(key: bytes, origin: bytes) -> bool:
 
 def ancestors(key: bytes, origin: bytes) -> list[bytes]:
     """Return `key` and its ancestors through `origin`, nearest first. `key` must be within `origin`."""
-    found = [key]
+    names = [key]
     while len(key) > len(origin):
         key = key[1 + key[0] :]
-        found.append(key)
-    return found
+        names.append(key)
+    return names

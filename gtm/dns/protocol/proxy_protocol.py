@@ -11,7 +11,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from gtm.dns.protocol.message import MalformedMessageError
 
 _SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
-_HEAD = struct.Struct("!12sBBH")
+_HEADER = struct.Struct("!12sBBH")
 _LOCAL, _PROXY = 0x20, 0x21
 _ADDRESSES = {0x1: (IPv4Address, 4), 0x2: (IPv6Address, 16)}
 
@@ -29,23 +29,24 @@ class TrustedProxies:
 
 
 def read_proxy_header(data: bytes | bytearray, sender: str) -> tuple[str, int] | None:
-    """Return the client address and header size, or None if the header is incomplete. Raises WireFault.
+    """Return the client address and header size, or None if the header is incomplete.
 
     For LOCAL commands and for families without IP addresses, the client is `sender`.
+    Raises MalformedMessageError.
     """
     if not _SIGNATURE.startswith(data[:12]):
         raise MalformedMessageError("no PROXY header of version 2")
-    if len(data) < _HEAD.size:
+    if len(data) < _HEADER.size:
         return None
-    _, command, family, length = _HEAD.unpack_from(data)
+    _, command, family, length = _HEADER.unpack_from(data)
     if command not in (_LOCAL, _PROXY):
         raise MalformedMessageError(f"PROXY header: unknown version or command {command:#x}")
-    size = _HEAD.size + length
+    size = _HEADER.size + length
     if len(data) < size:
         return None
-    kind, octets = _ADDRESSES.get(family >> 4, (IPv4Address, 0))
-    if command == _LOCAL or not octets:
+    address_class, address_size = _ADDRESSES.get(family >> 4, (IPv4Address, 0))
+    if command == _LOCAL or not address_size:
         return sender, size
-    if length < 2 * octets + 4:
+    if length < 2 * address_size + 4:
         raise MalformedMessageError("PROXY header: too short for its addresses")
-    return str(kind(bytes(data[_HEAD.size : _HEAD.size + octets]))), size
+    return str(address_class(bytes(data[_HEADER.size : _HEADER.size + address_size]))), size

@@ -28,7 +28,7 @@ class RdataError(ValueError):
 
 
 def type_number(text: str) -> int:
-    """Return the number for a type mnemonic or `TYPEnnn` (RFC 3597 section 5). Raises RdataFault."""
+    """Return the number for a type mnemonic or `TYPEnnn` (RFC 3597 section 5). Raises RdataError."""
     upper = text.upper()
     number = _ALIAS if upper == "ALIAS" else TYPE_NUMBERS.get(upper)
     digits = upper[4:]
@@ -53,8 +53,8 @@ def type_bitmap(types: frozenset[int]) -> bytes:
     for rtype in types:
         window = windows.setdefault(rtype >> 8, bytearray(32))
         window[(rtype & 0xFF) >> 3] |= 0x80 >> (rtype & 7)
-    found = b""
+    bitmap = b""
     for number, window in sorted(windows.items()):
         bits = bytes(window).rstrip(b"\0")
-        found += bytes((number, len(bits))) + bits
-    return found
+        bitmap += bytes((number, len(bits))) + bits
+    return bitmap

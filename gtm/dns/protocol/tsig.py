@@ -17,11 +17,11 @@ from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.model.errors import ConfigError
 
 FUDGE_S = 300
-_ANY = 255
-_HEAD = struct.Struct("!HHIH")
+_CLASS_ANY = 255
+_RR_HEADER = struct.Struct("!HHIH")
 _AFTER_MAC = struct.Struct("!HHH")
-_SIZES = {"hmac-sha1": 20, "hmac-sha224": 28, "hmac-sha256": 32, "hmac-sha384": 48, "hmac-sha512": 64}
-ALGORITHMS: Mapping[bytes, str] = {name_from_text(name + "."): name for name in _SIZES}
+_MAC_SIZES = {"hmac-sha1": 20, "hmac-sha224": 28, "hmac-sha256": 32, "hmac-sha384": 48, "hmac-sha512": 64}
+ALGORITHMS: Mapping[bytes, str] = {name_from_text(name + "."): name for name in _MAC_SIZES}
 _BLOCK = re.compile(r'\bkey\s+"?([^\s"{]+)"?\s*\{(.*?)\}\s*;', re.DOTALL)
 _ALGORITHM = re.compile(r'\balgorithm\s+"?([A-Za-z0-9-]+)"?\s*;')
 _SECRET = re.compile(r'\bsecret\s+"?([A-Za-z0-9+/=]+)"?\s*;')
@@ -59,27 +59,32 @@ def parse_keys(text: str, where: str) -> tuple[TsigKey, ...]:
 
     Raises ConfigError, which names `where` and the key but never the secret.
     """
-    found, faults = [], []
+    keys, errors = [], []
     for name, body in _BLOCK.findall(_COMMENT.sub("", text)):
         algorithm, secret = _ALGORITHM.search(body), _SECRET.search(body)
-        word = algorithm[1].lower() if algorithm else ""
-        here = f"{where}: key {name}"
+        algorithm_name = algorithm[1].lower() if algorithm else ""
+        error_prefix = f"{where}: key {name}"
         try:
-            octets = b64decode(secret[1], validate=True) if secret else b""
-            wire = name_from_text(name.rstrip(".") + ".").lower()
+            secret_bytes = b64decode(secret[1], validate=True) if secret else b""
+            name_wire = name_from_text(name.rstrip(".") + ".").lower()
         except (ValueError, InvalidNameError):
-            octets, wire = b"", b""
-        if word not in _SIZES:
-            faults.append(f"{here}: algorithm {word or 'is missing'}; use one of {', '.join(_SIZES)}")
-        elif not octets or not wire:
-            faults.append(f"{here}: its name or secret can't be read; generate a new key with tsig-keygen")
+            secret_bytes, name_wire = b"", b""
+        if algorithm_name not in _MAC_SIZES:
+            supported = ", ".join(_MAC_SIZES)
+            errors.append(
+                f"{error_prefix}: algorithm {algorithm_name or 'is missing'}; use one of {supported}"
+            )
+        elif not secret_bytes or not name_wire:
+            errors.append(
+                f"{error_prefix}: its name or secret can't be read; generate a new key with tsig-keygen"
+            )
         else:
-            found.append(TsigKey(wire, word, octets))
-    if not found and not faults:
-        faults.append(f'{where}: contains no key; add the output of `tsig-keygen NAME`: key "NAME" {{ … }};')
-    if faults:
-        raise ConfigError(faults)
-    return tuple(found)
+            keys.append(TsigKey(name_wire, algorithm_name, secret_bytes))
+    if not keys and not errors:
+        errors.append(f'{where}: contains no key; add the output of `tsig-keygen NAME`: key "NAME" {{ … }};')
+    if errors:
+        raise ConfigError(errors)
+    return tuple(keys)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +108,7 @@ class SignedQuery:
 def read_tsig(query: bytes) -> SignedQuery | None:
     """Parse the query's TSIG record, or return None if it has none.
 
-    Raises WireFault if the record is malformed, repeated or not last (RFC 8945 section 5.2).
+    Raises MalformedMessageError if the record is malformed, repeated or not last (RFC 8945 section 5.2).
     """
     questions, answers, authorities, additionals = struct.unpack_from("!HHHH", query, 4)
     count = answers + authorities + additionals
@@ -115,53 +120,67 @@ def read_tsig(query: bytes) -> SignedQuery | None:
         raise MalformedMessageError("a TSIG record isn't the last one (RFC 8945 section 5.1)")
     if last[0].rtype != Type.TSIG:
         return None
-    if not additionals or last[0].rclass != _ANY or last[0].ttl or end != len(query):
+    if not additionals or last[0].rclass != _CLASS_ANY or last[0].ttl or end != len(query):
         raise MalformedMessageError(
             "a TSIG record has the wrong section, class or TTL (RFC 8945 section 4.2)"
         )
     rdata = last[0].rdata
-    algorithm, at = _name(rdata, 0)
+    algorithm, offset = _name_from_wire(rdata, 0)
     try:
-        high, low, fudge, size = struct.unpack_from("!HIHH", rdata, at)
-        mac = rdata[at + 10 : at + 10 + size]
-        ident, error, length = _AFTER_MAC.unpack_from(rdata, at + 10 + size)
+        time_high, time_low, fudge, mac_size = struct.unpack_from("!HIHH", rdata, offset)
+        mac = rdata[offset + 10 : offset + 10 + mac_size]
+        original_id, error, other_len = _AFTER_MAC.unpack_from(rdata, offset + 10 + mac_size)
     except struct.error:
         raise MalformedMessageError("a TSIG record is truncated") from None
-    other = rdata[at + 16 + size :]
-    if len(other) != length:
+    other_data = rdata[offset + 16 + mac_size :]
+    if len(other_data) != other_len:
         raise MalformedMessageError("a TSIG record has inconsistent lengths")
-    message = ident.to_bytes(2, "big") + query[2:10] + (additionals - 1).to_bytes(2, "big") + query[12:start]
-    return SignedQuery(message, _name(query, start)[0], algorithm, high << 32 | low, fudge, mac, error, other)
+    message = (
+        original_id.to_bytes(2, "big") + query[2:10] + (additionals - 1).to_bytes(2, "big") + query[12:start]
+    )
+    return SignedQuery(
+        message,
+        _name_from_wire(query, start)[0],
+        algorithm,
+        time_high << 32 | time_low,
+        fudge,
+        mac,
+        error,
+        other_data,
+    )
 
 
 def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
-    """Verify a query's signature, with the checks in the order of RFC 8945 section 5.2. Raises WireFault for
-    an invalid MAC length (section 5.2.2.1).
+    """Verify a query's signature, with the checks in the order of RFC 8945 section 5.2.
+
+    Raises MalformedMessageError for an invalid MAC length (section 5.2.2.1).
     """
     key = keys.get(query.key)
     if key is None or ALGORITHMS.get(query.algorithm) != key.algorithm:
         return TsigError.BADKEY
-    whole = _SIZES[key.algorithm]
-    if not max(10, whole // 2) <= len(query.mac) <= whole:
+    full_mac_size = _MAC_SIZES[key.algorithm]
+    if not max(10, full_mac_size // 2) <= len(query.mac) <= full_mac_size:
         raise MalformedMessageError("invalid MAC length (RFC 8945 section 5.2.2.1)")
     if not hmac.compare_digest(key.digest(query.message + query.variables())[: len(query.mac)], query.mac):
         return TsigError.BADSIG
     if abs(int(now) - query.time) > query.fudge:
         return TsigError.BADTIME
-    return TsigError.BADTRUNC if len(query.mac) < whole else TsigError.NOERROR
+    return TsigError.BADTRUNC if len(query.mac) < full_mac_size else TsigError.NOERROR
 
 
 def append_tsig_error(
     response: bytes, query: SignedQuery, error: TsigError, keys: TsigKeys, now: float
 ) -> bytes:
     """Append a TSIG error to the response. It is signed unless the key or MAC was wrong (section 5.3.2)."""
-    other = int(now).to_bytes(6, "big") if error is TsigError.BADTIME else b""
+    other_data = int(now).to_bytes(6, "big") if error is TsigError.BADTIME else b""
     key = keys.get(query.key)
     if key is None or error in (TsigError.BADKEY, TsigError.BADSIG):
-        return _append_tsig(response, query.key, query.algorithm, query.time, query.fudge, b"", error, other)
-    variables = _variables(query.key, query.algorithm, query.time, query.fudge, error, other)
+        return _append_tsig(
+            response, query.key, query.algorithm, query.time, query.fudge, b"", error, other_data
+        )
+    variables = _variables(query.key, query.algorithm, query.time, query.fudge, error, other_data)
     mac = key.digest(_length_prefixed(query.mac) + response + variables)
-    return _append_tsig(response, query.key, query.algorithm, query.time, query.fudge, mac, error, other)
+    return _append_tsig(response, query.key, query.algorithm, query.time, query.fudge, mac, error, other_data)
 
 
 class TsigSigner:
@@ -171,45 +190,54 @@ class TsigSigner:
         self._key = key
         self._algorithm = name_from_text(key.algorithm + ".")
         self._mac = request_mac
-        self._first = True
+        self._is_first_message = True
 
     @property
     def room(self) -> int:
         """The number of bytes that a signature adds to a message."""
-        return len(self._key.name) + 10 + len(self._algorithm) + 16 + _SIZES[self._key.algorithm]
+        return len(self._key.name) + 10 + len(self._algorithm) + 16 + _MAC_SIZES[self._key.algorithm]
 
     def sign(self, message: bytes, now: float) -> bytes:
-        time = int(now)
-        if self._first:
-            timers = _variables(self._key.name, self._algorithm, time, FUDGE_S, 0, b"")
+        time_signed = int(now)
+        if self._is_first_message:
+            timers = _variables(self._key.name, self._algorithm, time_signed, FUDGE_S, 0, b"")
         else:
-            timers = time.to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
+            timers = time_signed.to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
         self._mac = self._key.digest((_length_prefixed(self._mac) if self._mac else b"") + message + timers)
-        self._first = False
-        return _append_tsig(message, self._key.name, self._algorithm, time, FUDGE_S, self._mac, 0, b"")
+        self._is_first_message = False
+        return _append_tsig(message, self._key.name, self._algorithm, time_signed, FUDGE_S, self._mac, 0, b"")
 
 
 def _length_prefixed(mac: bytes) -> bytes:
     return len(mac).to_bytes(2, "big") + mac
 
 
-def _variables(key: bytes, algorithm: bytes, time: int, fudge: int, error: int, other: bytes) -> bytes:
-    head = key + _ANY.to_bytes(2, "big") + bytes(4) + algorithm + time.to_bytes(6, "big")
-    return head + struct.pack("!HHH", fudge, error, len(other)) + other
+def _variables(
+    key: bytes, algorithm: bytes, time_signed: int, fudge: int, error: int, other_data: bytes
+) -> bytes:
+    head = key + _CLASS_ANY.to_bytes(2, "big") + bytes(4) + algorithm + time_signed.to_bytes(6, "big")
+    return head + struct.pack("!HHH", fudge, error, len(other_data)) + other_data
 
 
 def _append_tsig(
-    message: bytes, key: bytes, algorithm: bytes, time: int, fudge: int, mac: bytes, error: int, other: bytes
+    message: bytes,
+    key: bytes,
+    algorithm: bytes,
+    time_signed: int,
+    fudge: int,
+    mac: bytes,
+    error: int,
+    other_data: bytes,
 ) -> bytes:
     """Append a TSIG record and increment ARCOUNT."""
-    rdata = algorithm + time.to_bytes(6, "big") + fudge.to_bytes(2, "big") + _length_prefixed(mac)
-    rdata += message[:2] + struct.pack("!HH", error, len(other)) + other
+    rdata = algorithm + time_signed.to_bytes(6, "big") + fudge.to_bytes(2, "big") + _length_prefixed(mac)
+    rdata += message[:2] + struct.pack("!HH", error, len(other_data)) + other_data
     count = int.from_bytes(message[10:12], "big") + 1
-    record = key + _HEAD.pack(Type.TSIG, _ANY, 0, len(rdata)) + rdata
+    record = key + _RR_HEADER.pack(Type.TSIG, _CLASS_ANY, 0, len(rdata)) + rdata
     return message[:10] + count.to_bytes(2, "big") + message[12:] + record
 
 
-def _name(message: bytes, offset: int) -> tuple[bytes, int]:
+def _name_from_wire(message: bytes, offset: int) -> tuple[bytes, int]:
     """Return a lowercase name and the offset after it. Pointers must point backward, so they cannot loop."""
     labels: list[bytes] = []
     end, limit = 0, offset
@@ -238,8 +266,8 @@ def _name(message: bytes, offset: int) -> tuple[bytes, int]:
 
 def keys_by_name(keys: Sequence[TsigKey]) -> dict[bytes, TsigKey]:
     """Index the keys by name. Raises ConfigError for a duplicate name."""
-    found: dict[bytes, TsigKey] = {}
+    by_name: dict[bytes, TsigKey] = {}
     for key in keys:
-        if found.setdefault(key.name, key) is not key:
+        if by_name.setdefault(key.name, key) is not key:
             raise ConfigError([f"key {name_to_text(key.name)}: is defined twice; remove one definition"])
-    return found
+    return by_name

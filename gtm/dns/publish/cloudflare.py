@@ -27,7 +27,7 @@ from gtm.model.document import CloudflarePart, DnsPublicationSpec
 _T = TypeVar("_T")
 
 _PAGE_SIZE = 1000
-_VARIABLE = "CLOUDFLARE_API_TOKEN"
+_ENV_VAR = "CLOUDFLARE_API_TOKEN"
 
 
 class _PageInfo(msgspec.Struct):
@@ -63,7 +63,7 @@ class Cloudflare(Provider):
 
     def __init__(self, spec: DnsPublicationSpec, part: CloudflarePart) -> None:
         super().__init__(part.timeout)
-        self._spec, self._part = spec, part
+        self._spec, self._settings = spec, part
         self._zone_id = self._token = ""
         self._client: object = None
         self._lease_name = lease_name(spec.zone, spec.owner)
@@ -117,16 +117,16 @@ class Cloudflare(Provider):
         zone_id = await self._find_zone()
         send = partial(self._send, "dns.records.with_raw_response.list", zone_id=zone_id, **filters)
         records: dict[str, Record] = {}
-        for number in range(1, MAX_PAGES):
-            request = partial(send, page=number, per_page=_PAGE_SIZE, order="name")
+        for page_number in range(1, MAX_PAGES):
+            request = partial(send, page=page_number, per_page=_PAGE_SIZE, order="name")
             page = await self._request(request, _Response[list[Record]])
             records |= {record.id: record for record in page.result}
             if page.result_info is None:
                 break
-            if number >= page.result_info.total_pages or not page.result:
+            if page_number >= page.result_info.total_pages or not page.result:
                 # total_count is documented to ignore filters.
                 if not filters and len(records) != page.result_info.total_count:
-                    raise self._fault("the list of records is incomplete, or changed while gtm read it")
+                    raise self._error("the list of records is incomplete, or changed while gtm read it")
                 return list(records.values())
         raise self._invalid_response()
 
@@ -137,8 +137,8 @@ class Cloudflare(Provider):
             zones = (await self._request(send, _Response[list[_Zone]])).result
             ids = [zone.id for zone in zones if zone.name == name]
             if len(ids) != 1:
-                remedy = "check zone, and give the token access to exactly one zone of that name"
-                raise self._fault(f"the token can read {len(ids)} zones named {name}; {remedy}")
+                fix = "check zone, and give the token access to exactly one zone of that name"
+                raise self._error(f"the token can read {len(ids)} zones named {name}; {fix}")
             self._zone_id = ids[0]
         return self._zone_id
 
@@ -155,28 +155,28 @@ class Cloudflare(Provider):
         except cloudflare.APIStatusError as error:
             response = error.response
             detail = redact(_error_text(response.content), (token,))
-            raise self._api_fault(response.status_code, detail, response.headers.get("Retry-After")) from None
+            raise self._api_error(response.status_code, detail, response.headers.get("Retry-After")) from None
         except cloudflare.CloudflareError as error:
-            raise self._fault(f"the API did not respond ({type(error).__name__})") from None
+            raise self._error(f"the API did not respond ({type(error).__name__})") from None
         if body["success"] is not True:
             raise self._invalid_response()
         return body
 
-    def _api_fault(self, status: int, detail: str, retry_after: str | None) -> PublishFault:
+    def _api_error(self, status: int, detail: str, retry_after: str | None) -> PublishFault:
         text = f"HTTP {status} {detail}".strip()
         if status in (400, 404, 409):
             return ChangeRejected(f"{self.title}: {text}")
         if status in (401, 403):
             text += "; the token needs the permissions Zone Read and DNS Edit for this zone"
-        return self._fault(text, retry_after)
+        return self._error(text, retry_after)
 
     def _read_token(self) -> str:
-        if self._part.token_file:
-            return read_credentials(self._part.token_file, parse_api_token)
+        if self._settings.token_file:
+            return read_credentials(self._settings.token_file, parse_api_token)
         try:
-            return parse_api_token(os.environ.get(_VARIABLE, "").strip())
+            return parse_api_token(os.environ.get(_ENV_VAR, "").strip())
         except ValueError:
-            raise self._fault(f"there is no valid API token; set tokenFile or {_VARIABLE}") from None
+            raise self._error(f"there is no valid API token; set tokenFile or {_ENV_VAR}") from None
 
 
 def _error_text(body: bytes) -> str:

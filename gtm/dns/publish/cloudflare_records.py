@@ -77,22 +77,22 @@ class Batch:
     def _replace_set(
         self, name: bytes, rtype: int, existing: Sequence[Record], records: Records, *, proxied: bool
     ) -> None:
-        missing, spare = list(records.rdatas), []
+        missing, surplus = list(records.rdatas), []
         for record in existing:
             rdata = _rdata(rtype, record)
             if rdata is None or rdata not in missing:
-                spare.append(record)
+                surplus.append(record)
                 continue
             missing.remove(rdata)
             if record.ttl != records.ttl and not record.proxied:
                 self.patches.append(_body(name, rtype, records.ttl, rdata) | {"id": record.id})
         for rdata in missing:
             body = _body(name, rtype, records.ttl, rdata)
-            if spare:
-                self.patches.append(body | {"id": spare.pop().id})
+            if surplus:
+                self.patches.append(body | {"id": surplus.pop().id})
             else:
                 self.posts.append(body | {"proxied": True} if proxied else body)
-        self.deletes += [{"id": record.id} for record in spare]
+        self.deletes += [{"id": record.id} for record in surplus]
 
 
 def parse_records(rtype: int, records: Sequence[Record]) -> Records:
@@ -108,15 +108,17 @@ def with_valid_ttls(
     """Limit TTLs to Cloudflare's range. An explicit `ttl` may be lower, as Enterprise zones allow."""
     proxied = _is_proxied(name, registry_name(name, label) or b"", zone)
     minimum = min(CLOUDFLARE_MIN_TTL_S, int(ttl or CLOUDFLARE_MIN_TTL_S))
-    sets = {}
+    rrsets = {}
     for rtype, records in desired.sets.items():
-        limited = min(max(records.ttl, minimum), _MAX_TTL_S)
-        sets[rtype] = Records(_AUTOMATIC_TTL if proxied and rtype in _PROXIABLE else limited, records.rdatas)
-    return replace(desired, sets=sets)
+        valid_ttl = min(max(records.ttl, minimum), _MAX_TTL_S)
+        rrsets[rtype] = Records(
+            _AUTOMATIC_TTL if proxied and rtype in _PROXIABLE else valid_ttl, records.rdatas
+        )
+    return replace(desired, sets=rrsets)
 
 
 def _is_proxied(name: bytes, registry: bytes, zone: Zone) -> bool:
-    """Return whether a name is proxied. While it has no addresses, its owner record's comment tells."""
+    """Return whether a name is proxied. While it has no addresses, the owner record's comment says so."""
     records = [record for rtype in _PROXIABLE for record in zone.get((name, rtype), ())]
     if records:
         return any(record.proxied for record in records)

@@ -25,7 +25,7 @@ from gtm.dns.zones.validation import RecordSet
 from gtm.model.document import ClientMapSpec, DnsPublicationSpec
 from gtm.model.plan import RoutingPlan, ServicePlan
 
-_APEX_OF_THE_SERVER = frozenset((Type.SOA, Type.NS))
+_SERVER_APEX_TYPES = frozenset((Type.SOA, Type.NS))
 _STUB_SOA = b"\0\0" + bytes(20)
 
 
@@ -95,9 +95,9 @@ def desired_records(
     origin = name_from_text(spec.zone + ".").lower()
     names = {}
     for name, node in table.zones[origin].nodes.items():
-        sets = {rtype: records for rtype, records in node.sets.items()
-                if not (name == origin and rtype in _APEX_OF_THE_SERVER)}  # fmt: skip
-        service, types = "", set(sets)
+        rrsets = {rtype: records for rtype, records in node.sets.items()
+                if not (name == origin and rtype in _SERVER_APEX_TYPES)}  # fmt: skip
+        service, types = "", set(rrsets)
         for rtype, shares, steered in steered_shares(table, node, spec.clusters):
             service = steered.service
             ttl = int(spec.ttl) if spec.ttl is not None else node.steered_ttl or 0
@@ -109,15 +109,17 @@ def desired_records(
             else:
                 records = Records(ttl, choose_addresses(shares, float(spec.least_share), limit))
             if records.rdatas:
-                sets[rtype] = records
+                rrsets[rtype] = records
         if not types:
             continue
         if labels_of(name)[0] == spec.registry_label.encode():
-            reason = f"the label {spec.registry_label} is reserved for owner records; left out"
+            reason = (
+                f"the label {spec.registry_label} is reserved for owner records, so the name is not published"
+            )
             findings += (f"{name_to_text(name)}: {reason}",)
             continue
         names[name] = DesiredName(
-            sets=sets, types=tuple(sorted(types)), service=service, unknown=is_unresolved(table, node)
+            sets=rrsets, types=tuple(sorted(types)), service=service, unknown=is_unresolved(table, node)
         )
     return DesiredRecords(names=names, findings=findings)
 
@@ -125,14 +127,16 @@ def desired_records(
 def view_table(spec: DnsPublicationSpec, inputs: PublicationInputs) -> tuple[AnswerTable, tuple[str, ...]]:
     """Return an answer table for only this zone and one client locality, and any findings."""
     origin = name_from_text(spec.zone + ".").lower()
-    own = inputs.zones.get(origin)
-    zone = own if spec.static_records and own is not None else _stub(origin, own)
-    below = {name: _only_clusters(plan, spec.clusters) for name, plan in inputs.plan.services.items()
+    own_zone = inputs.zones.get(origin)
+    zone = own_zone if spec.static_records and own_zone is not None else _stub(origin, own_zone)
+    service_plans = {name: _only_clusters(plan, spec.clusters) for name, plan in inputs.plan.services.items()
              if any(_is_below(host, spec.zone) for host in plan.hosts)}  # fmt: skip
     client_map, findings = _one_locality(spec, inputs.client_map)
-    if spec.static_records and own is None:
-        findings += (f"staticRecords: there is no DnsZone of {spec.zone}, so it has none",)
-    plan = msgspec.structs.replace(inputs.plan, services=below)
+    if spec.static_records and own_zone is None:
+        findings += (
+            f"staticRecords: there is no DnsZone of {spec.zone}, so no static records are published",
+        )
+    plan = msgspec.structs.replace(inputs.plan, services=service_plans)
     table = compile_table([zone], plan, client_map, services=inputs.services)
     for name, node in table.zones[origin].nodes.items():
         cnames = table.steered(node, Type.CNAME)
@@ -149,7 +153,9 @@ def _only_clusters(plan: ServicePlan, clusters: Collection[str]) -> ServicePlan:
     if not clusters:
         return plan
     routes = [
-        msgspec.structs.replace(route, targets=tuple(one for one in route.targets if one.cluster in clusters))
+        msgspec.structs.replace(
+            route, targets=tuple(target for target in route.targets if target.cluster in clusters)
+        )
         for route in plan.routes
     ]
     return msgspec.structs.replace(plan, routes=tuple(routes))
@@ -167,7 +173,7 @@ def steered_shares(
     """Return a steered name's shares for each address family, limited to `clusters` if it is set. If CNAME
     targets hold most of the weight, return only their shares.
     """
-    found = []
+    shares_by_type = []
     for rtype in (int(Type.CNAME), int(Type.A), int(Type.AAAA)):
         steered = table.steered(node, rtype)
         if steered is None:
@@ -177,24 +183,26 @@ def steered_shares(
             for index, weight in steered.shares_of(0) or ()
         ]
         allowed = [
-            one for one in shares if not clusters or one.cluster in clusters or one.cluster == FALLBACK
+            share
+            for share in shares
+            if not clusters or share.cluster in clusters or share.cluster == FALLBACK
         ]
         if rtype != Type.CNAME:
-            found.append((rtype, allowed, steered))
-        elif main_cname([(one.weight, one.addresses) for one in allowed]):
-            return [(rtype, [one for one in allowed if one.addresses], steered)]
-    return found
+            shares_by_type.append((rtype, allowed, steered))
+        elif main_cname([(share.weight, share.addresses) for share in allowed]):
+            return [(rtype, [share for share in allowed if share.addresses], steered)]
+    return shares_by_type
 
 
 def choose_addresses(shares: Collection[PublishedShare], least_share: float, limit: int) -> tuple[bytes, ...]:
     """Pick up to `limit` addresses round-robin, by descending weight and then name. Return them sorted."""
     heaviest = max((share.weight for share in shares), default=0)
-    kept = sorted(
+    eligible = sorted(
         (share for share in shares if share.weight >= least_share * heaviest),
         key=lambda share: (-share.weight, share.cluster),
     )
-    turns = zip_longest(*(share.addresses for share in kept))
-    picked = dict.fromkeys(address for address in chain.from_iterable(turns) if address is not None)
+    rounds = zip_longest(*(share.addresses for share in eligible))
+    picked = dict.fromkeys(address for address in chain.from_iterable(rounds) if address is not None)
     return tuple(sorted(list(picked)[:limit]))
 
 
@@ -212,12 +220,14 @@ def _is_below(host: str, zone: str) -> bool:
     return host == zone or host.endswith("." + zone)
 
 
-def _stub(origin: bytes, own: Zone | None) -> Zone:
+def _stub(origin: bytes, own_zone: Zone | None) -> Zone:
     """Return a zone without static records, which the external server already has."""
     records = {origin: {int(Type.SOA): RecordSet(0, (_STUB_SOA,)), int(Type.NS): RecordSet(0, (b"\0",))}}
-    if own is None:
+    if own_zone is None:
         return Zone(origin=origin, records=records)
-    return Zone(origin=origin, records=records, namespaces=own.namespaces, cluster_hosts=own.cluster_hosts)
+    return Zone(
+        origin=origin, records=records, namespaces=own_zone.namespaces, cluster_hosts=own_zone.cluster_hosts
+    )
 
 
 def _one_locality(
@@ -225,12 +235,16 @@ def _one_locality(
 ) -> tuple[ClientMapSpec | None, tuple[str, ...]]:
     """Return a client map that puts every client in the published locality."""
     if client_map is None:
-        wanted = spec.client_locality
-        return None, (f"clientLocality: there is no ClientMap, so no {wanted}",) if wanted else ()
-    parts = {part.name: part for part in client_map.localities}
-    name, findings = spec.client_locality or client_map.default, tuple[str, ...]()
-    if name not in parts:
+        if not spec.client_locality:
+            return None, ()
+        return None, (f"clientLocality: there is no ClientMap, so {spec.client_locality} does not exist",)
+    localities = {locality.name: locality for locality in client_map.localities}
+    name = spec.client_locality or client_map.default
+    findings: tuple[str, ...] = ()
+    if name not in localities:
         findings = (f"clientLocality: {name} isn't in the ClientMap; {client_map.default} is published",)
         name = client_map.default
-    part = parts[name].model_copy(update={"cidrs": (), "continents": (), "countries": (), "subdivisions": ()})
-    return ClientMapSpec(localities=(part,), default=name), findings
+    locality = localities[name].model_copy(
+        update={"cidrs": (), "continents": (), "countries": (), "subdivisions": ()}
+    )
+    return ClientMapSpec(localities=(locality,), default=name), findings

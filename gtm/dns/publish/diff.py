@@ -98,23 +98,29 @@ def compare(
 ) -> PublicationDiff:
     """Return the changes from `contents` to `wanted`, sorted by name. `force` allows mass deletion."""
     registered = registrations(contents, label)
-    ours = {name for name, found in registered.items() if found.claim and found.claim.owner == owner}
+    owned_names = {
+        name
+        for name, registration in registered.items()
+        if registration.claim and registration.claim.owner == owner
+    }
     changes: list[NameChange] = []
     foreign: list[ForeignName] = []
-    for name in sorted(wanted.keys() | ours):
-        found = _diff_name(name, wanted.get(name), contents, registered.get(name), owner, label, adopt=adopt)
-        if isinstance(found, NameChange):
-            changes.append(found)
-        elif found is not None:
-            foreign.append(found)
-    held = [change for change in changes if change.takes_away]
-    if force or not is_mass_deletion(len(held), len(ours)):
-        held = []
+    for name in sorted(wanted.keys() | owned_names):
+        difference = _diff_name(
+            name, wanted.get(name), contents, registered.get(name), owner, label, adopt=adopt
+        )
+        if isinstance(difference, NameChange):
+            changes.append(difference)
+        elif difference is not None:
+            foreign.append(difference)
+    pending_deletions = [change for change in changes if change.takes_away]
+    if force or not is_mass_deletion(len(pending_deletions), len(owned_names)):
+        pending_deletions = []
     return PublicationDiff(
-        changes=tuple(change for change in changes if change not in held),
-        held=tuple(held),
+        changes=tuple(change for change in changes if change not in pending_deletions),
+        held=tuple(pending_deletions),
         foreign=tuple(foreign),
-        owned=len(ours),
+        owned=len(owned_names),
     )
 
 
@@ -141,7 +147,7 @@ def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
 
 def _diff_name(
     name: bytes,
-    wanted: DesiredName | None,
+    desired: DesiredName | None,
     contents: Contents,
     registration: Registration | None,
     owner: str,
@@ -154,23 +160,24 @@ def _diff_name(
         return ForeignName(name=name, reason="is too long for an owner record beside it; shorten the host")
     claim = registration.claim if registration else None
     if registration is not None and (claim is None or claim.owner != owner):
-        whose = f"belongs to owner {claim.owner}" if claim else "has an owner record that can't be read"
-        return ForeignName(name=name, reason=f"{whose}; it is left alone")
-    present, registered = contents.get(name, {}), registration.rdatas if registration else ()
-    held = claim.types if claim else ()
-    before = {rtype: present[rtype] for rtype in held if rtype in present}
-    if wanted is None:
+        ownership = f"belongs to owner {claim.owner}" if claim else "has an owner record that can't be read"
+        return ForeignName(name=name, reason=f"{ownership}; it is left alone")
+    present = contents.get(name, {})
+    registered = registration.rdatas if registration else ()
+    owned_types = claim.types if claim else ()
+    before = {rtype: present[rtype] for rtype in owned_types if rtype in present}
+    if desired is None:
         return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry=registry,
                           registered=registered, claim=None,
                       before=before, after={})  # fmt: skip
-    if wanted.unknown:
+    if desired.unknown:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
         return ForeignName(name=name, reason=reason, is_stale=True) if before else None
-    stranger = _conflict_reason(wanted, present, held, adopt=adopt)
-    if stranger:
-        return ForeignName(name=name, reason=stranger, is_stale=bool(before))
-    taken = {rtype: present[rtype] for rtype in _exclusive(wanted) if rtype in present}
-    if claim and claim.types == wanted.types and _same(taken, wanted.sets):
+    conflict = _conflict_reason(desired, present, owned_types, adopt=adopt)
+    if conflict:
+        return ForeignName(name=name, reason=conflict, is_stale=bool(before))
+    existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
+    if claim and claim.types == desired.types and _same_rrsets(existing, desired.sets):
         return None
     return NameChange(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
@@ -178,38 +185,45 @@ def _diff_name(
         registry=registry,
         registered=registered,
         claim=OwnerClaim(
-            owner=owner, types=wanted.types, version=claim.version + 1 if claim else 1, service=wanted.service
+            owner=owner,
+            types=desired.types,
+            version=claim.version + 1 if claim else 1,
+            service=desired.service,
         ),
-        before={**before, **taken},
-        after=wanted.sets,
-        absent=() if adopt else tuple(rtype for rtype in _exclusive(wanted) if rtype not in held),
+        before={**before, **existing},
+        after=desired.sets,
+        absent=()
+        if adopt
+        else tuple(rtype for rtype in _exclusive_types(desired) if rtype not in owned_types),
     )
 
 
-def _exclusive(wanted: DesiredName) -> Iterator[int]:
+def _exclusive_types(desired: DesiredName) -> Iterator[int]:
     """Yield the types that would conflict at the name: the desired types, and CNAME or else addresses."""
-    yield from wanted.types
-    yield from (int(Type.A), int(Type.AAAA)) if Type.CNAME in wanted.types else (int(Type.CNAME),)
+    yield from desired.types
+    yield from (int(Type.A), int(Type.AAAA)) if Type.CNAME in desired.types else (int(Type.CNAME),)
 
 
 def _conflict_reason(
-    wanted: DesiredName, present: Mapping[int, Records], held: tuple[int, ...], *, adopt: bool
+    desired: DesiredName, present: Mapping[int, Records], held: tuple[int, ...], *, adopt: bool
 ) -> str | None:
     """Return the reason why existing records prevent writing the name, or None."""
-    if Type.CNAME in present and Type.CNAME not in held and not (adopt and Type.CNAME in wanted.types):
+    if Type.CNAME in present and Type.CNAME not in held and not (adopt and Type.CNAME in desired.types):
         return "is an alias (CNAME) that gtm does not own; remove it on the server"
-    others = sorted(present.keys() - _BESIDE_CNAME - {*held} - ({Type.A, Type.AAAA} if adopt else set()))
-    if Type.CNAME in wanted.types and others:  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
-        types = ", ".join(type_name(rtype) for rtype in others)
+    other_types = sorted(present.keys() - _BESIDE_CNAME - {*held} - ({Type.A, Type.AAAA} if adopt else set()))
+    if (
+        Type.CNAME in desired.types and other_types
+    ):  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
+        types = ", ".join(type_name(rtype) for rtype in other_types)
         return f"needs a CNAME, but has {types} records that gtm does not own, so it is left as it is"
-    unowned = [rtype for rtype in wanted.types if rtype in present and rtype not in held]
+    unowned = [rtype for rtype in desired.types if rtype in present and rtype not in held]
     if unowned and not adopt:
         types = ", ".join(type_name(rtype) for rtype in unowned)
         return f"has {types} records without an owner; remove them there, or set adopt"
     return None
 
 
-def _same(before: Mapping[int, Records], after: Mapping[int, Records]) -> bool:
+def _same_rrsets(before: Mapping[int, Records], after: Mapping[int, Records]) -> bool:
     return before.keys() == after.keys() and all(_same_set(before[rtype], after[rtype]) for rtype in after)
 
 

@@ -44,7 +44,7 @@ from gtm.model.plan import RoutingPlan
 API_VERSION = "externaldns.k8s.io/v1alpha1"
 OWNER = "gtm.internal/owner"
 WITHDRAWN = "gtm.internal/withdrawn"
-_LONGEST_NAME = 253
+_MAX_NAME_LENGTH = 253
 _NOT_IN_NAMES = re.compile(r"[^a-z0-9.-]")
 _IP_VERSIONS = {"A": 4, "AAAA": 6}
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -121,29 +121,35 @@ def endpoint_objects(
     `published` holds the existing objects. Their clusters stay listed, at weight 0 if they have no traffic.
     """
     table, findings = view_table(spec, inputs)
-    partial = _with_partial_families(spec, inputs, table)
+    partial_table = _with_partial_families(spec, inputs, table)
     origin = name_from_text(spec.zone + ".").lower()
-    found = {}
+    objects = {}
     for key, node in table.zones[origin].nodes.items():
         if node.steered:
             host = name_to_text(key).rstrip(".")
             previous = (published or {}).get(object_name(name, host), {})
             history = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
-            history = [each for each in history if (each.weight is None) == (part.weights == "none")]
+            history = [
+                endpoint for endpoint in history if (endpoint.weight is None) == (part.weights == "none")
+            ]
             service, endpoints = _endpoints(spec, part, inputs.plan, table, node, history)
             if is_unresolved(table, node):
                 endpoints = endpoints_of(previous)
-            elif partial is not table:
-                withheld = {each.rtype for each in history} - {each.rtype for each in endpoints}
-                _, every = _endpoints(
-                    spec, part, inputs.plan, partial, partial.zones[origin].nodes[key], history
+            elif partial_table is not table:
+                withheld = {endpoint.rtype for endpoint in history} - {
+                    endpoint.rtype for endpoint in endpoints
+                }
+                _, all_endpoints = _endpoints(
+                    spec, part, inputs.plan, partial_table, partial_table.zones[origin].nodes[key], history
                 )
-                kept = [each for each in every if each.rtype in withheld]
-                endpoints += kept
-                findings += tuple(_kept_family(host, rtype) for rtype in {each.rtype for each in kept})
-            made = _object(name, host, spec, part, service, endpoints, history)
-            found[made.name] = made
-    return found, findings
+                retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
+                endpoints += retained
+                findings += tuple(
+                    _kept_family(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
+                )
+            endpoint_object = _endpoint_object(name, host, spec, part, service, endpoints, history)
+            objects[endpoint_object.name] = endpoint_object
+    return objects, findings
 
 
 def _with_partial_families(
@@ -168,7 +174,7 @@ def _kept_family(host: str, rtype: str) -> str:
 
 def _endpoints(
     spec: DnsPublicationSpec,
-    part: DnsEndpointPart,
+    settings: DnsEndpointPart,
     plan: RoutingPlan,
     table: AnswerTable,
     node: Node,
@@ -178,15 +184,15 @@ def _endpoints(
     endpoints: list[Endpoint] = []
     service = ""
     ttl = int(spec.ttl) if spec.ttl is not None else node.steered_ttl or 0
-    for number, shares, steered in steered_shares(table, node, spec.clusters):
-        service, rtype = steered.service, type_name(number)
+    for rdtype, shares, steered in steered_shares(table, node, spec.clusters):
+        service, rtype = steered.service, type_name(rdtype)
         limit = steered.max_answers if spec.max_answers is None else spec.max_answers
-        limit = 1 if number == Type.CNAME else limit
+        limit = 1 if rdtype == Type.CNAME else limit
         if not shares:
             continue
-        if part.weights == "aws":
-            known = _known_addresses(spec, plan, service, rtype)
-            endpoints += _weighted(rtype, ttl, shares, limit, known, history)
+        if settings.weights == "aws":
+            known_addresses = _known_addresses(spec, plan, service, rtype)
+            endpoints += _weighted(rtype, ttl, shares, limit, known_addresses, history)
         elif chosen := choose_addresses(shares, float(spec.least_share), limit):
             endpoints.append(Endpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
     return service, endpoints
@@ -197,12 +203,15 @@ def _weighted(
     ttl: int,
     shares: Sequence[PublishedShare],
     limit: int,
-    known: Mapping[str, Targets],
+    known_addresses: Mapping[str, Targets],
     history: Sequence[Endpoint],
 ) -> list[Endpoint]:
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
-    current = {**known, **{set_identifier(share.cluster): _texts(share.addresses, rtype) for share in shares}}
-    published = [(each.cluster, each.targets) for each in history if each.rtype == rtype]
+    current = {
+        **known_addresses,
+        **{set_identifier(share.cluster): _texts(share.addresses, rtype) for share in shares},
+    }
+    published = [(endpoint.cluster, endpoint.targets) for endpoint in history if endpoint.rtype == rtype]
     return [
         Endpoint(rtype=rtype, ttl=ttl, targets=targets[:limit], cluster=name, weight=weights.get(name, 0))
         for name, targets in with_departed(current, published)
@@ -213,18 +222,22 @@ def _known_addresses(
     spec: DnsPublicationSpec, plan: RoutingPlan, service: str, rtype: str
 ) -> dict[str, Targets]:
     """Return the public addresses of the service's clusters and its fallback addresses, healthy or not."""
-    decided = plan.services[service]
-    fallback = (decided.fallback_cname or "",) if rtype == "CNAME" else decided.fallback_addresses
-    found = {set_identifier(FALLBACK): _of_type(fallback, rtype)}
-    for cluster in decided.clusters.keys() & plan.clusters.keys():
+    service_plan = plan.services[service]
+    fallback = (service_plan.fallback_cname or "",) if rtype == "CNAME" else service_plan.fallback_addresses
+    targets_by_cluster = {set_identifier(FALLBACK): _of_type(fallback, rtype)}
+    for cluster in service_plan.clusters.keys() & plan.clusters.keys():
         if not spec.clusters or cluster in spec.clusters:
             gateways = sorted(plan.clusters[cluster].gateways, key=lambda gateway: gateway.name)
-            public = [address for each in gateways if each.ports.public for address in each.addresses]
-            own = decided.clusters[cluster]
-            if own.addresses is not msgspec.UNSET or own.cnames is not msgspec.UNSET:
-                public = list(own.addresses or ())
-            found[cluster] = _of_type((own.cnames or ()) if rtype == "CNAME" else public, rtype)
-    return {name: targets for name, targets in found.items() if targets}
+            public = [
+                address for endpoint in gateways if endpoint.ports.public for address in endpoint.addresses
+            ]
+            cluster_plan = service_plan.clusters[cluster]
+            if cluster_plan.addresses is not msgspec.UNSET or cluster_plan.cnames is not msgspec.UNSET:
+                public = list(cluster_plan.addresses or ())
+            targets_by_cluster[cluster] = _of_type(
+                (cluster_plan.cnames or ()) if rtype == "CNAME" else public, rtype
+            )
+    return {name: targets for name, targets in targets_by_cluster.items() if targets}
 
 
 def _of_type(addresses: Iterable[str], rtype: str) -> Targets:
@@ -238,11 +251,11 @@ def _of_type(addresses: Iterable[str], rtype: str) -> Targets:
     return tuple(dict.fromkeys(str(address) for address in parsed if address.version == version))
 
 
-def _object(
+def _endpoint_object(
     publication: str,
     host: str,
     spec: DnsPublicationSpec,
-    part: DnsEndpointPart,
+    settings: DnsEndpointPart,
     service: str,
     endpoints: Sequence[Endpoint],
     history: Sequence[Endpoint],
@@ -250,16 +263,18 @@ def _object(
     name = object_name(publication, host)
     annotations = {OWNER: spec.owner, "gtm.internal/service": service}
     served = {endpoint.rtype for endpoint in endpoints}
-    withdrawn = [each for each in history if each.rtype not in served]
+    withdrawn = [endpoint for endpoint in history if endpoint.rtype not in served]
     if withdrawn:
-        annotations[WITHDRAWN] = json.dumps([each.body(host) for each in withdrawn], separators=(",", ":"))
+        annotations[WITHDRAWN] = json.dumps(
+            [endpoint.body(host) for endpoint in withdrawn], separators=(",", ":")
+        )
     body = {
         "apiVersion": API_VERSION,
         "kind": "DNSEndpoint",
         "metadata": {
             "name": name,
-            "namespace": part.namespace,
-            "labels": {**part.labels, "app.kubernetes.io/managed-by": "gtm"},
+            "namespace": settings.namespace,
+            "labels": {**settings.labels, "app.kubernetes.io/managed-by": "gtm"},
             "annotations": annotations,
         },
         "spec": {"endpoints": [endpoint.body(host) for endpoint in endpoints]},
@@ -271,19 +286,19 @@ def _object(
         text=f"{header(spec.owner, publication)}\n{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
         lines=tuple(map(str, endpoints)),
         body=body,
-        withdrawn_types=tuple(sorted({each.rtype for each in withdrawn})),
+        withdrawn_types=tuple(sorted({endpoint.rtype for endpoint in withdrawn})),
     )
 
 
 def object_name(publication: str, host: str) -> str:
     """Return a stable, unique and valid Kubernetes object name (RFC 1123) for a host."""
-    plain = f"{publication}.{host}"
-    usable = _NOT_IN_NAMES.sub("x", plain)
-    legal = usable == plain and all(label.strip("-") == label for label in plain.split("."))
-    if legal and len(plain) <= _LONGEST_NAME:
-        return plain
-    digest = hashlib.sha256(plain.encode()).hexdigest()[:10]
-    labels = (label.strip("-") or "x" for label in usable[: _LONGEST_NAME - 11].strip(".").split("."))
+    full_name = f"{publication}.{host}"
+    sanitized = _NOT_IN_NAMES.sub("x", full_name)
+    is_valid = sanitized == full_name and all(label.strip("-") == label for label in full_name.split("."))
+    if is_valid and len(full_name) <= _MAX_NAME_LENGTH:
+        return full_name
+    digest = hashlib.sha256(full_name.encode()).hexdigest()[:10]
+    labels = (label.strip("-") or "x" for label in sanitized[: _MAX_NAME_LENGTH - 11].strip(".").split("."))
     return f"{'.'.join(labels)}-{digest}"
 
 
@@ -325,11 +340,13 @@ def _withdrawn_endpoints(body: Body) -> list[Endpoint]:
 
 
 def _parse_endpoints(items: object) -> list[Endpoint]:
-    found = []
-    for item in items if isinstance(items, list) else ():
+    if not isinstance(items, list):
+        return []
+    endpoints = []
+    for item in items:
         with suppress(msgspec.ValidationError, KeyError, ValueError):
             stored = msgspec.convert(item, _StoredEndpoint)
-            weights = [int(each.value) for each in stored.provider_specific if each.name == "aws/weight"]
+            weights = [int(entry.value) for entry in stored.provider_specific if entry.name == "aws/weight"]
             endpoint = Endpoint(
                 rtype=stored.record_type,
                 ttl=stored.ttl,
@@ -338,8 +355,8 @@ def _parse_endpoints(items: object) -> list[Endpoint]:
                 weight=weights[0] if weights and stored.set_identifier else None,
             )
             if endpoint.targets:
-                found.append(endpoint)
-    return found
+                endpoints.append(endpoint)
+    return endpoints
 
 
 def _texts(addresses: Sequence[bytes], rtype: str) -> tuple[str, ...]:

@@ -21,8 +21,8 @@ from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 class DirectoryPublication:
     def __init__(self, name: str, spec: DnsPublicationSpec, part: DnsEndpointPart) -> None:
         assert part.folder is not None
-        self._name, self._spec, self._part = name, spec, part
-        self._folder = Path(part.folder)
+        self._name, self._spec, self._settings = name, spec, part
+        self._directory = Path(part.folder)
 
     def doubt(self) -> None:
         """Do nothing, because nothing is cached."""
@@ -44,19 +44,23 @@ class DirectoryPublication:
         return await asyncio.to_thread(self._publish, inputs, dry_run, force, allowed)
 
     def _publish(
-        self, inputs: PublicationInputs, dry_run: bool, force: bool, allowed: Callable[[], bool]
+        self, inputs: PublicationInputs, dry_run: bool, force: bool, may_write: Callable[[], bool]
     ) -> Proposal:
         try:
-            texts, others = self._read()
+            texts, foreign_names = self._read()
             owned = {name: parse_object(text) for name, text in texts.items()}
-            wanted, findings = endpoint_objects(self._name, self._spec, self._part, inputs, owned)
+            desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, owned)
             proposal = propose_changes(
-                wanted,
+                desired,
                 owned,
-                unchanged={name for name, each in wanted.items() if each.text == texts.get(name)},
+                unchanged={
+                    name
+                    for name, endpoint_object in desired.items()
+                    if endpoint_object.text == texts.get(name)
+                },
                 foreign={
                     name: f"{name}.yaml: has another owner; it is left alone"
-                    for name in others & wanted.keys()
+                    for name in foreign_names & desired.keys()
                 },
                 findings=findings,
                 force=force,
@@ -64,39 +68,37 @@ class DirectoryPublication:
             )
             if not dry_run:
                 for line in proposal.changes:
-                    self._bring_up(line.name, wanted.get(line.name), allowed)
+                    self._write_file(line.name, desired.get(line.name), may_write)
         except OSError as error:
-            text = (
-                f"directory {self._folder}: {error.strerror}; create it and make it writable for the manager"
-            )
-            raise PublishFault(text) from error
+            fix = "create it and make it writable for the manager"
+            raise PublishFault(f"directory {self._directory}: {error.strerror}; {fix}") from error
         return proposal
 
     def _read(self) -> tuple[dict[str, str], set[str]]:
         """Return the text of each file of this publication, and the names of all other files."""
-        first = header(self._spec.owner, self._name)
-        ours, foreign = {}, set()
-        for path in sorted(self._folder.iterdir()):
+        owner_header = header(self._spec.owner, self._name)
+        owned_texts, foreign = {}, set()
+        for path in sorted(self._directory.iterdir()):
             if path.suffix != ".yaml" or path.name.startswith("."):
                 continue
             text = path.read_text(encoding="utf-8", errors="replace")
-            if text.partition("\n")[0] == first:
-                ours[path.stem] = text
+            if text.partition("\n")[0] == owner_header:
+                owned_texts[path.stem] = text
             else:
                 foreign.add(path.stem)
-        return ours, foreign
+        return owned_texts, foreign
 
-    def _bring_up(self, name: str, wanted: EndpointObject | None, allowed: Callable[[], bool]) -> None:
-        if not allowed():
+    def _write_file(self, name: str, desired: EndpointObject | None, may_write: Callable[[], bool]) -> None:
+        if not may_write():
             raise PublishFault(LOST_LEADERSHIP)
-        path = self._folder / f"{name}.yaml"
-        if wanted is None:
+        path = self._directory / f"{name}.yaml"
+        if desired is None:
             path.unlink(missing_ok=True)
             return
-        handle, temporary = tempfile.mkstemp(prefix=".gtm-", dir=self._folder)
+        fd, temporary = tempfile.mkstemp(prefix=".gtm-", dir=self._directory)
         try:
-            with os.fdopen(handle, "w", encoding="utf-8") as file:
-                file.write(wanted.text)
+            with os.fdopen(fd, "w", encoding="utf-8") as file:
+                file.write(desired.text)
             os.chmod(temporary, 0o644)  # other programs must be able to read it
             os.replace(temporary, path)
         except OSError:

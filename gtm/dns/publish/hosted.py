@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Syncs one publication to a hosted DNS provider, while this node holds the zone's lease.
 
-A cached copy of the zone only tells whether there is anything to do. Each write follows a fresh read, and
+A cached copy of the zone only shows whether there is anything to do. Each write follows a fresh read, and
 replaces the lease in the same transaction, so a node that has lost the lease cannot change a record.
 """
 
@@ -27,8 +27,11 @@ class HostedPublication:
 
     def __init__(self, spec: DnsPublicationSpec, provider: Provider, leases: LeaseState) -> None:
         assert spec.hosted is not None
-        self._spec, self._provider, self._node = spec, provider, leases.node
-        self._observations, self._lease_key = leases.observations, (provider.title, spec.zone, spec.owner)
+        self._spec = spec
+        self._provider = provider
+        self._node = leases.node
+        self._observations = leases.observations
+        self._lease_key = (provider.title, spec.zone, spec.owner)
         self._lease_s = math.ceil(spec.hosted.takeover_after)
         self._lease_due_s = 0.8 * spec.hosted.renewal_interval_s
         self._peer: str | None = None
@@ -53,8 +56,8 @@ class HostedPublication:
         weighted = self._provider.has_weights
         desired = await asyncio.to_thread(desired_records, self._spec, inputs, weighted=weighted)
         if dry_run:
-            difference = self._compare(desired, await self._provider.read_zone(), force=force)
-            return proposal_of(difference, desired.findings, written=False)
+            diff = self._compare(desired, await self._provider.read_zone(), force=force)
+            return proposal_of(diff, desired.findings, written=False)
         if recheck or _now() >= self._recheck_at:
             self.doubt()
         try:
@@ -65,15 +68,15 @@ class HostedPublication:
             return await self._sync(desired, allowed, force=force, one_by_one=True)
 
     async def _sync(
-        self, desired: DesiredRecords, allowed: Callable[[], bool], *, force: bool, one_by_one: bool
+        self, desired: DesiredRecords, may_write: Callable[[], bool], *, force: bool, one_by_one: bool
     ) -> Proposal:
         lease_is_due = _now() >= self._lease_due_at
         if self._peer and not lease_is_due:
             return Proposal(active_node=self._peer)
         contents = self._contents
-        difference = None if contents is None else self._compare(desired, contents, force=force)
-        if difference is not None and not difference.changes and not lease_is_due:
-            return proposal_of(difference, desired.findings, written=True)
+        diff = None if contents is None else self._compare(desired, contents, force=force)
+        if diff is not None and not diff.changes and not lease_is_due:
+            return proposal_of(diff, desired.findings, written=True)
 
         self._contents = None  # until the outcome is known
         observation = await self._read_lease()
@@ -83,18 +86,18 @@ class HostedPublication:
             return Proposal(active_node=self._peer)
 
         lease = observation.lease
-        held_throughout = lease is not None and lease.holder == self._node
-        if contents is None or difference is None or difference.changes or not held_throughout:
+        is_lease_holder = lease is not None and lease.holder == self._node
+        if contents is None or diff is None or diff.changes or not is_lease_holder:
             contents = await self._provider.read_zone()
             self._recheck_at = _now() + self._spec.recheck
-            difference = self._compare(desired, contents, force=force)
+            diff = self._compare(desired, contents, force=force)
         if one_by_one:
-            await self._write_one_by_one(difference.changes, allowed)
+            await self._write_one_by_one(diff.changes, may_write)
         else:
-            for batch in self._batches(difference.changes):
-                await self._write(batch, allowed)
-        self._contents = apply(contents, difference.changes)
-        return proposal_of(difference, desired.findings, written=True)
+            for batch in self._batches(diff.changes):
+                await self._write(batch, may_write)
+        self._contents = apply(contents, diff.changes)
+        return proposal_of(diff, desired.findings, written=True)
 
     async def _read_lease(self) -> Observation:
         """Time in which the provider fails does not age the lease, because its holder cannot renew it."""
@@ -103,9 +106,13 @@ class HostedPublication:
             rdatas = await self._provider.read_lease()
             has_failed = False
         finally:
-            if (has_failed or self._read_has_failed) and (seen := self._observations.get(self._lease_key)):
-                unchanged_since = seen.unchanged_since + _now() - max(self._read_at, seen.unchanged_since)
-                self._observations[self._lease_key] = replace(seen, unchanged_since=unchanged_since)
+            if (has_failed or self._read_has_failed) and (
+                observation := self._observations.get(self._lease_key)
+            ):
+                unchanged_since = (
+                    observation.unchanged_since + _now() - max(self._read_at, observation.unchanged_since)
+                )
+                self._observations[self._lease_key] = replace(observation, unchanged_since=unchanged_since)
             self._read_at, self._read_has_failed = _now(), has_failed
         return self._observe(rdatas)
 
@@ -133,20 +140,20 @@ class HostedPublication:
             fill += share
         yield batch
 
-    async def _write_one_by_one(self, changes: Sequence[NameChange], allowed: Callable[[], bool]) -> None:
-        await self._write((), allowed)  # keeps the lease even if every name is rejected
+    async def _write_one_by_one(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> None:
+        await self._write((), may_write)  # keeps the lease even if every name is rejected
         errors = []
         for change in _failovers_first(changes):
             try:
-                await self._write((change,), allowed)
+                await self._write((change,), may_write)
             except ChangeRejected as error:
                 errors.append(f"{change.name_text}: {error}")
-                await self._write((), allowed)  # fails if the cause is a lost lease
+                await self._write((), may_write)  # fails if the cause is a lost lease
         if errors:
             raise PublishFault(f"{len(errors)} of {len(changes)} names were rejected; {errors[0]}")
 
-    async def _write(self, changes: Sequence[NameChange], allowed: Callable[[], bool]) -> None:
-        if not allowed():
+    async def _write(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> None:
+        if not may_write():
             raise PublishFault("another manager has taken over publishing")
         current = self._observations[self._lease_key].lease
         lease = render_lease(next_lease(current, self._node, self._lease_s))

@@ -27,7 +27,7 @@ LABEL_KEYS = "gtm.internal/labels"
 _PARALLEL_WRITES = 8
 _PASSES = 3
 _FORBIDDEN, _TOO_MANY_REQUESTS = 403, 429
-_ORDER = ("change", "claim", "withdraw")
+_ACTION_ORDER = ("change", "claim", "withdraw")
 """A failover does not wait for new hosts or for deletions."""
 
 
@@ -36,7 +36,7 @@ class KubernetesPublication:
 
     def __init__(self, name: str, spec: DnsPublicationSpec, part: DnsEndpointPart) -> None:
         assert part.kubernetes is not None
-        self._name, self._spec, self._part = name, spec, part
+        self._name, self._spec, self._settings = name, spec, part
         kubeconfig = part.kubernetes.kubeconfig
         self._api = KubernetesApi(Path(kubeconfig) if kubeconfig else None, part.kubernetes.context)
         self._collection = f"/apis/{API_VERSION}/namespaces/{part.namespace}/dnsendpoints"
@@ -63,34 +63,37 @@ class KubernetesPublication:
             fix = "set dnsEndpoint.kubernetes.kubeconfig, or mount a service account token"
             raise PublishFault(f"no usable Kubernetes credentials ({error}); {fix}") from error
         except ApiRefused as error:
-            raise self._fault(error) from error
+            raise self._publish_error(error) from error
         except UNREACHABLE as error:
             reason = str(error) or type(error).__name__
             raise PublishFault(f"cannot reach the Kubernetes API server: {reason}") from error
 
     async def _sync(
-        self, inputs: PublicationInputs, dry_run: bool, force: bool, allowed: Callable[[], bool]
+        self, inputs: PublicationInputs, dry_run: bool, force: bool, may_write: Callable[[], bool]
     ) -> Proposal:
         """List, compare and write. Conflicts are routine: external-dns updates each object's status."""
-        first, done, rejected = None, list[Line](), dict[str, ApiRefused]()
+        first_proposal = None
+        applied: list[Line] = []
+        rejected: dict[str, ApiRefused] = {}
         for _ in range(_PASSES):
             present = await self._list()
             proposal, bodies = await asyncio.to_thread(self._compare, inputs, present, dry_run, force)
             if dry_run:
                 return proposal
-            first, rejected = first or proposal, {}
-            queue = iter(sorted(proposal.changes, key=lambda line: _ORDER.index(line.action)))
-            writers = [self._write(queue, bodies, rejected, allowed) for _ in range(_PARALLEL_WRITES)]
+            first_proposal = first_proposal or proposal
+            rejected = {}
+            queue = iter(sorted(proposal.changes, key=lambda line: _ACTION_ORDER.index(line.action)))
+            writers = [self._write(queue, bodies, rejected, may_write) for _ in range(_PARALLEL_WRITES)]
             for result in await asyncio.gather(*writers, return_exceptions=True):
                 if result is not None:
                     raise result
-            done += [line for line in proposal.changes if line.name not in rejected]
+            applied += [line for line in proposal.changes if line.name not in rejected]
             if not rejected:
-                return msgspec.structs.replace(proposal, changes=tuple(done), owned=first.owned)
+                return msgspec.structs.replace(proposal, changes=tuple(applied), owned=first_proposal.owned)
             if all(error.code != CONFLICT for error in rejected.values()):
                 break
         name = min(rejected)
-        raise self._fault(rejected[name], f"{len(rejected)} of the objects not written; {name}: ")
+        raise self._publish_error(rejected[name], f"{len(rejected)} of the objects not written; {name}: ")
 
     async def _list(self) -> dict[str, Body]:
         try:
@@ -106,21 +109,21 @@ class KubernetesPublication:
         self, inputs: PublicationInputs, present: Mapping[str, Body], dry_run: bool, force: bool
     ) -> tuple[Proposal, dict[str, Body]]:
         """Return the changes, and for each the object to create, the merge patch or the object to delete."""
-        wanted, findings = endpoint_objects(self._name, self._spec, self._part, inputs, present)
-        owned = {name: body for name, body in present.items() if self._owns(body, name in wanted)}
+        desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, present)
+        owned = {name: body for name, body in present.items() if self._owns(body, name in desired)}
         bodies, unchanged = dict(owned), set()
-        for name, each in wanted.items():
-            bodies[name] = self._marked(each.body)
+        for name, endpoint_object in desired.items():
+            bodies[name] = self._with_ownership(endpoint_object.body)
             if name in owned:
                 bodies[name] = _merge_patch(owned[name], bodies[name])
                 if not bodies[name]:
                     unchanged.add(name)
         foreign = {
-            name: f"DNSEndpoint {self._part.namespace}/{name} has another owner and is not updated"
-            for name in (wanted.keys() & present.keys()) - owned.keys()
+            name: f"DNSEndpoint {self._settings.namespace}/{name} has another owner and is not updated"
+            for name in (desired.keys() & present.keys()) - owned.keys()
         }
         proposal = propose_changes(
-            wanted,
+            desired,
             owned,
             unchanged=unchanged,
             foreign=foreign,
@@ -130,27 +133,27 @@ class KubernetesPublication:
         )
         return proposal, bodies
 
-    def _owns(self, body: Body, wanted: bool) -> bool:
+    def _owns(self, body: Body, is_desired: bool) -> bool:
         """An object from the directory output names no publication, so it is adopted by its name."""
         annotations = metadata_of(body).get("annotations") or {}
-        publication = annotations.get(PUBLICATION, self._name if wanted else None)
+        publication = annotations.get(PUBLICATION, self._name if is_desired else None)
         return annotations.get(OWNER) == self._spec.owner and publication == self._name
 
-    def _marked(self, body: Body) -> Body:
+    def _with_ownership(self, body: Body) -> Body:
         metadata = metadata_of(body)
-        marks = {PUBLICATION: self._name, LABEL_KEYS: ",".join(sorted(metadata["labels"]))}
-        return {**body, "metadata": {**metadata, "annotations": metadata["annotations"] | marks}}
+        annotations = {PUBLICATION: self._name, LABEL_KEYS: ",".join(sorted(metadata["labels"]))}
+        return {**body, "metadata": {**metadata, "annotations": metadata["annotations"] | annotations}}
 
     async def _write(
         self,
         queue: Iterator[Line],
         bodies: Mapping[str, Body],
         rejected: dict[str, ApiRefused],
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> None:
         """Work through a shared queue. A rejected object does not stop the others; a failing server does."""
         for line in queue:
-            if not allowed():
+            if not may_write():
                 raise PublishFault(LOST_LEADERSHIP)
             path, body = f"{self._collection}/{line.name}", bodies[line.name]
             try:
@@ -165,26 +168,32 @@ class KubernetesPublication:
                     raise
                 rejected[line.name] = error
 
-    def _fault(self, error: ApiRefused, prefix: str = "") -> PublishFault:
+    def _publish_error(self, error: ApiRefused, prefix: str = "") -> PublishFault:
         fixes = {
             UNAUTHORIZED: "; renew the manager's Kubernetes credentials",
             _FORBIDDEN: "; the manager needs list, create, patch and delete on "
-            f"dnsendpoints.externaldns.k8s.io in namespace {self._part.namespace}",
+            f"dnsendpoints.externaldns.k8s.io in namespace {self._settings.namespace}",
         }
-        fault = PublishFault(f"{prefix}Kubernetes API: {error}{fixes.get(error.code, '')}")
-        fault.retry_after_s = error.retry_after_s
-        return fault
+        publish_error = PublishFault(f"{prefix}Kubernetes API: {error}{fixes.get(error.code, '')}")
+        publish_error.retry_after_s = error.retry_after_s
+        return publish_error
 
 
-def _merge_patch(present: Body, wanted: Body) -> Body:
+def _merge_patch(present: Body, desired: Body) -> Body:
     """Return a conditional JSON merge patch, or {} if the object is up to date."""
-    have, want = metadata_of(present), metadata_of(wanted)
-    removable = {"labels": have["annotations"].get(LABEL_KEYS, "").split(","), "annotations": [WITHDRAWN]}
-    metadata = {field: dict.fromkeys(keys) | want[field] for field, keys in removable.items()}
-    if present.get("spec") == wanted["spec"] and all(
-        (have.get(field) or {}).get(key) == value
+    present_metadata, desired_metadata = metadata_of(present), metadata_of(desired)
+    removable = {
+        "labels": present_metadata["annotations"].get(LABEL_KEYS, "").split(","),
+        "annotations": [WITHDRAWN],
+    }
+    metadata = {field: dict.fromkeys(keys) | desired_metadata[field] for field, keys in removable.items()}
+    if present.get("spec") == desired["spec"] and all(
+        (present_metadata.get(field) or {}).get(key) == value
         for field in metadata
         for key, value in metadata[field].items()
     ):
         return {}
-    return {"metadata": {**metadata, "resourceVersion": have["resourceVersion"]}, "spec": wanted["spec"]}
+    return {
+        "metadata": {**metadata, "resourceVersion": present_metadata["resourceVersion"]},
+        "spec": desired["spec"],
+    }

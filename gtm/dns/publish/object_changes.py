@@ -27,31 +27,47 @@ def propose_changes(
     changes = [
         Line(
             name=name,
-            action="claim" if name not in owned else "change" if name in wanted else "withdraw",
+            action=_action(is_owned=name in owned, is_desired=name in wanted),
             before=tuple(map(str, endpoints_of(owned.get(name, {})))),
             after=wanted[name].lines if name in wanted else (),
         )
         for name in sorted(wanted.keys() | owned.keys())
         if name not in foreign and name not in unchanged
     ]
-    held = {line.name: line for line in changes if line.before and not line.after}
-    if force or not is_mass_deletion(len(held), len(owned)):
-        held = {}
+    pending_deletions = {line.name: line for line in changes if line.before and not line.after}
+    if force or not is_mass_deletion(len(pending_deletions), len(owned)):
+        pending_deletions = {}
     return Proposal(
-        changes=tuple(line for line in changes if line.name not in held),
-        held=tuple(held.values()),
+        changes=tuple(line for line in changes if line.name not in pending_deletions),
+        held=tuple(pending_deletions.values()),
         foreign=tuple(message for _, message in sorted(foreign.items())),
         findings=(
             *findings,
-            *_withdrawn_finding([each for each in wanted.values() if each.name not in held]),
+            *_withdrawn_finding(
+                [
+                    endpoint_object
+                    for endpoint_object in wanted.values()
+                    if endpoint_object.name not in pending_deletions
+                ]
+            ),
         ),
         written=written,
         owned=len(owned),
     )
 
 
+def _action(*, is_owned: bool, is_desired: bool) -> str:
+    if not is_owned:
+        return "claim"
+    return "change" if is_desired else "withdraw"
+
+
 def _withdrawn_finding(objects: Sequence[EndpointObject]) -> list[str]:
-    names = sorted(f"{each.host} {rtype}" for each in objects for rtype in each.withdrawn_types)
+    names = sorted(
+        f"{endpoint_object.host} {rtype}"
+        for endpoint_object in objects
+        for rtype in endpoint_object.withdrawn_types
+    )
     if not names:
         return []
     listed = ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

@@ -25,7 +25,7 @@ MAX_PAGES = 2000
 _REQUEST_INTERVAL_S = 0.3
 """Route 53 allows 5 requests a second, and Cloudflare 1,200 in 5 minutes."""
 _MAX_RETRY_AFTER_S = 900.0
-_MAX_DETAIL = 300
+_MAX_DETAIL_CHARS = 300
 
 
 class ChangeRejected(PublishFault):
@@ -68,36 +68,36 @@ class Provider(ABC):
         """Return the desired records as the provider would store them."""
         return names
 
-    async def _request(self, send: Callable[[], object], shape: type[_T]) -> _T:
+    async def _request(self, send: Callable[[], object], response_type: type[_T]) -> _T:
         """Run a blocking SDK call in a thread, and validate its result."""
         if find_spec(self.sdk_module) is None:
-            remedy = f"install gtm with the {self.extra} extra (pip install '.[{self.extra}]')"
-            raise self._fault(f"the Python package {self.sdk_module} is missing; {remedy}")
+            fix = f"install gtm with the {self.extra} extra (pip install '.[{self.extra}]')"
+            raise self._error(f"the Python package {self.sdk_module} is missing; {fix}")
         loop = asyncio.get_running_loop()
         await asyncio.sleep(self._next_request_at - loop.time())
         self._next_request_at = loop.time() + _REQUEST_INTERVAL_S
         try:
             # The SDKs limit each read. This also limits a response that trickles in.
             async with asyncio.timeout(3 * self._timeout_s + 30):
-                return msgspec.convert(await asyncio.to_thread(send), shape)
+                return msgspec.convert(await asyncio.to_thread(send), response_type)
         except ConfigError as error:  # a credentials file
-            raise self._fault(str(error)) from None
+            raise self._error(str(error)) from None
         except TimeoutError:
-            raise self._fault("the request timed out") from None
+            raise self._error("the request timed out") from None
         except (msgspec.MsgspecError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
             raise self._invalid_response() from None
 
-    def _fault(self, text: str, retry_after: str | None = None) -> PublishFault:
-        fault = PublishFault(f"{self.title}: {text}")
-        fault.retry_after_s = parse_retry_after(retry_after, limit_s=_MAX_RETRY_AFTER_S)
-        return fault
+    def _error(self, text: str, retry_after: str | None = None) -> PublishFault:
+        error = PublishFault(f"{self.title}: {text}")
+        error.retry_after_s = parse_retry_after(retry_after, limit_s=_MAX_RETRY_AFTER_S)
+        return error
 
     def _invalid_response(self) -> PublishFault:
-        return self._fault("the response is not valid; check the provider's status and any proxy in between")
+        return self._error("the response is not valid; check the provider's status and any proxy in between")
 
 
 def redact(text: str, secrets: Iterable[str | None]) -> str:
     """Return a provider's error message as one short line without the secrets."""
     for secret in filter(None, secrets):
         text = text.replace(secret, "[secret]")
-    return "".join(char if char.isprintable() else " " for char in text[:_MAX_DETAIL])
+    return "".join(char if char.isprintable() else " " for char in text[:_MAX_DETAIL_CHARS])

@@ -11,16 +11,16 @@ import dns.rdatatype
 
 
 def rdata_to_text(rtype: int, rdata: bytes) -> str:
-    kind = dns.rdatatype.RdataType.make(rtype)
-    return dns.rdata.from_wire(dns.rdataclass.IN, kind, rdata, 0, len(rdata)).to_text()
+    rdtype = dns.rdatatype.RdataType.make(rtype)
+    return dns.rdata.from_wire(dns.rdataclass.IN, rdtype, rdata, 0, len(rdata)).to_text()
 
 
 def parse_rdatas(rtype: int, texts: Iterable[str]) -> tuple[bytes, ...]:
     """Convert values in zone file format to canonical RDATA. Return none if a value is unreadable."""
-    kind, root = dns.rdatatype.RdataType.make(rtype), dns.name.root
+    rdtype, root = dns.rdatatype.RdataType.make(rtype), dns.name.root
     try:
         values = [
-            dns.rdata.from_text(dns.rdataclass.IN, kind, text, root, relativize=False) for text in texts
+            dns.rdata.from_text(dns.rdataclass.IN, rdtype, text, root, relativize=False) for text in texts
         ]
     except (dns.exception.DNSException, ValueError):
         return ()

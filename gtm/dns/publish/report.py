@@ -81,25 +81,25 @@ def _line(change: NameChange) -> Line:
     )
 
 
-def _texts(sets: Mapping[int, Records]) -> tuple[str, ...]:
+def _texts(rrsets: Mapping[int, Records]) -> tuple[str, ...]:
     return tuple(
         f"{type_name(rtype)} {records.ttl} {value}"
-        for rtype, records in sorted(sets.items())
+        for rtype, records in sorted(rrsets.items())
         for value in _values(rtype, records) or ["(provider-specific data, such as an alias)"]
     )
 
 
 def _values(rtype: int, records: Records) -> list[str]:
     if not isinstance(records, WeightedRecords):
-        return [_data(rtype, rdata) for rdata in records.rdatas]
+        return [_rdata_to_text(rtype, rdata) for rdata in records.rdatas]
     return [
-        f"{share.cluster}:{share.weight} {_data(rtype, rdata)}"
+        f"{share.cluster}:{share.weight} {_rdata_to_text(rtype, rdata)}"
         for share in records.sets
         for rdata in share.rdatas
     ]
 
 
-def _data(rtype: int, rdata: bytes) -> str:
+def _rdata_to_text(rtype: int, rdata: bytes) -> str:
     """Format RDATA as text, using the generic format for uncommon types (RFC 3597 section 5)."""
     match rtype:
         case Type.A | Type.AAAA:

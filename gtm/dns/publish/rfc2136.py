@@ -23,12 +23,12 @@ class ServerPublication:
     def __init__(self, spec: DnsPublicationSpec, part: Rfc2136Part) -> None:
         self._spec = spec
         self._server = ZoneServer(name_from_text(spec.zone + ".").lower(), part)
-        self._known: Contents | None = None
+        self._cached_contents: Contents | None = None
         self._serial: int | None = None
 
     def doubt(self) -> None:
         """Clear the cached zone, because another process may have changed it."""
-        self._known = None
+        self._cached_contents = None
 
     async def publish(
         self,
@@ -43,7 +43,7 @@ class ServerPublication:
         desired = await asyncio.to_thread(desired_records, self._spec, inputs)
         for _ in range(_ATTEMPTS):
             contents = await self._contents(recheck=recheck or dry_run)
-            difference = compare(
+            diff = compare(
                 desired.names,
                 contents,
                 owner=self._spec.owner,
@@ -52,18 +52,18 @@ class ServerPublication:
                 force=force,
             )
             if dry_run:
-                return proposal_of(difference, desired.findings, written=False)
-            self._known = None  # until the outcome is known
-            made, lost = await self._server.write(difference.changes, allowed=allowed)
-            if not lost:
-                self._known = apply(contents, tuple(made))
-                return proposal_of(difference, desired.findings, written=True)
-        names = f"{len(lost)} of {len(difference.changes)}"
+                return proposal_of(diff, desired.findings, written=False)
+            self._cached_contents = None  # until the outcome is known
+            applied, conflicting = await self._server.write(diff.changes, allowed=allowed)
+            if not conflicting:
+                self._cached_contents = apply(contents, tuple(applied))
+                return proposal_of(diff, desired.findings, written=True)
+        names = f"{len(conflicting)} of {len(diff.changes)}"
         raise PublishFault(f"{names} changes conflicted with another writer {_ATTEMPTS} times in a row")
 
     async def _contents(self, *, recheck: bool) -> Contents:
-        if self._known is not None and recheck and await self._server.serial() != self._serial:
-            self._known = None
-        if self._known is None:
-            self._serial, self._known = await self._server.read()
-        return self._known
+        if self._cached_contents is not None and recheck and await self._server.serial() != self._serial:
+            self._cached_contents = None
+        if self._cached_contents is None:
+            self._serial, self._cached_contents = await self._server.read()
+        return self._cached_contents

@@ -33,9 +33,11 @@ from gtm.federation.key_files import require_private
 from gtm.model.document import Rfc2136Part, TsigPart
 from gtm.model.errors import ConfigError
 
-_TRANSFER_S = 120.0
-_LOST = frozenset((dns.rcode.YXDOMAIN, dns.rcode.YXRRSET, dns.rcode.NXRRSET, dns.rcode.NXDOMAIN))
-_REMEDIES = {
+_TRANSFER_TIMEOUT_S = 120.0
+_PREREQUISITE_RCODES = frozenset(
+    (dns.rcode.YXDOMAIN, dns.rcode.YXRRSET, dns.rcode.NXRRSET, dns.rcode.NXDOMAIN)
+)
+_FIXES = {
     dns.rcode.NOTAUTH: "it isn't authoritative for the zone, or doesn't accept the key",
     dns.rcode.NOTZONE: "a name is outside the zone",
     dns.rcode.REFUSED: "this key is not authorized; allow updates and transfers for it",
@@ -50,8 +52,8 @@ class ZoneServer:
 
     def __init__(self, origin: bytes, part: Rfc2136Part) -> None:
         self._origin = dns.name.from_wire(origin, 0)[0]
-        self._wire = origin
-        self._part = part
+        self._origin_wire = origin
+        self._settings = part
 
     async def serial(self) -> int:
         query = dns.message.make_query(self._origin, dns.rdatatype.SOA, flags=0)
@@ -60,12 +62,14 @@ class ZoneServer:
         for rrset in response.answer:
             if rrset.rdtype == dns.rdatatype.SOA and rrset.name == self._origin:
                 return int(rrset[0].serial)
-        raise PublishFault(f"{self._where}: has no SOA record of {self._origin}; is it the zone's server?")
+        raise PublishFault(
+            f"{self._server_label}: has no SOA record of {self._origin}; is it the zone's server?"
+        )
 
     async def read(self) -> tuple[int, Contents]:
         """Transfer the zone, and return its serial and contents."""
         zone = dns.zone.Zone(self._origin, relativize=False)
-        with self._told():
+        with self._as_publish_error():
             host = await self._address()
             query, _ = dns.xfr.make_query(zone, serial=None)
             self._sign(query)
@@ -73,13 +77,13 @@ class ZoneServer:
                 host,
                 zone,
                 query,
-                port=self._part.address[1],
-                timeout=self._part.timeout,
-                lifetime=_TRANSFER_S,
+                port=self._settings.address[1],
+                timeout=self._settings.timeout,
+                lifetime=_TRANSFER_TIMEOUT_S,
             )
             soa = zone.get_rdataset(self._origin, dns.rdatatype.SOA)
         if not soa:
-            raise PublishFault(f"{self._where}: its transfer of {self._origin} has no SOA record")
+            raise PublishFault(f"{self._server_label}: its transfer of {self._origin} has no SOA record")
         return int(soa[0].serial), await asyncio.to_thread(_contents, zone)
 
     async def write(
@@ -89,90 +93,100 @@ class ZoneServer:
 
         `allowed` is checked before every message, so a manager stops when it loses leadership.
         """
-        made: list[NameChange] = []
-        lost: list[NameChange] = []
+        applied: list[NameChange] = []
+        conflicting: list[NameChange] = []
         for batch in batches(changes):
             if await self._update(batch, allowed):
-                made += batch
+                applied += batch
                 continue
             for change in batch:
-                alone = len(batch) == 1
-                (made if not alone and await self._update((change,), allowed) else lost).append(change)
-        return made, lost
+                if len(batch) > 1 and await self._update((change,), allowed):
+                    applied.append(change)
+                else:
+                    conflicting.append(change)
+        return applied, conflicting
 
-    async def _update(self, changes: Sequence[NameChange], allowed: Callable[[], bool]) -> bool:
+    async def _update(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> bool:
         """Send one update. Return False if a prerequisite failed."""
-        if not allowed():
+        if not may_write():
             raise PublishFault("another manager has taken over publishing")
-        response = await self._exchange(render_update(self._wire, changes, secrets.randbelow(1 << 16)))
-        if response.rcode() in _LOST:
+        response = await self._exchange(render_update(self._origin_wire, changes, secrets.randbelow(1 << 16)))
+        if response.rcode() in _PREREQUISITE_RCODES:
             return False
         self._require(response, dns.rcode.NOERROR)
         return True
 
     async def _exchange(self, message: dns.message.Message) -> dns.message.Message:
-        with self._told():
+        with self._as_publish_error():
             host = await self._address()
             self._sign(message)
             response = await dns.asyncquery.tcp(
-                message, host, timeout=self._part.timeout, port=self._part.address[1]
+                message, host, timeout=self._settings.timeout, port=self._settings.address[1]
             )
-        if self._part.tsig is not None and not response.had_tsig:
+        if self._settings.tsig is not None and not response.had_tsig:
             self._require(response, None)
         return response
 
-    def _require(self, response: dns.message.Message, wanted: dns.rcode.Rcode | None) -> None:
-        """Raise unless the response has the rcode `wanted`. Pass None to reject an unsigned response."""
+    def _require(self, response: dns.message.Message, expected: dns.rcode.Rcode | None) -> None:
+        """Raise unless the response has the rcode `expected`. Pass None to reject an unsigned response."""
         code = response.rcode()
-        if code == wanted:
+        if code == expected:
             return
         if code == dns.rcode.NOERROR:
-            raise PublishFault(f"{self._where}: its answer isn't signed; give the server the key, too")
-        remedy = _REMEDIES.get(code, "see its log")
-        raise PublishFault(f"{self._where} refuses {self._origin} with {dns.rcode.to_text(code)}: {remedy}")
+            raise PublishFault(f"{self._server_label}: its answer isn't signed; give the server the key, too")
+        fix = _FIXES.get(code, "see its log")
+        raise PublishFault(
+            f"{self._server_label} refuses {self._origin} with {dns.rcode.to_text(code)}: {fix}"
+        )
 
     def _sign(self, message: dns.message.Message) -> None:
-        if self._part.tsig is not None:
-            key = read_key(self._part.tsig)
+        if self._settings.tsig is not None:
+            key = read_key(self._settings.tsig)
             message.use_tsig(key, algorithm=key.algorithm)
 
     async def _address(self) -> str:
-        host, port = self._part.address
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        return str(found[0][4][0])
+        host, port = self._settings.address
+        addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return str(addresses[0][4][0])
 
     @property
-    def _where(self) -> str:
-        return f"server {self._part.server}"
+    def _server_label(self) -> str:
+        return f"server {self._settings.server}"
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
+    def _as_publish_error(self) -> Iterator[None]:
         """Convert network and DNS errors to a PublishFault that suggests a fix."""
-        name = self._part.tsig.name if self._part.tsig else "none"
+        name = self._settings.tsig.name if self._settings.tsig else "none"
         try:
             yield
         except dns.tsig.PeerBadKey as error:
-            raise PublishFault(f"{self._where}: doesn't know key {name} (BADKEY); add it there") from error
+            raise PublishFault(
+                f"{self._server_label}: doesn't know key {name} (BADKEY); add it there"
+            ) from error
         except dns.tsig.PeerBadSignature as error:
-            text = f"{self._where}: has another secret for key {name} (BADSIG); fix secretFile"
+            text = f"{self._server_label}: has another secret for key {name} (BADSIG); fix secretFile"
             raise PublishFault(text) from error
         except dns.tsig.PeerBadTime as error:
-            text = f"{self._where}: its clock and ours differ by more than 5 min (BADTIME); synchronize them"
-            raise PublishFault(text) from error
+            text = "its clock and ours differ by more than 5 min (BADTIME); synchronize them"
+            raise PublishFault(f"{self._server_label}: {text}") from error
         except (dns.tsig.BadSignature, dns.tsig.BadTime, dns.tsig.BadKey, dns.tsig.BadAlgorithm) as error:
-            raise PublishFault(f"{self._where}: its answer isn't signed by key {name}: {error}") from error
+            raise PublishFault(
+                f"{self._server_label}: its answer isn't signed by key {name}: {error}"
+            ) from error
         except dns.xfr.TransferError as error:
-            remedy = _REMEDIES.get(error.rcode, "see its log")
-            text = f"{self._where} refuses the transfer of {self._origin} with {error}: {remedy}"
+            fix = _FIXES.get(error.rcode, "see its log")
+            text = f"{self._server_label} refuses the transfer of {self._origin} with {error}: {fix}"
             raise PublishFault(text) from error
         except (dns.exception.Timeout, TimeoutError) as error:
-            raise PublishFault(f"{self._where}: no answer in {self._part.timeout:g} s; is it up?") from error
+            raise PublishFault(
+                f"{self._server_label}: no answer in {self._settings.timeout:g} s; is it up?"
+            ) from error
         except (dns.exception.DNSException, EOFError) as error:
-            why = str(error) or type(error).__name__
-            raise PublishFault(f"{self._where}: its answer can't be used: {why}") from error
+            reason = str(error) or type(error).__name__
+            raise PublishFault(f"{self._server_label}: its answer can't be used: {reason}") from error
         except OSError as error:
-            why = error.strerror or str(error)
-            raise PublishFault(f"{self._where}: can't be reached: {why}; is it up?") from error
+            reason = error.strerror or str(error)
+            raise PublishFault(f"{self._server_label}: can't be reached: {reason}; is it up?") from error
 
 
 def read_key(part: TsigPart) -> dns.tsig.Key:
@@ -187,10 +201,10 @@ def read_key(part: TsigPart) -> dns.tsig.Key:
         raise PublishFault(f"{path}: {error.strerror}; put the secret of key {part.name} there") from error
     except UnicodeDecodeError as error:
         raise PublishFault(f"{path}: isn't text; write the secret in base64") from error
-    found = _KEY_FILE.search(text)
+    match = _KEY_FILE.search(text)
     lines = text.split("\n", 1)
     try:
-        key = dns.tsig.Key(part.name, found[1] if found else lines[0].strip(), part.algorithm)
+        key = dns.tsig.Key(part.name, match[1] if match else lines[0].strip(), part.algorithm)
     except ValueError as error:
         raise PublishFault(f"{path}: its first line isn't base64; write the secret there") from error
     if not key.secret:
@@ -199,11 +213,11 @@ def read_key(part: TsigPart) -> dns.tsig.Key:
 
 
 def _contents(zone: dns.zone.Zone) -> Contents:
-    found: dict[bytes, dict[int, Records]] = {}
+    contents: dict[bytes, dict[int, Records]] = {}
     for name, rdataset in zone.iterate_rdatasets():
         if rdataset.rdclass != dns.rdataclass.IN or rdataset.covers:
             continue
         owner = name.canonicalize().to_wire() or b""
         rdatas = tuple(rdata.to_wire() or b"" for rdata in rdataset)
-        found.setdefault(owner, {})[int(rdataset.rdtype)] = Records(rdataset.ttl, rdatas)
-    return found
+        contents.setdefault(owner, {})[int(rdataset.rdtype)] = Records(rdataset.ttl, rdatas)
+    return contents

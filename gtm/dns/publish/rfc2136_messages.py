@@ -54,8 +54,9 @@ def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
         message.delete(name, dns.rdatatype.RdataType.make(rtype))
     for rtype in changed:
         records = change.after.get(rtype)
-        for rdata in records.rdatas if records else ():
-            message.add(name, records.ttl if records else 0, _rdata(rtype, rdata))
+        if records:
+            for rdata in records.rdatas:
+                message.add(name, records.ttl, _rdata(rtype, rdata))
     message.delete(registry, dns.rdatatype.TXT)
     if change.claim is not None:
         message.add(registry, REGISTRY_TTL_S, _rdata(Type.TXT, render_claim(change.claim)))

@@ -25,7 +25,7 @@ _RecordSets = dict[tuple[bytes, int], list[RecordSet]]
 
 _REJECTED = ("InvalidChangeBatch", "InvalidInput")
 _BAD_CREDENTIALS = "the credentials are invalid or have expired; replace them"
-_REMEDIES = {
+_FIXES = {
     "AccessDenied": "allow route53:ListHostedZonesByName, ListResourceRecordSets and "
     "ChangeResourceRecordSets",
     "ExpiredToken": _BAD_CREDENTIALS,
@@ -63,7 +63,7 @@ class Route53(Provider):
 
     def __init__(self, spec: DnsPublicationSpec, part: Route53Part) -> None:
         super().__init__(part.timeout)
-        self._zone, self._part = spec.zone, part
+        self._zone, self._settings = spec.zone, part
         self._zone_id = part.hosted_zone_id
         self._lease_name = lease_name(spec.zone, spec.owner)
         self._lease: list[RecordSet] = []
@@ -110,7 +110,7 @@ class Route53(Provider):
     def _contents(self, listed: Sequence[RecordSet]) -> Contents:
         self._record_sets = self._group(listed)
         if (parse_name(self._zone), Type.SOA) not in self._record_sets:
-            raise self._fault(f"hosted zone {self._zone_id} is not {self._zone}; check zone and hostedZoneId")
+            raise self._error(f"hosted zone {self._zone_id} is not {self._zone}; check zone and hostedZoneId")
         contents: dict[bytes, dict[int, Records]] = {}
         for (name, rtype), record_sets in self._record_sets.items():
             contents.setdefault(name, {})[rtype] = parse_records(rtype, record_sets)
@@ -138,9 +138,9 @@ class Route53(Provider):
             zones = (await self._request(send, _ZonePage)).hosted_zones
             ids = [zone.id.rpartition("/")[2] for zone in zones if zone.name.rstrip(".") == self._zone]
             if not ids:
-                raise self._fault(f"the account has no hosted zone {self._zone}; create it, or fix zone")
+                raise self._error(f"the account has no hosted zone {self._zone}; create it, or fix zone")
             if len(ids) > 1:
-                raise self._fault(f"set hostedZoneId to one of the zones {self._zone}: {', '.join(ids)}")
+                raise self._error(f"set hostedZoneId to one of the zones {self._zone}: {', '.join(ids)}")
             self._zone_id = ids[0]
         return self._zone_id
 
@@ -154,44 +154,44 @@ class Route53(Provider):
             details, metadata = error.response.get("Error", {}), error.response["ResponseMetadata"]
             retry_after = metadata.get("HTTPHeaders", {}).get("retry-after")
             code, message = str(details.get("Code")), str(details.get("Message"))
-            raise self._api_fault(metadata["HTTPStatusCode"], code, message, retry_after) from None
+            raise self._api_error(metadata["HTTPStatusCode"], code, message, retry_after) from None
         except parsers.ResponseParserError:
             raise self._invalid_response() from None
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
-            raise self._fault(f"the API did not respond ({type(error).__name__})") from None
+            raise self._error(f"the API did not respond ({type(error).__name__})") from None
         except exceptions.BotoCoreError as error:
             self._client = None
-            remedy = "set credentialsFile, or check profile, ~/.aws and the AWS environment variables"
-            raise self._fault(f"no usable credentials ({type(error).__name__}); {remedy}") from None
+            fix = "set credentialsFile, or check profile, ~/.aws and the AWS environment variables"
+            raise self._error(f"no usable credentials ({type(error).__name__}); {fix}") from None
 
-    def _api_fault(self, status: int, code: str, message: str, retry_after: str | None) -> PublishFault:
+    def _api_error(self, status: int, code: str, message: str, retry_after: str | None) -> PublishFault:
         if status in (401, 403) or code == "ExpiredToken":
             self._client = None  # look for credentials again
         if code in _REJECTED:
             return ChangeRejected(f"{self.title}: {code}: {redact(message, self._secrets())}")
         # Other messages are not shown, because those about signatures repeat the session token.
-        detail = f" {code}; {_REMEDIES[code]}" if code in _REMEDIES else ""
-        return self._fault(f"HTTP {status}{detail}", retry_after)
+        detail = f" {code}; {_FIXES[code]}" if code in _FIXES else ""
+        return self._error(f"HTTP {status}{detail}", retry_after)
 
     def _connect(self) -> object:
         """Return a client, which is new if the credentials file has changed. botocore refreshes roles."""
         from botocore import config, exceptions, session
 
-        part, keys = self._part, None
-        if part.credentials_file:
-            parse = partial(parse_aws_keys, profile=part.profile or "default")
-            keys = read_credentials(part.credentials_file, parse)
+        settings, keys = self._settings, None
+        if settings.credentials_file:
+            parse = partial(parse_aws_keys, profile=settings.profile or "default")
+            keys = read_credentials(settings.credentials_file, parse)
         version = keys or _default_file_version()
         if self._client is not None and version == self._credentials_version:
             return self._client
-        aws = session.Session(profile=None if keys else part.profile)
+        aws = session.Session(profile=None if keys else settings.profile)
         if keys:
             aws.set_credentials(*keys)
         if (credentials := aws.get_credentials()) is None:
             raise exceptions.NoCredentialsError
         self._secrets, self._credentials_version = credentials.get_frozen_credentials, version
         options = config.Config(
-            connect_timeout=part.timeout, read_timeout=part.timeout, retries={"total_max_attempts": 1}
+            connect_timeout=settings.timeout, read_timeout=settings.timeout, retries={"total_max_attempts": 1}
         )
         region = aws.get_config_variable("region") or "us-east-1"  # a custom endpoint needs one for signing
         return aws.create_client("route53", region, config=options)

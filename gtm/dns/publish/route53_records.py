@@ -75,8 +75,8 @@ def parse_records(rtype: int, record_sets: Sequence[RecordSet]) -> Records:
 def render_record_sets(name: bytes, rtype: int, records: Records) -> list[RecordSet]:
     def record_set(rdatas: Sequence[bytes]) -> RecordSet:
         values = [{"Value": rdata_to_text(rtype, rdata)} for rdata in rdatas]
-        head = {"Name": render_name(name), "Type": type_name(rtype), "TTL": records.ttl}
-        return {**head, "ResourceRecords": values}
+        common_fields = {"Name": render_name(name), "Type": type_name(rtype), "TTL": records.ttl}
+        return {**common_fields, "ResourceRecords": values}
 
     if not isinstance(records, WeightedRecords):
         return [record_set(records.rdatas)]
@@ -111,8 +111,8 @@ def render_change(change: NameChange, zone: Mapping[tuple[bytes, int], Sequence[
         # UPSERT must not overwrite a set that someone else has just created.
         is_ours = bool(existing) or isinstance(records, WeightedRecords)
         upsert = is_ours and change.kind is not NameChangeKind.CLAIM
-        kept = {new.get("SetIdentifier") for new in desired} if upsert else set()
-        deletions += [("DELETE", old) for old in existing if old.get("SetIdentifier") not in kept]
+        kept_identifiers = {new.get("SetIdentifier") for new in desired} if upsert else set()
+        deletions += [("DELETE", old) for old in existing if old.get("SetIdentifier") not in kept_identifiers]
         writes += [("UPSERT" if upsert else "CREATE", new) for new in desired]
     claim = render_claim(change.claim) if change.claim else None
     return deletions + writes + replace_txt(change.registry, zone.get((change.registry, Type.TXT), ()), claim)

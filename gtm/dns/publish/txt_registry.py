@@ -19,7 +19,7 @@ Contents = Mapping[bytes, Mapping[int, Records]]
 
 REGISTRY_TTL_S = 300
 _HERITAGE = "heritage=gtm"
-_LONGEST_STRING = 255
+_MAX_STRING_BYTES = 255
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,8 +46,8 @@ class Registration:
 def registry_name(name: bytes, label: str) -> bytes | None:
     """Return the name of the registry record for `name`, or None if it would be too long."""
     prefix = label.encode()
-    made = bytes((len(prefix),)) + prefix + name
-    return made if len(made) <= MAX_NAME else None
+    full_name = bytes((len(prefix),)) + prefix + name
+    return full_name if len(full_name) <= MAX_NAME else None
 
 
 def render_claim(claim: OwnerClaim) -> bytes:
@@ -57,8 +57,8 @@ def render_claim(claim: OwnerClaim) -> bytes:
     if claim.service:
         fields.append(f"service={claim.service}")
     text = ",".join(fields).encode()
-    parts = [text[start : start + _LONGEST_STRING] for start in range(0, len(text), _LONGEST_STRING)]
-    return b"".join(bytes((len(part),)) + part for part in parts)
+    strings = [text[start : start + _MAX_STRING_BYTES] for start in range(0, len(text), _MAX_STRING_BYTES)]
+    return b"".join(bytes((len(string),)) + string for string in strings)
 
 
 def character_strings(rdata: bytes) -> Iterator[bytes]:
@@ -72,14 +72,14 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     """Decode TXT RDATA as a claim. Return None if it is not one."""
     text = b"".join(character_strings(rdata))
     try:
-        pairs = [part.split("=", 1) for part in text.decode("ascii").split(",")]
+        pairs = [field.split("=", 1) for field in text.decode("ascii").split(",")]
     except UnicodeDecodeError:
         return None
     fields = {pair[0]: pair[1] for pair in pairs if len(pair) == 2}
     owner, version = fields.get("owner", ""), fields.get("version", "")
     if fields.get("heritage") != "gtm" or not owner or not _is_counter(version):
         return None
-    numbers = [_type(part) for part in fields.get("types", "").split("+") if part]
+    numbers = [_type(type_text) for type_text in fields.get("types", "").split("+") if type_text]
     if None in numbers:
         return None
     types = tuple(sorted({number for number in numbers if number is not None}))
@@ -89,13 +89,13 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
 def registrations(contents: Contents, label: str) -> dict[bytes, Registration]:
     """Return the registry records of every registered name in the zone."""
     prefix = bytes((len(label),)) + label.encode()
-    found = {}
+    by_name = {}
     for owner, sets in contents.items():
         if owner.startswith(prefix) and Type.TXT in sets:
             rdatas = sets[Type.TXT].rdatas
             claim = parse_claim(rdatas[0]) if len(rdatas) == 1 else None  # several records are ambiguous
-            found[owner[len(prefix) :]] = Registration(rdatas=rdatas, claim=claim)
-    return found
+            by_name[owner[len(prefix) :]] = Registration(rdatas=rdatas, claim=claim)
+    return by_name
 
 
 def _is_counter(text: str) -> bool:

@@ -41,5 +41,5 @@ def with_departed(
     The order puts the latest departures first, so the limit drops clusters that have long been at weight 0.
     """
     departed = {name: targets for name, targets in published if name not in current}
-    room = max(0, MAX_WEIGHTED_RECORDS - len(current))
-    return sorted(current.items()) + list(departed.items())[:room]
+    free_slots = max(0, MAX_WEIGHTED_RECORDS - len(current))
+    return sorted(current.items()) + list(departed.items())[:free_slots]

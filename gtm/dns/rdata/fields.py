@@ -28,23 +28,28 @@ RestEncoder = Callable[[Sequence[Token], bytes], bytes]
 Encoder = Callable[[Sequence[Token], bytes], bytes]
 
 
-def rdata_encoder(*parts: FieldEncoder, rest: RestEncoder | None = None, least: int = 1) -> Encoder:
-    """Return an encoder that applies `parts` in order, then `rest` to `least` or more remaining fields."""
+def rdata_encoder(*field_encoders: FieldEncoder, rest: RestEncoder | None = None, least: int = 1) -> Encoder:
+    """Return an encoder that applies `field_encoders` in order.
+
+    It then applies `rest` to the remaining fields, of which there must be at least `least`.
+    """
 
     def encode(fields: Sequence[Token], origin: bytes) -> bytes:
-        wanted = len(parts)
-        if rest is None and len(fields) != wanted:
-            raise RdataError(f"has {len(fields)} fields; expected {wanted}")
-        if len(fields) < wanted + (least if rest else 0):
-            raise RdataError(f"has {len(fields)} fields; expected at least {wanted + least}")
-        data = b"".join(part(field, origin) for part, field in zip(parts, fields, strict=False))
-        return data + rest(fields[wanted:], origin) if rest else data
+        fixed_count = len(field_encoders)
+        if rest is None and len(fields) != fixed_count:
+            raise RdataError(f"has {len(fields)} fields; expected {fixed_count}")
+        if len(fields) < fixed_count + (least if rest else 0):
+            raise RdataError(f"has {len(fields)} fields; expected at least {fixed_count + least}")
+        data = b"".join(
+            encoder(field, origin) for encoder, field in zip(field_encoders, fields, strict=False)
+        )
+        return data + rest(fields[fixed_count:], origin) if rest else data
 
     return encode
 
 
 def integer(text: str, bits: int) -> int:
-    """Parse an unsigned integer that fits in `bits` bits. Raises RdataFault."""
+    """Parse an unsigned integer that fits in `bits` bits. Raises RdataError."""
     if not (text.isascii() and text.isdigit() and len(text) <= 20) or int(text) >= 1 << bits:
         raise RdataError(f"{text}: is not an integer from 0 to {(1 << bits) - 1}")
     return int(text)
@@ -112,8 +117,8 @@ def octets_of(text: str) -> bytes:
             data += text[position].encode("utf-8", "surrogateescape")
             position += 1
             continue
-        octet, position = unescape(text, position)
-        data.append(octet)
+        byte, position = unescape(text, position)
+        data.append(byte)
     return bytes(data)
 
 
@@ -146,7 +151,7 @@ def ipv6(field: Token, _: bytes) -> bytes:
 
 
 def hexadecimal(text: str) -> bytes:
-    """Decode hexadecimal text. Raises RdataFault."""
+    """Decode hexadecimal text. Raises RdataError."""
     try:
         return binascii.unhexlify(text)
     except (binascii.Error, ValueError):
@@ -154,7 +159,7 @@ def hexadecimal(text: str) -> bytes:
 
 
 def base64_octets(text: str) -> bytes:
-    """Decode base 64 text (RFC 4648 section 4). Raises RdataFault."""
+    """Decode base 64 text (RFC 4648 section 4). Raises RdataError."""
     try:
         return base64.b64decode(text.encode("ascii"), validate=True)
     except (binascii.Error, ValueError):
@@ -183,7 +188,7 @@ _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
 def parse_ttl(text: str, most: int = MAX_TTL) -> int:
-    """Parse a duration such as `3600` or `1h30m` into seconds. Raises RdataFault above `most`."""
+    """Parse a duration such as `3600` or `1h30m` into seconds. Raises RdataError above `most`."""
     total, digits = 0, ""
     for char in text.lower():
         if char.isascii() and char.isdigit() and len(digits) < 20:

@@ -65,57 +65,57 @@ _MAX_RDATA_BYTES = 64000
 
 
 def encode_rdata(rtype: int, fields: Sequence[Token], origin: bytes) -> bytes:
-    """Convert one record's RDATA to wire format. Names are relative to `origin`. Raises RdataFault."""
-    generic = bool(fields) and fields[0].text == "\\#" and not fields[0].quoted
+    """Convert one record's RDATA to wire format. Names are relative to `origin`. Raises RdataError."""
+    is_generic = bool(fields) and fields[0].text == "\\#" and not fields[0].quoted
     if not fields and rtype != Type.APL:
         raise RdataError(f"{type_name(rtype)} has no data")
     try:
-        data = _generic(fields) if generic else _typed(rtype, fields, origin)
-    except (InvalidNameError, AddressValueError, RdataError) as fault:
-        raise RdataError(f"{type_name(rtype)} {fault}") from None
-    if len(data) > _MAX_RDATA_BYTES:
+        rdata = _generic_from_text(fields) if is_generic else _typed_from_text(rtype, fields, origin)
+    except (InvalidNameError, AddressValueError, RdataError) as error:
+        raise RdataError(f"{type_name(rtype)} {error}") from None
+    if len(rdata) > _MAX_RDATA_BYTES:
         text = f"data is longer than {_MAX_RDATA_BYTES} bytes and would not fit in a DNS message"
         raise RdataError(f"{type_name(rtype)} {text}")
-    if generic:
-        _check_generic(rtype, data)
-    return data
+    if is_generic:
+        _check_generic(rtype, rdata)
+    return rdata
 
 
-def _generic(fields: Sequence[Token]) -> bytes:
+def _generic_from_text(fields: Sequence[Token]) -> bytes:
     try:
         length = int(fields[1].text)
-        data = bytes.fromhex("".join(field.text for field in fields[2:]))
+        rdata = bytes.fromhex("".join(field.text for field in fields[2:]))
     except (IndexError, ValueError):
         raise RdataError("generic data must have the form \\# LENGTH HEX") from None
-    if length != len(data):
-        raise RdataError(f"generic data declares {length} bytes but has {len(data)}")
-    return data
+    if length != len(rdata):
+        raise RdataError(f"generic data declares {length} bytes but has {len(rdata)}")
+    return rdata
 
 
-def _check_generic(rtype: int, data: bytes) -> None:
+def _check_generic(rtype: int, rdata: bytes) -> None:
     """Validate generic RDATA for the types that the server itself parses."""
     try:
         if rtype in (Type.A, Type.AAAA):
-            whole = len(data) == (4 if rtype == Type.A else 16)
+            is_valid = len(rdata) == (4 if rtype == Type.A else 16)
         elif rtype in (Type.NS, Type.CNAME, Type.PTR, Type.DNAME, Type.ALIAS):
-            whole = _skip(data, 0) == len(data)
+            is_valid = _skip_name(rdata, 0) == len(rdata)
         elif rtype in (Type.MX, Type.SRV):
-            whole = _skip(data, 2 if rtype == Type.MX else 6) == len(data)
+            is_valid = _skip_name(rdata, 2 if rtype == Type.MX else 6) == len(rdata)
         elif rtype == Type.SOA:
-            whole = _skip(data, _skip(data, 0)) + 20 == len(data)
+            is_valid = _skip_name(rdata, _skip_name(rdata, 0)) + 20 == len(rdata)
         elif rtype in (Type.SVCB, Type.HTTPS):
-            whole = _skip(data, 2) <= len(data) and split_svcb(data) is not None
+            is_valid = _skip_name(rdata, 2) <= len(rdata) and split_svcb(rdata) is not None
         else:
-            whole = True
+            is_valid = True
     except (IndexError, RdataError):
-        whole = False
-    if not whole:
+        is_valid = False
+    if not is_valid:
         raise RdataError(f"generic data is not a valid {type_name(rtype)} record")
 
 
-def _skip(data: bytes, offset: int) -> int:
+def _skip_name(rdata: bytes, offset: int) -> int:
     start = offset
-    while length := data[offset]:
+    while length := rdata[offset]:
         if length > 63 or offset - start > 254:
             raise IndexError(offset)
         offset += 1 + length
@@ -124,7 +124,7 @@ def _skip(data: bytes, offset: int) -> int:
     return offset + 1
 
 
-def _typed(rtype: int, fields: Sequence[Token], origin: bytes) -> bytes:
+def _typed_from_text(rtype: int, fields: Sequence[Token], origin: bytes) -> bytes:
     encoder = _ENCODERS.get(type_name(rtype))
     if encoder is None:
         raise RdataError("has no supported presentation format; write it as \\# LENGTH HEX (RFC 3597)")
@@ -132,10 +132,10 @@ def _typed(rtype: int, fields: Sequence[Token], origin: bytes) -> bytes:
 
 
 def _tag(field: Token, _: bytes) -> bytes:
-    data = octets_of(field.text)
-    if not 0 < len(data) < 256 or not data.isalnum():
+    rdata = octets_of(field.text)
+    if not 0 < len(rdata) < 256 or not rdata.isalnum():
         raise RdataError(f"{field.text}: is not a CAA property tag (RFC 8659 section 4.1)")
-    return bytes((len(data),)) + data
+    return bytes((len(rdata),)) + rdata
 
 
 def _isdn(fields: Sequence[Token], _: bytes) -> bytes:

@@ -78,45 +78,45 @@ def prefixes(fields: Sequence[Token], _: bytes) -> bytes:
         text = field.text.removeprefix("!")
         family, _colon, prefix = text.partition(":")
         try:
-            found = ip_interface(prefix)
+            interface = ip_interface(prefix)
         except ValueError as error:
             raise RdataError(f"{field.text}: {error}") from None
-        if {"1": 4, "2": 6}.get(family) != found.version or "/" not in prefix:
+        if {"1": 4, "2": 6}.get(family) != interface.version or "/" not in prefix:
             raise RdataError(f"{field.text}: is not [!]FAMILY:ADDRESS/LENGTH with family 1 or 2")
-        address = found.ip.packed.rstrip(b"\0")
+        address = interface.ip.packed.rstrip(b"\0")
         negated = 0x80 if field.text.startswith("!") else 0
-        data += bytes((0, int(family), found.network.prefixlen, negated | len(address))) + address
+        data += bytes((0, int(family), interface.network.prefixlen, negated | len(address))) + address
     return data
 
 
-def _gateway(kind: int, field: Token, origin: bytes) -> bytes:
-    if kind == 0:
+def _gateway(gateway_type: int, field: Token, origin: bytes) -> bytes:
+    if gateway_type == 0:
         if field.text != ".":
             raise RdataError("with gateway type 0, the gateway must be a dot")
         return b""
-    if kind == 3:
+    if gateway_type == 3:
         return name_from_text(field.text, origin)
-    if kind not in (1, 2):
-        raise RdataError(f"{kind}: is not a gateway type; use 0 to 3")
-    return (ipv4 if kind == 1 else ipv6)(field, origin)
+    if gateway_type not in (1, 2):
+        raise RdataError(f"{gateway_type}: is not a gateway type; use 0 to 3")
+    return (ipv4 if gateway_type == 1 else ipv6)(field, origin)
 
 
 def ipseckey(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode IPSECKEY: precedence, gateway type, algorithm, gateway and key (RFC 4025 section 3)."""
     if len(fields) < 4:
         raise RdataError(f"has {len(fields)} fields; expected at least 4")
-    precedence, kind, algorithm = (integer(field.text, 8) for field in fields[:3])
-    head = bytes((precedence, kind, algorithm))
-    return head + _gateway(kind, fields[3], origin) + base64_rest(fields[4:], origin)
+    precedence, gateway_type, algorithm = (integer(field.text, 8) for field in fields[:3])
+    header = bytes((precedence, gateway_type, algorithm))
+    return header + _gateway(gateway_type, fields[3], origin) + base64_rest(fields[4:], origin)
 
 
 def amtrelay(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode AMTRELAY: precedence, discovery bit, type and relay (RFC 8777 section 4.3)."""
     if len(fields) != 4:
         raise RdataError(f"has {len(fields)} fields; expected 4")
-    precedence, kind = integer(fields[0].text, 8), integer(fields[2].text, 7)
+    precedence, gateway_type = integer(fields[0].text, 8), integer(fields[2].text, 7)
     discovery = integer(fields[1].text, 1)
-    return bytes((precedence, discovery << 7 | kind)) + _gateway(kind, fields[3], origin)
+    return bytes((precedence, discovery << 7 | gateway_type)) + _gateway(gateway_type, fields[3], origin)
 
 
 def hip(fields: Sequence[Token], origin: bytes) -> bytes:
@@ -127,8 +127,8 @@ def hip(fields: Sequence[Token], origin: bytes) -> bytes:
     if not 0 < len(hit) < 256 or not key:
         raise RdataError("the host identity tag must be 1 to 255 bytes long, and the key must not be empty")
     servers = b"".join(name_from_text(field.text, origin) for field in fields[3:])
-    head = bytes((len(hit), integer(fields[0].text, 8))) + len(key).to_bytes(2, "big")
-    return head + hit + key + servers
+    header = bytes((len(hit), integer(fields[0].text, 8))) + len(key).to_bytes(2, "big")
+    return header + hit + key + servers
 
 
 def location(fields: Sequence[Token], _: bytes) -> bytes:
@@ -146,6 +146,8 @@ def location(fields: Sequence[Token], _: bytes) -> bytes:
         data: bytes = record.to_wire()[:12] + (round(record.altitude) + 10_000_000).to_bytes(4, "big")
         dns.rdata.from_wire("IN", "LOC", data, 0, len(data))  # checks more ranges than the text parser
     except (dns.exception.DNSException, ArithmeticError, ValueError, struct.error) as error:
-        wanted = "a latitude up to 90 degrees, a longitude up to 180, an altitude and up to three precisions"
-        raise RdataError(f"{text}: {error}; expected {wanted}") from None
+        expected = (
+            "a latitude up to 90 degrees, a longitude up to 180, an altitude and up to three precisions"
+        )
+        raise RdataError(f"{text}: {error}; expected {expected}") from None
     return data

@@ -19,27 +19,27 @@ KEYS: Mapping[str, int] = {
     "mandatory": MANDATORY, "alpn": ALPN, "no-default-alpn": NO_DEFAULT_ALPN, "port": PORT,
     "ipv4hint": IPV4HINT, "ech": ECH, "ipv6hint": IPV6HINT, "dohpath": DOHPATH, "ohttp": OHTTP,
 }  # fmt: skip
-_UNITS: Mapping[int, int] = {MANDATORY: 2, IPV4HINT: 4, IPV6HINT: 16}
+_ITEM_SIZES: Mapping[int, int] = {MANDATORY: 2, IPV4HINT: 4, IPV6HINT: 16}
 """The size in bytes of each item in a value."""
 _PARAMETER = struct.Struct("!HH")
 _INVALID_KEY = 65535
 
 
 def encode_svcb(fields: Sequence[Token], origin: bytes) -> bytes:
-    """Encode `PRIORITY TARGET KEY=VALUE ...`. Raises RdataFault."""
+    """Encode `PRIORITY TARGET KEY=VALUE ...`. Raises RdataError."""
     if len(fields) < 2:
         raise RdataError(f"has {len(fields)} fields; expected at least 2: a priority and a target")
     priority = integer(fields[0].text, 16)
     target = name_from_text(fields[1].text, origin)
-    found: dict[int, bytes] = {}
+    params: dict[int, bytes] = {}
     for field in fields[2:]:
         name, _, value = field.text.partition("=")
         key = _key(name)
-        if key in found:
+        if key in params:
             raise RdataError(f"parameter {name} appears twice")
-        found[key] = _value(key, name, value, "=" in field.text)
-    _check(found)
-    return priority.to_bytes(2, "big") + target + pack_parameters(found)
+        params[key] = _value(key, name, value, "=" in field.text)
+    _validate_params(params)
+    return priority.to_bytes(2, "big") + target + pack_parameters(params)
 
 
 def _key(name: str) -> int:
@@ -53,7 +53,7 @@ def _key(name: str) -> int:
     return key
 
 
-def _value(key: int, name: str, text: str, given: bool) -> bytes:
+def _value(key: int, name: str, text: str, has_value: bool) -> bytes:
     if name[:3].lower() == "key":
         return _opaque(key, name, octets_of(text))
     reader = _READERS.get(key)
@@ -63,7 +63,7 @@ def _value(key: int, name: str, text: str, given: bool) -> bytes:
         return b""
     if reader is None:
         return octets_of(text)
-    if not given or not text:
+    if not has_value or not text:
         raise RdataError(f"{name}: has no value")
     try:
         return reader(text)
@@ -73,43 +73,43 @@ def _value(key: int, name: str, text: str, given: bool) -> bytes:
 
 def _opaque(key: int, name: str, data: bytes) -> bytes:
     """Validate the value of a keyNNNNN parameter, which is already in wire format (RFC 9460 section 2.1)."""
-    unit = _UNITS.get(key)
+    item_size = _ITEM_SIZES.get(key)
     if key == ALPN:
         rest = data
         while rest and 0 < rest[0] < len(rest):
             rest = rest[1 + rest[0] :]
-        whole = bool(data) and not rest
+        is_valid = bool(data) and not rest
     elif key == PORT:
-        whole = len(data) == 2
-    elif unit is not None:
-        whole = bool(data) and not len(data) % unit
+        is_valid = len(data) == 2
+    elif item_size is not None:
+        is_valid = bool(data) and not len(data) % item_size
     else:
-        whole = not data or key not in (NO_DEFAULT_ALPN, OHTTP)
-    if not whole:
+        is_valid = not data or key not in (NO_DEFAULT_ALPN, OHTTP)
+    if not is_valid:
         raise RdataError(f"{name}: is not a valid value in wire format; use the parameter's name instead")
     return data
 
 
-def _list(text: str) -> list[bytes]:
+def _split_list(text: str) -> list[bytes]:
     """Split a list at commas. A comma or backslash in an item is escaped twice (RFC 9460 appendix A.1)."""
     items: list[bytes] = []
     current = bytearray()
-    octets = iter(octets_of(text))
-    for octet in octets:
-        if octet == 0x5C:
-            current.append(next(octets, 0x5C))
-        elif octet == 0x2C:
+    remaining = iter(octets_of(text))
+    for byte in remaining:
+        if byte == 0x5C:
+            current.append(next(remaining, 0x5C))
+        elif byte == 0x2C:
             items.append(bytes(current))
             current.clear()
         else:
-            current.append(octet)
+            current.append(byte)
     items.append(bytes(current))
     return items
 
 
 def _alpn(text: str) -> bytes:
     data = b""
-    for item in _list(text):
+    for item in _split_list(text):
         if not 0 < len(item) < 256:
             raise RdataError("alpn: a protocol must be 1 to 255 bytes long")
         data += bytes((len(item),)) + item
@@ -143,13 +143,13 @@ _READERS: Mapping[int, Callable[[str], bytes]] = {
 }
 
 
-def _check(found: Mapping[int, bytes]) -> None:
-    if NO_DEFAULT_ALPN in found and ALPN not in found:
+def _validate_params(params: Mapping[int, bytes]) -> None:
+    if NO_DEFAULT_ALPN in params and ALPN not in params:
         raise RdataError("no-default-alpn: requires alpn (RFC 9460 section 7.1.1)")
-    needed = found.get(MANDATORY, b"")
-    for offset in range(0, len(needed), 2):
-        key = int.from_bytes(needed[offset : offset + 2], "big")
-        if key not in found:
+    mandatory_keys = params.get(MANDATORY, b"")
+    for offset in range(0, len(mandatory_keys), 2):
+        key = int.from_bytes(mandatory_keys[offset : offset + 2], "big")
+        if key not in params:
             raise RdataError(f"mandatory: key{key} is missing")
 
 
@@ -159,36 +159,40 @@ def pack_parameters(found: Mapping[int, bytes]) -> bytes:
 
 
 def split_svcb(rdata: bytes) -> tuple[int, bytes, dict[int, bytes]]:
-    """Split RDATA into its priority, target and parameters. Raises RdataFault if it is malformed."""
+    """Split RDATA into its priority, target and parameters. Raises RdataError if it is malformed."""
     try:
         end = name_end(rdata, 2)
         target = rdata[2:end]
-        found: dict[int, bytes] = {}
-        last = -1
+        params: dict[int, bytes] = {}
+        previous_key = -1
         while end < len(rdata):
             key, length = _PARAMETER.unpack_from(rdata, end)
             end += 4
-            if key <= last or end + length > len(rdata):
+            if key <= previous_key or end + length > len(rdata):
                 raise RdataError("its parameters are out of order or truncated")
-            found[key] = rdata[end : end + length]
-            last = key
+            params[key] = rdata[end : end + length]
+            previous_key = key
             end += length
     except (IndexError, struct.error):
         raise RdataError("its parameters are truncated") from None
-    return int.from_bytes(rdata[:2], "big"), target, found
+    return int.from_bytes(rdata[:2], "big"), target, params
 
 
 def with_hints(rdata: bytes, ipv4: Sequence[bytes], ipv6: Sequence[bytes]) -> bytes:
     """Replace the record's address hints. A family without addresses loses its hint and is removed from
     `mandatory`.
     """
-    priority, target, found = split_svcb(rdata)
+    priority, target, params = split_svcb(rdata)
     for key, addresses in ((IPV4HINT, ipv4), (IPV6HINT, ipv6)):
-        found.pop(key, None)
+        params.pop(key, None)
         if addresses:
-            found[key] = b"".join(addresses)
-    needed = found.pop(MANDATORY, b"")
-    kept = [needed[i : i + 2] for i in range(0, len(needed), 2) if int.from_bytes(needed[i : i + 2]) in found]
-    if kept:
-        found[MANDATORY] = b"".join(kept)
-    return priority.to_bytes(2, "big") + target + pack_parameters(found)
+            params[key] = b"".join(addresses)
+    mandatory_keys = params.pop(MANDATORY, b"")
+    remaining_keys = [
+        mandatory_keys[offset : offset + 2]
+        for offset in range(0, len(mandatory_keys), 2)
+        if int.from_bytes(mandatory_keys[offset : offset + 2]) in params
+    ]
+    if remaining_keys:
+        params[MANDATORY] = b"".join(remaining_keys)
+    return priority.to_bytes(2, "big") + target + pack_parameters(params)

@@ -140,236 +140,253 @@ def lookup(
     With `dnssec_ok`, referrals include the DS RRset (RFC 4035 section 3.1.4, RFC 3225). If a service has
     affinity and `client` is given, the client address selects the cluster. Otherwise `draw` does.
     """
-    ask = _LookupRequest(table, qtype, locality, draw, dnssec_ok, client)
-    out = LookupResult()
+    request = _LookupRequest(table, qtype, locality, draw, dnssec_ok, client)
+    result = LookupResult()
     name: bytes | None = qname
     seen: set[bytes] = set()
     while name is not None:
         key = name.lower()
         if key in seen or len(seen) >= _MAX_CHAIN:
-            out.steps.append(LookupStep(LookupStepKind.LOOP, name))
+            result.steps.append(LookupStep(LookupStepKind.LOOP, name))
             break
         seen.add(key)
         zone = zone_for(table, key, qtype)
         if table.is_missing(parent_of(key) if qtype == Type.DS else key, zone):
-            out.steps.append(LookupStep(LookupStepKind.MISSING, name))
-            if not out.answer:
-                out.rcode, out.authoritative = Rcode.SERVFAIL, False
+            result.steps.append(LookupStep(LookupStepKind.MISSING, name))
+            if not result.answer:
+                result.rcode, result.authoritative = Rcode.SERVFAIL, False
             break
         if zone is None:
-            out.steps.append(LookupStep(LookupStepKind.OUTSIDE, name))
-            if not out.answer:
-                out.rcode, out.authoritative = Rcode.REFUSED, False
+            result.steps.append(LookupStep(LookupStepKind.OUTSIDE, name))
+            if not result.answer:
+                result.rcode, result.authoritative = Rcode.REFUSED, False
             break
-        out.zone = zone
-        out.steps.append(LookupStep(LookupStepKind.ZONE, name, zone.origin))
-        name = _visit(ask, zone, name, key, out)
-    return out
+        result.zone = zone
+        result.steps.append(LookupStep(LookupStepKind.ZONE, name, zone.origin))
+        name = _visit(request, zone, name, key, result)
+    return result
 
 
 def zone_for(table: AnswerTable, key: bytes, qtype: int) -> ZoneTable | None:
     """Find the zone by longest match. DS at an apex goes to a served parent (RFC 4035 section 3.1.4.1)."""
     if qtype == Type.DS and key in table.zones and key[0]:
-        above = table.find_zone(parent_of(key))
-        if above is not None:
-            return above
+        ancestor = table.find_zone(parent_of(key))
+        if ancestor is not None:
+            return ancestor
     return table.find_zone(key)
 
 
-def _visit(ask: _LookupRequest, zone: ZoneTable, name: bytes, key: bytes, out: LookupResult) -> bytes | None:
+def _visit(
+    request: _LookupRequest, zone: ZoneTable, name: bytes, key: bytes, result: LookupResult
+) -> bytes | None:
     """Look up one name in its zone. Return the next name to follow, if any."""
     encloser = b""
-    for above in reversed(ancestors(key, zone.origin.lower())):
-        node = zone.nodes.get(above)
+    for ancestor in reversed(ancestors(key, zone.origin.lower())):
+        node = zone.nodes.get(ancestor)
         if node is None:
             break
-        encloser = above
-        if node.cut and not (above == key and ask.qtype == Type.DS):
-            _add_referral(ask, zone, above, node, out)
+        encloser = ancestor
+        if node.cut and not (ancestor == key and request.qtype == Type.DS):
+            _add_referral(request, zone, ancestor, node, result)
             return None
-        if Type.DNAME in node.sets and above != key:
-            return _apply_dname(ask, name, above, node, out)
+        if Type.DNAME in node.sets and ancestor != key:
+            return _apply_dname(request, name, ancestor, node, result)
     if encloser == key:
-        out.exists = True
-        return _answer_node(ask, zone.nodes[key], name, key, out)
+        result.exists = True
+        return _answer_node(request, zone.nodes[key], name, key, result)
     wildcard = WILDCARD + encloser
     node = zone.nodes.get(wildcard)
     if node is None:
-        out.steps.append(LookupStep(LookupStepKind.NXDOMAIN, name, encloser))
-        out.rcode = Rcode.NXDOMAIN
-        out.authority.append(negative_soa(ask.table, zone))
+        result.steps.append(LookupStep(LookupStepKind.NXDOMAIN, name, encloser))
+        result.rcode = Rcode.NXDOMAIN
+        result.authority.append(negative_soa(request.table, zone))
         return None
-    out.steps.append(LookupStep(LookupStepKind.WILDCARD, name, wildcard))
-    out.synthesised = True
-    return _answer_node(ask, node, name, wildcard, out)
+    result.steps.append(LookupStep(LookupStepKind.WILDCARD, name, wildcard))
+    result.synthesised = True
+    return _answer_node(request, node, name, wildcard, result)
 
 
-def _add_referral(ask: _LookupRequest, zone: ZoneTable, cut: bytes, node: Node, out: LookupResult) -> None:
+def _add_referral(
+    request: _LookupRequest, zone: ZoneTable, cut: bytes, node: Node, result: LookupResult
+) -> None:
     """Add a referral. Glue for name servers at or below the zone cut must fit (RFC 9471).
 
     A referral may follow a CNAME (RFC 1034 section 4.3.2 step 3b). AA then stays set, because it applies to
     the first name (RFC 1035 section 4.1.1).
     """
-    out.steps.append(LookupStep(LookupStepKind.REFERRAL, cut))
-    out.authoritative = bool(out.answer)
+    result.steps.append(LookupStep(LookupStepKind.REFERRAL, cut))
+    result.authoritative = bool(result.answer)
     servers = node.sets[Type.NS]
-    out.authority.append(Rrset(cut, Type.NS, servers.ttl, servers.rdatas))
-    if ask.dnssec_ok and Type.DS in node.sets:
-        out.authority.append(Rrset(cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
+    result.authority.append(Rrset(cut, Type.NS, servers.ttl, servers.rdatas))
+    if request.dnssec_ok and Type.DS in node.sets:
+        result.authority.append(Rrset(cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
     for rdata in servers.rdatas:
-        (out.glue if is_within(rdata.lower(), cut) else out.additional).extend(_addresses(zone, rdata))
+        section = result.glue if is_within(rdata.lower(), cut) else result.additional
+        section.extend(_addresses(zone, rdata))
 
 
 def _apply_dname(
-    ask: _LookupRequest, name: bytes, owner: bytes, node: Node, out: LookupResult
+    request: _LookupRequest, name: bytes, owner: bytes, node: Node, result: LookupResult
 ) -> bytes | None:
     """Add a DNAME and its synthesized CNAME (RFC 6672 section 3.1). A CNAME query ends there."""
-    found = node.sets[Type.DNAME]
+    dname = node.sets[Type.DNAME]
     prefix = name[: len(name) - len(owner)]
-    earlier = out.dname_prefixes.get(owner)
-    if earlier is not None and prefix.lower().startswith(earlier):
-        out.steps.append(LookupStep(LookupStepKind.LOOP, name))  # every pass would lengthen the name
+    earlier_prefix = result.dname_prefixes.get(owner)
+    if earlier_prefix is not None and prefix.lower().startswith(earlier_prefix):
+        result.steps.append(LookupStep(LookupStepKind.LOOP, name))  # every pass would lengthen the name
         return None
-    out.dname_prefixes[owner] = prefix.lower()
-    target = prefix + found.rdatas[0]
-    out.steps.append(LookupStep(LookupStepKind.DNAME, owner, found.rdatas[0]))
-    out.synthesised = True
-    if earlier is None:
-        out.answer.append(Rrset(name[len(prefix) :], Type.DNAME, found.ttl, found.rdatas))
+    result.dname_prefixes[owner] = prefix.lower()
+    target = prefix + dname.rdatas[0]
+    result.steps.append(LookupStep(LookupStepKind.DNAME, owner, dname.rdatas[0]))
+    result.synthesised = True
+    if earlier_prefix is None:
+        result.answer.append(Rrset(name[len(prefix) :], Type.DNAME, dname.ttl, dname.rdatas))
     if len(target) > MAX_NAME:
-        out.steps.append(LookupStep(LookupStepKind.OVERFLOW, name))
-        out.rcode = Rcode.YXDOMAIN
+        result.steps.append(LookupStep(LookupStepKind.OVERFLOW, name))
+        result.rcode = Rcode.YXDOMAIN
         return None
-    out.answer.append(Rrset(name, Type.CNAME, found.ttl, (target,)))
-    return None if ask.qtype == Type.CNAME else target
+    result.answer.append(Rrset(name, Type.CNAME, dname.ttl, (target,)))
+    return None if request.qtype == Type.CNAME else target
 
 
-def _answer_node(ask: _LookupRequest, node: Node, name: bytes, key: bytes, out: LookupResult) -> bytes | None:
-    if ask.qtype in _DNSSEC_TYPES and out.zone is not None and out.zone.signing is not None:
+def _answer_node(
+    request: _LookupRequest, node: Node, name: bytes, key: bytes, result: LookupResult
+) -> bytes | None:
+    if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
-        out.turn = (key, ask.qtype, ask.locality)
-        _no_data(ask, name, out, node.steered_ttl)
+        result.turn = (key, request.qtype, request.locality)
+        _no_data(request, name, result, node.steered_ttl)
         return None
     alias = node.sets.get(Type.CNAME)
     if alias is not None:
-        out.answer.append(Rrset(name, Type.CNAME, alias.ttl, alias.rdatas))
-        out.steps.append(LookupStep(LookupStepKind.CNAME, name, alias.rdatas[0]))
-        return None if ask.qtype in (Type.CNAME, Type.ANY) else alias.rdatas[0]
-    steered = ask.table.steered(node, ask.qtype) if ask.qtype != Type.CNAME else None
-    cnames = _cnames_in_use(ask, node)
+        result.answer.append(Rrset(name, Type.CNAME, alias.ttl, alias.rdatas))
+        result.steps.append(LookupStep(LookupStepKind.CNAME, name, alias.rdatas[0]))
+        return None if request.qtype in (Type.CNAME, Type.ANY) else alias.rdatas[0]
+    steered = request.table.steered(node, request.qtype) if request.qtype != Type.CNAME else None
+    cnames = _cnames_in_use(request, node)
     if cnames is not None:
-        out.turn = (key, ask.qtype if steered else Type.CNAME, ask.locality)  # other types share one cycle
-        _answer_with_cnames(ask, cnames, steered, name, out)
+        result.turn = (
+            key,
+            request.qtype if steered else Type.CNAME,
+            request.locality,
+        )  # other types share one cycle
+        _answer_with_cnames(request, cnames, steered, name, result)
         return None
-    if ask.qtype == Type.ANY and (node.sets or node.steered):
-        _answer_any(name, _HINFO_TTL, out)
+    if request.qtype == Type.ANY and (node.sets or node.steered):
+        _answer_any(name, _HINFO_TTL, result)
         return None
-    out.turn = (key, ask.qtype, ask.locality)
+    result.turn = (key, request.qtype, request.locality)
     if steered is not None:
-        _answer_steered(ask, steered, name, out)
-    elif ask.qtype in node.sets:
-        _answer_static(ask, node, name, key, out)
+        _answer_steered(request, steered, name, result)
+    elif request.qtype in node.sets:
+        _answer_static(request, node, name, key, result)
     else:
-        _no_data(ask, name, out, node.steered_ttl)
+        _no_data(request, name, result, node.steered_ttl)
     return None
 
 
-def _answer_any(name: bytes, ttl: int, out: LookupResult) -> None:
-    out.steps.append(LookupStep(LookupStepKind.ANY, name))
-    out.answer.append(Rrset(name, Type.HINFO, ttl, (_HINFO_RFC8482,)))
+def _answer_any(name: bytes, ttl: int, result: LookupResult) -> None:
+    result.steps.append(LookupStep(LookupStepKind.ANY, name))
+    result.answer.append(Rrset(name, Type.HINFO, ttl, (_HINFO_RFC8482,)))
 
 
-def _cnames_in_use(ask: _LookupRequest, node: Node) -> SteeredSet | None:
+def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
     """Return the node's CNAME set if a CNAME target has a share in the client's locality."""
-    found = ask.table.steered(node, Type.CNAME)
-    return found if found is not None and found.shares_of(ask.locality) else None
+    cnames = request.table.steered(node, Type.CNAME)
+    return cnames if cnames is not None and cnames.shares_of(request.locality) else None
 
 
 def _answer_with_cnames(
-    ask: _LookupRequest, cnames: SteeredSet, family: SteeredSet | None, name: bytes, out: LookupResult
+    request: _LookupRequest, cnames: SteeredSet, family: SteeredSet | None, name: bytes, result: LookupResult
 ) -> None:
     """Select a cluster, and answer with its CNAME or else with its records of the queried type.
 
     The CNAME is not followed, because its target may need another ECS scope (RFC 7871 section 7.2.1).
     """
-    steered, shares = with_cnames(cnames, family, ask.locality)
-    rdatas = _select_addresses(ask, steered, shares, name, out)
-    assert out.use is not None
-    out.use = replace(out.use, cnames=frozenset(at for at, _ in shares if cnames.addresses[at]))
-    if steered.clusters.index(out.use.cluster) in out.use.cnames:
-        out.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
+    steered, shares = with_cnames(cnames, family, request.locality)
+    rdatas = _select_addresses(request, steered, shares, name, result)
+    assert result.use is not None
+    result.use = replace(
+        result.use, cnames=frozenset(index for index, _ in shares if cnames.addresses[index])
+    )
+    if steered.clusters.index(result.use.cluster) in result.use.cnames:
+        result.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
     elif rdatas:
-        out.answer.append(Rrset(name, ask.qtype, steered.ttl, rdatas))
-    elif ask.qtype == Type.ANY:
-        _answer_any(name, steered.ttl, out)
+        result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
+    elif request.qtype == Type.ANY:
+        _answer_any(name, steered.ttl, result)
     else:
-        _no_data(ask, name, out, steered.ttl)
+        _no_data(request, name, result, steered.ttl)
 
 
-def _answer_steered(ask: _LookupRequest, steered: SteeredSet, name: bytes, out: LookupResult) -> None:
-    shares = steered.shares_of(ask.locality)
+def _answer_steered(request: _LookupRequest, steered: SteeredSet, name: bytes, result: LookupResult) -> None:
+    shares = steered.shares_of(request.locality)
     if shares is None:
-        out.caveat = _caveat(ask, steered)
-        if out.caveat is Caveat.UNRESOLVED and not out.answer:
-            out.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
-            out.rcode, out.authoritative = Rcode.SERVFAIL, False
+        result.caveat = _caveat(request, steered)
+        if result.caveat is Caveat.UNRESOLVED and not result.answer:
+            result.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
+            result.rcode, result.authoritative = Rcode.SERVFAIL, False
             return
-        _no_data(ask, name, out, steered.ttl)
+        _no_data(request, name, result, steered.ttl)
         return
-    rdatas = _select_addresses(ask, steered, shares, name, out)
-    out.answer.append(Rrset(name, ask.qtype, steered.ttl, rdatas))
+    rdatas = _select_addresses(request, steered, shares, name, result)
+    result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
 
 
-def _caveat(ask: _LookupRequest, steered: SteeredSet) -> Caveat:
+def _caveat(request: _LookupRequest, steered: SteeredSet) -> Caveat:
     """Return the caveat for the client's locality. A stale table applies to every client."""
-    found = steered.caveat_of(ask.locality)
-    return Caveat.STALE if ask.table.stale and found is not Caveat.UNRESOLVED else found
+    caveat = steered.caveat_of(request.locality)
+    return Caveat.STALE if request.table.stale and caveat is not Caveat.UNRESOLVED else caveat
 
 
 def _select_addresses(
-    ask: _LookupRequest, steered: SteeredSet, shares: Shares, name: bytes, out: LookupResult
+    request: _LookupRequest, steered: SteeredSet, shares: Shares, name: bytes, result: LookupResult
 ) -> tuple[bytes, ...]:
     """Select the addresses for this query, or for this client if the service has affinity."""
     prefix = None
-    if steered.affinity is None or ask.client is None:
-        cluster, rdatas = draw_addresses(steered, ask.table.variants(shares), ask.draw)
+    if steered.affinity is None or request.client is None:
+        cluster, rdatas = draw_addresses(steered, request.table.variants(shares), request.draw)
     else:
-        prefix = steered.affinity[ask.client.version == 6]
-        bits = ask.client.max_prefixlen - prefix
-        kept = (int(ask.client) >> bits << bits).to_bytes(ask.client.max_prefixlen // 8, "big")
-        cluster, rdatas = draw_with_affinity(steered, shares, kept)
-    reasons = steered.reasons_of(ask.locality)
-    out.use = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
-    out.caveat = _caveat(ask, steered)
-    out.steps.append(LookupStep(LookupStepKind.STEERED, name, out.use.cluster.encode()))
+        prefix = steered.affinity[request.client.version == 6]
+        host_bits = request.client.max_prefixlen - prefix
+        client_network = (int(request.client) >> host_bits << host_bits).to_bytes(
+            request.client.max_prefixlen // 8, "big"
+        )
+        cluster, rdatas = draw_with_affinity(steered, shares, client_network)
+    reasons = steered.reasons_of(request.locality)
+    result.use = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
+    result.caveat = _caveat(request, steered)
+    result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.use.cluster.encode()))
     return rdatas
 
 
-def _answer_static(ask: _LookupRequest, node: Node, name: bytes, key: bytes, out: LookupResult) -> None:
-    found = node.sets[ask.qtype]
-    zone = out.zone
+def _answer_static(
+    request: _LookupRequest, node: Node, name: bytes, key: bytes, result: LookupResult
+) -> None:
+    records = node.sets[request.qtype]
+    zone = result.zone
     assert zone is not None
-    out.steps.append(LookupStep(LookupStepKind.STATIC, name))
-    if ask.qtype == Type.SOA:
-        out.answer.append(ask.table.soas[zone.origin.lower()])
+    result.steps.append(LookupStep(LookupStepKind.STATIC, name))
+    if request.qtype == Type.SOA:
+        result.answer.append(request.table.soas[zone.origin.lower()])
         return
-    if ask.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(ask, zone, found, name, key, out):
+    if request.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(request, zone, records, name, key, result):
         return
-    out.records = len(found.rdatas)
-    out.answer.append(Rrset(name, ask.qtype, found.ttl, rotate(found.rdatas, ask.draw)))
-    if ask.qtype in TARGET_OFFSET:
-        out.additional += _additional_for_targets(zone, name, ask.qtype, found.rdatas)
+    result.records = len(records.rdatas)
+    result.answer.append(Rrset(name, request.qtype, records.ttl, rotate(records.rdatas, request.draw)))
+    if request.qtype in TARGET_OFFSET:
+        result.additional += _additional_for_targets(zone, name, request.qtype, records.rdatas)
 
 
 def _answer_hinted(
-    ask: _LookupRequest, zone: ZoneTable, found: Records, name: bytes, key: bytes, out: LookupResult
+    request: _LookupRequest, zone: ZoneTable, records: Records, name: bytes, key: bytes, result: LookupResult
 ) -> bool:
     """Answer SVCB and HTTPS records whose target is steered, with address hints from one draw. If there are
     no addresses, remove the hints, because stale hints would defeat failover.
     """
     hinted = []
     hints: dict[bytes, tuple[int, tuple[bytes, ...], tuple[bytes, ...]]] = {}
-    for rdata in found.rdatas:
+    for rdata in records.rdatas:
         target = rdata[2 : name_end(rdata, 2)].lower()
         target = key if target == ROOT else target
         node = zone.nodes.get(target)
@@ -377,34 +394,34 @@ def _answer_hinted(
             hinted.append(rdata)
             continue
         if target not in hints:
-            hints[target] = _hints(ask, node, name, out)
+            hints[target] = _hints(request, node, name, result)
         hinted.append(with_hints(rdata, *hints[target][1:]))
     if not hints:
         return False
-    ttl = min(found.ttl, *(ttl for ttl, *_ in hints.values()))
-    out.answer.append(Rrset(name, ask.qtype, ttl, tuple(hinted)))
+    ttl = min(records.ttl, *(ttl for ttl, *_ in hints.values()))
+    result.answer.append(Rrset(name, request.qtype, ttl, tuple(hinted)))
     return True
 
 
 def _hints(
-    ask: _LookupRequest, node: Node, name: bytes, out: LookupResult
+    request: _LookupRequest, node: Node, name: bytes, result: LookupResult
 ) -> tuple[int, tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the TTL and the IPv4 and IPv6 addresses of one draw, all from the same cluster."""
-    if _cnames_in_use(ask, node) is not None:  # hints would bypass the CNAME's share
+    if _cnames_in_use(request, node) is not None:  # hints would bypass the CNAME's share
         return node.steered_ttl or 0, (), ()
-    found: dict[int, tuple[bytes, ...]] = {}
+    addresses: dict[int, tuple[bytes, ...]] = {}
     cluster = ""
     for rtype in (Type.A, Type.AAAA):
-        steered = ask.table.steered(node, rtype)
-        shares = steered.shares_of(ask.locality) if steered else None
+        steered = request.table.steered(node, rtype)
+        shares = steered.shares_of(request.locality) if steered else None
         if steered is None or shares is None:
             continue
         if not cluster:
-            found[rtype] = _select_addresses(ask, steered, shares, name, out)
-            cluster = out.use.cluster if out.use else ""
+            addresses[rtype] = _select_addresses(request, steered, shares, name, result)
+            cluster = result.use.cluster if result.use else ""
         elif cluster in steered.clusters:
-            found[rtype] = steered.answer_of(steered.clusters.index(cluster), ask.draw)
-    return node.steered_ttl or 0, found.get(Type.A, ()), found.get(Type.AAAA, ())
+            addresses[rtype] = steered.answer_of(steered.clusters.index(cluster), request.draw)
+    return node.steered_ttl or 0, addresses.get(Type.A, ()), addresses.get(Type.AAAA, ())
 
 
 def _additional_for_targets(
@@ -414,20 +431,20 @@ def _additional_for_targets(
     add the targets' records of that type; `.` means the owner (RFC 9460 sections 2.5.2 and 4.1).
     """
     offset = TARGET_OFFSET[rtype]
-    bound = rtype in (Type.SVCB, Type.HTTPS)
+    is_svcb = rtype in (Type.SVCB, Type.HTTPS)
     targets: dict[bytes, bytes] = {}
     for rdata in rdatas:
         target = rdata[offset : name_end(rdata, offset)]
-        if bound and target == ROOT and rdata[:2] != b"\0\0":
+        if is_svcb and target == ROOT and rdata[:2] != b"\0\0":
             target = name
         targets.setdefault(target.lower(), target)
-    found = [rrset for target in targets.values() for rrset in _addresses(zone, target)]
-    if bound:
+    rrsets = [rrset for target in targets.values() for rrset in _addresses(zone, target)]
+    if is_svcb:
         for key, target in targets.items():
             records = zone.nodes[key].sets.get(rtype) if key in zone.nodes else None
             if records is not None and key != name.lower():
-                found.append(Rrset(target, rtype, records.ttl, records.rdatas))
-    return found
+                rrsets.append(Rrset(target, rtype, records.ttl, records.rdatas))
+    return rrsets
 
 
 def _addresses(zone: ZoneTable, target: bytes) -> list[Rrset]:
@@ -440,7 +457,7 @@ def _addresses(zone: ZoneTable, target: bytes) -> list[Rrset]:
         apex = zone.origin.lower()
         if not is_within(key, apex):
             return []
-        encloser = next(above for above in ancestors(key, apex) if above in zone.nodes)
+        encloser = next(ancestor for ancestor in ancestors(key, apex) if ancestor in zone.nodes)
         node = zone.nodes.get(WILDCARD + encloser)
         if node is None:
             return []
@@ -451,10 +468,10 @@ def _addresses(zone: ZoneTable, target: bytes) -> list[Rrset]:
     ]
 
 
-def _no_data(ask: _LookupRequest, name: bytes, out: LookupResult, ttl_limit: int | None) -> None:
-    out.steps.append(LookupStep(LookupStepKind.NODATA, name))
-    assert out.zone is not None
-    out.authority.append(negative_soa(ask.table, out.zone, ttl_limit))
+def _no_data(request: _LookupRequest, name: bytes, result: LookupResult, ttl_limit: int | None) -> None:
+    result.steps.append(LookupStep(LookupStepKind.NODATA, name))
+    assert result.zone is not None
+    result.authority.append(negative_soa(request.table, result.zone, ttl_limit))
 
 
 def negative_soa(table: AnswerTable, zone: ZoneTable, ttl_limit: int | None = None) -> Rrset:

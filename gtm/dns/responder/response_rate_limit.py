@@ -15,7 +15,7 @@ from gtm.dns.dnssec.records import NXNAME_BITMAP
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.protocol.message import MalformedMessageError, read_question
 
-_ACCOUNTS = 20000
+_MAX_ACCOUNTS = 20000
 
 
 class ResponseKind(StrEnum):
@@ -73,8 +73,8 @@ class RateLimits(msgspec.Struct, frozen=True, kw_only=True):
 class _Account:
     __slots__ = ("at", "balance", "limited")
 
-    def __init__(self, at: int, balance: int) -> None:
-        self.at = at
+    def __init__(self, updated_at: int, balance: int) -> None:
+        self.at = updated_at
         self.balance = balance
         self.limited = 0
 
@@ -97,14 +97,14 @@ class RateLimiter:
 
     def judge(self, prefix: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
         """Decide whether to send, slip or drop a response about `name` to `prefix`. `now` is monotonic."""
-        verdict = self._spend((prefix, kind, name), self._rates[kind], now)
-        total = self._rates[ResponseKind.ALL]
-        if verdict is RateLimitAction.SEND and total:
+        action = self._spend((prefix, kind, name), self._rates[kind], now)
+        all_rate = self._rates[ResponseKind.ALL]
+        if action is RateLimitAction.SEND and all_rate:
             kind = ResponseKind.ALL
-            verdict = self._spend((prefix, kind, b""), total, now)
-        if verdict is not RateLimitAction.SEND:
-            self.counts[kind, verdict] = self.counts.get((kind, verdict), 0) + 1
-        return verdict
+            action = self._spend((prefix, kind, b""), all_rate, now)
+        if action is not RateLimitAction.SEND:
+            self.counts[kind, action] = self.counts.get((kind, action), 0) + 1
+        return action
 
     def _spend(self, key: _Key, rate: int, now: float) -> RateLimitAction:
         if not rate:
@@ -125,7 +125,7 @@ class RateLimiter:
             account = self._old.pop(key, None)
             if account is None:
                 account = _Account(second, rate)
-            if len(self._young) >= _ACCOUNTS:
+            if len(self._young) >= _MAX_ACCOUNTS:
                 self._old, self._young = self._young, {}
             self._young[key] = account
         if second > account.at:
@@ -138,8 +138,8 @@ def client_prefix(address: IPAddress, limits: RateLimits) -> bytes:
     """Return the client network that identifies an account. IPv4 and IPv6 never share one."""
     address = unmapped(address)
     length = limits.v4_prefix if address.version == 4 else limits.v6_prefix
-    spare = (32 if address.version == 4 else 128) - length
-    return (int(address) >> spare << spare).to_bytes(len(address.packed), "big")
+    host_bits = (32 if address.version == 4 else 128) - length
+    return (int(address) >> host_bits << host_bits).to_bytes(len(address.packed), "big")
 
 
 class ResponseClass(NamedTuple):
@@ -170,24 +170,24 @@ def classify_response(reply: bytes) -> ResponseClass:
     return ResponseClass(ResponseKind.ANSWER, name + question.qtype.to_bytes(2, "big"))
 
 
-def _first_owner(reply: bytes, end: int, name: bytes) -> bytes:
+def _first_owner(reply: bytes, question_end: int, name: bytes) -> bytes:
     """Return the first record's owner (a zone or delegation) if it is a suffix of `name`, else `name`."""
-    if len(reply) > end + 1 and reply[end] >= 0xC0:
-        at = (((reply[end] & 0x3F) << 8) | reply[end + 1]) - 12
-        if 0 <= at < len(name):
-            return name[at:]
+    if len(reply) > question_end + 1 and reply[question_end] >= 0xC0:
+        offset = (((reply[question_end] & 0x3F) << 8) | reply[question_end + 1]) - 12
+        if 0 <= offset < len(name):
+            return name[offset:]
     return name
 
 
 def slip_response(reply: bytes, query: bytes) -> bytes:
     """Build a slip response: the question, the TC flag, and an empty OPT record if the query had one."""
     try:
-        end = read_question(reply).end
+        question_end = read_question(reply).end
     except MalformedMessageError:
         return reply
     opt = b""
-    tail = query[end:]
-    if tail[:3] == b"\0\0\x29" and len(tail) >= 11:
-        opt = b"\0\0\x29\x04\xd0\0\0" + bytes((tail[7] & 0x80, 0, 0, 0))
+    query_opt = query[question_end:]
+    if query_opt[:3] == b"\0\0\x29" and len(query_opt) >= 11:
+        opt = b"\0\0\x29\x04\xd0\0\0" + bytes((query_opt[7] & 0x80, 0, 0, 0))
     flags = bytes((reply[2] | 0x02, reply[3] & 0xF0))
-    return reply[:2] + flags + b"\0\1\0\0\0\0\0" + bytes((len(opt) > 0,)) + reply[12:end] + opt
+    return reply[:2] + flags + b"\0\1\0\0\0\0\0" + bytes((len(opt) > 0,)) + reply[12:question_end] + opt

@@ -21,16 +21,18 @@ def sign_lookup_result(
 ) -> None:
     """Add signatures and denials to the sections. RRsets of unsigned zones are unchanged.
 
-    `spend` is called before signing for a nonexistent name, and its exceptions propagate. Raises NoKey if a
-    private key is missing. Optional additional records are removed to keep signed responses small.
+    `spend` is called before signing for a nonexistent name, and its exceptions propagate.
+    Optional additional records are removed to keep signed responses small. Raises MissingPrivateKey.
     """
-    sealing = _ResponseSigner(table, signer, spend)
+    response_signer = _ResponseSigner(table, signer, spend)
     answer: list[Rrset] = []
-    for before, rrset in pairwise((None, *outcome.answer)):
+    for previous, rrset in pairwise((None, *outcome.answer)):
         assert rrset is not None
         answer.append(rrset)
-        if before is None or before.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
-            answer += sealing.of_answer(rrset)  # a synthesized CNAME is unsigned (RFC 6672 section 5.3.1)
+        if previous is None or previous.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
+            answer += response_signer.of_answer(
+                rrset
+            )  # a synthesized CNAME is unsigned (RFC 6672 section 5.3.1)
     outcome.answer = answer
     zone = outcome.zone
     if zone is None or zone.signing is None:
@@ -38,14 +40,14 @@ def sign_lookup_result(
     outcome.sealed = True
     outcome.additional = []
     if outcome.authority:
-        _sign_authority(sealing, zone, outcome, qtype)
+        _sign_authority(response_signer, zone, outcome, qtype)
 
 
 class _ResponseSigner:
     def __init__(self, table: AnswerTable, signer: Signer, spend: Callable[[], None]) -> None:
         self.table = table
         self._signer = signer
-        self._spend = spend
+        self._charge_budget = spend
 
     def of_answer(self, rrset: Rrset) -> list[Rrset]:
         """Sign an answer RRset with its own zone's keys, because a CNAME chain may cross zones."""
@@ -56,34 +58,39 @@ class _ResponseSigner:
         """Return the RRset's RRSIG records, or none if the zone is unsigned."""
         if zone.signing is None:
             return []
-        spend = None if rrset.owner.lower() in zone.nodes else self._spend
-        return [self._signer.sign(rrset, zone.origin, zone.signing, ttl=ttl, spend=spend)]
+        charge_budget = None if rrset.owner.lower() in zone.nodes else self._charge_budget
+        return [self._signer.sign(rrset, zone.origin, zone.signing, ttl=ttl, spend=charge_budget)]
 
 
-def _sign_authority(sealing: _ResponseSigner, zone: ZoneTable, outcome: LookupResult, qtype: int) -> None:
+def _sign_authority(
+    response_signer: _ResponseSigner, zone: ZoneTable, result: LookupResult, qtype: int
+) -> None:
     """Sign the authority section of a negative response or a referral."""
-    table, last = sealing.table, outcome.steps[-1]
+    table, last_step = response_signer.table, result.steps[-1]
     soa = table.soas[zone.origin.lower()]
     negative_ttl = negative_soa(table, zone).ttl
-    if last.kind is LookupStepKind.REFERRAL:
-        cut = zone.nodes[last.name]
+    if last_step.kind is LookupStepKind.REFERRAL:
+        cut = zone.nodes[last_step.name]
         if Type.DS in cut.sets:
-            outcome.authority += sealing.signatures(zone, outcome.authority[-1])
+            result.authority += response_signer.signatures(zone, result.authority[-1])
             return
-        denial = Rrset(
-            last.name, NSEC, negative_ttl, (nsec_rdata(last.name, _types(table, cut, 0), cut=True),)
+        nsec = Rrset(
+            last_step.name, NSEC, negative_ttl, (nsec_rdata(last_step.name, _types(table, cut, 0), cut=True),)
         )
-        outcome.authority += [denial, *sealing.signatures(zone, denial)]
+        result.authority += [nsec, *response_signer.signatures(zone, nsec)]
         return
-    denial = Rrset(
-        last.name, NSEC, outcome.authority[0].ttl, (_denial_data(table, zone, last.name, last.kind, qtype),)
+    nsec = Rrset(
+        last_step.name,
+        NSEC,
+        result.authority[0].ttl,
+        (_denial_data(table, zone, last_step.name, last_step.kind, qtype),),
     )
-    proof = [denial, *sealing.signatures(zone, denial, negative_ttl)]
+    proof = [nsec, *response_signer.signatures(zone, nsec, negative_ttl)]
     if qtype in (NSEC, RRSIG):  # these types exist at every name, so the proof is the answer
-        outcome.answer += proof if qtype == NSEC else proof[1:]
-        outcome.authority = []
+        result.answer += proof if qtype == NSEC else proof[1:]
+        result.authority = []
         return
-    outcome.authority += [*sealing.signatures(zone, outcome.authority[0], soa.ttl), *proof]
+    result.authority += [*response_signer.signatures(zone, result.authority[0], soa.ttl), *proof]
 
 
 def _denial_data(table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupStepKind, qtype: int) -> bytes:
@@ -92,7 +99,9 @@ def _denial_data(table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupS
     key = name.lower()
     node = zone.nodes.get(key)
     if node is None:  # the name matched a wildcard
-        encloser = next(above for above in ancestors(key, zone.origin.lower()) if above in zone.nodes)
+        encloser = next(
+            ancestor for ancestor in ancestors(key, zone.origin.lower()) if ancestor in zone.nodes
+        )
         node = zone.nodes[b"\1*" + encloser]
     return nsec_rdata(name, _types(table, node, qtype), cut=node.cut)
 
@@ -102,8 +111,8 @@ def _types(table: AnswerTable, node: Node, qtype: int) -> frozenset[int]:
     if node.cut:
         return frozenset((RRSIG, NSEC, *(rtype for rtype in node.sets if rtype in (Type.NS, Type.DS))))
     # A validator rejects a denial that lists CNAME (RFC 6840 section 4.3), which other queries may get.
-    others = node.steered.keys() - {qtype, Type.CNAME}
-    steered = {rtype for rtype in others if _has_data(table, node, rtype)}
+    other_types = node.steered.keys() - {qtype, Type.CNAME}
+    steered = {rtype for rtype in other_types if _has_data(table, node, rtype)}
     return frozenset((*node.sets, *steered, RRSIG, NSEC))
 
 

@@ -19,7 +19,7 @@ from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
 
 SHORTEST_S, LONGEST_S, RETRY_S = 1.0, 3600.0, 10.0
-_MOST_ADDRESSES = 64
+_MAX_ADDRESSES = 64
 
 _log = structlog.get_logger()
 
@@ -39,7 +39,7 @@ class AliasResolver:
         self._resolvers = tuple(resolvers)
         self._timeout_s = timeout_s
         self._targets: dict[bytes, _Target] = {}
-        self._woken = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self.found: Mapping[bytes, Outside] = {}
 
     @property
@@ -53,28 +53,28 @@ class AliasResolver:
 
     def want(self, names: Iterable[bytes]) -> None:
         """Set the lower-case names to resolve. Without resolvers, nothing is resolved."""
-        wanted = frozenset(names) if self._resolvers else frozenset[bytes]()
-        if wanted == self._targets.keys():
+        target_names = frozenset(names) if self._resolvers else frozenset[bytes]()
+        if target_names == self._targets.keys():
             return
-        self._targets = {name: self._targets.get(name) or _Target() for name in wanted}
-        self._woken.set()
+        self._targets = {name: self._targets.get(name) or _Target() for name in target_names}
+        self._wakeup.set()
 
     async def run(self, changed: Callable[[], None]) -> None:
-        """Refresh targets until cancelled, and call `changed` whenever `found` changes."""
+        """Refresh targets until cancelled, and call `changed` whenever the addresses change."""
         loop = asyncio.get_running_loop()
         while True:
-            self._woken.clear()
+            self._wakeup.clear()
             now = loop.time()
             due = [(name, target) for name, target in self._targets.items() if target.due <= now]
-            await asyncio.gather(*(self._ask(name, target) for name, target in due))
-            found = {name: target.found for name, target in sorted(self._targets.items()) if target.found}
-            if found != self.found:
-                self.found = found
+            await asyncio.gather(*(self._resolve(name, target) for name, target in due))
+            addresses = {name: target.found for name, target in sorted(self._targets.items()) if target.found}
+            if addresses != self.found:
+                self.found = addresses
                 changed()
             next_due = min((target.due for target in self._targets.values()), default=None)
-            await wait_for_event(self._woken, None if next_due is None else next_due - loop.time())
+            await wait_for_event(self._wakeup, None if next_due is None else next_due - loop.time())
 
-    async def _ask(self, name: bytes, target: _Target) -> None:
+    async def _resolve(self, name: bytes, target: _Target) -> None:
         """Resolve A and AAAA. Keep the previous result unless both lookups succeed."""
         loop = asyncio.get_running_loop()
         try:
@@ -87,10 +87,11 @@ class AliasResolver:
             return
         ttls = [record.ttl_s for reply in (v4, v6) for record in (*reply.answer, *reply.authority)]
         ttl_s = min(max(float(min(ttls, default=0)), SHORTEST_S), LONGEST_S)
-        found = Outside(int(ttl_s), _addresses(v4, "A"), _addresses(v6, "AAAA"))
-        if target.found is None or _differ(target.found, found):
-            target.found = found
-        target.due, target.fault = loop.time() + ttl_s, ""
+        addresses = Outside(int(ttl_s), _addresses(v4, "A"), _addresses(v6, "AAAA"))
+        if target.found is None or _differ(target.found, addresses):
+            target.found = addresses
+        target.due = loop.time() + ttl_s
+        target.fault = ""
         target.backoff.reset()
 
     async def _query(self, name: bytes, rtype: str) -> Reply:
@@ -117,5 +118,5 @@ def _differ(before: Outside, after: Outside) -> bool:
 
 def _addresses(reply: Reply, rtype: str) -> tuple[bytes, ...]:
     """Return sorted addresses, so that round-robin order does not count as a change."""
-    found = {ip_address(record.data).packed for record in reply.answer if record.type == rtype}
-    return tuple(sorted(found)[:_MOST_ADDRESSES])
+    addresses = {ip_address(record.data).packed for record in reply.answer if record.type == rtype}
+    return tuple(sorted(addresses)[:_MAX_ADDRESSES])

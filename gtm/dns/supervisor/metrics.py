@@ -18,7 +18,7 @@ class WorkerCounters:
     """Metrics summed over the workers of one pool."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self._seen: dict[int, WorkerStatus] = {}
+        self._last_status: dict[int, WorkerStatus] = {}
         self._queries = Counter(
             "gtm_dns_queries",
             "Queries answered, by type, response code, decision, selected cluster and reason.",
@@ -44,24 +44,24 @@ class WorkerCounters:
 
     def add(self, slot: int, status: WorkerStatus) -> None:
         """Add the increase since the worker's last status. A new process starts from zero."""
-        before = self._seen.get(slot)
-        if before is None or before.pid != status.pid:
-            before = WorkerStatus(status.protocol, status.pid, (), "", 0)
-        self._seen[slot] = status
-        self._dropped.inc(status.dropped - before.dropped)
-        self._accepted.inc(status.accepted - before.accepted)
-        self._compiled.set(sum(seen.loop == COMPILED for seen in self._seen.values()))
-        self._signing.add(before, status)
-        self._signing.keyless.set(sum(bool(seen.signing_fault) for seen in self._seen.values()))
-        self._connections.set(sum(seen.connections for seen in self._seen.values()))
-        for (qtype, rcode, decision, label), new in _increases(_queries(before), _queries(status)):
-            kind = type_name(qtype) if qtype else "other"
+        previous = self._last_status.get(slot)
+        if previous is None or previous.pid != status.pid:
+            previous = WorkerStatus(status.protocol, status.pid, (), "", 0)
+        self._last_status[slot] = status
+        self._dropped.inc(status.dropped - previous.dropped)
+        self._accepted.inc(status.accepted - previous.accepted)
+        self._compiled.set(sum(worker.loop == COMPILED for worker in self._last_status.values()))
+        self._signing.add(previous, status)
+        self._signing.keyless.set(sum(bool(worker.signing_fault) for worker in self._last_status.values()))
+        self._connections.set(sum(worker.connections for worker in self._last_status.values()))
+        for (qtype, rcode, decision, label), increase in _increases(_queries(previous), _queries(status)):
+            qtype_name = type_name(qtype) if qtype else "other"
             cluster, _, reason = label.partition(" ")
-            self._queries.labels(kind, Rcode(rcode).name, decision, cluster, reason).inc(new)
-        for labels, new in _increases(_limits(before), _limits(status)):
-            self._limited.labels(*labels).inc(new)
-        for reason, new in _increases(dict(before.ended), dict(status.ended)):
-            self._ended.labels(reason).inc(new)
+            self._queries.labels(qtype_name, Rcode(rcode).name, decision, cluster, reason).inc(increase)
+        for labels, increase in _increases(_limits(previous), _limits(status)):
+            self._limited.labels(*labels).inc(increase)
+        for reason, increase in _increases(dict(previous.ended), dict(status.ended)):
+            self._ended.labels(reason).inc(increase)
 
 
 class SigningCounters:
@@ -85,8 +85,10 @@ class SigningCounters:
         )
 
     def add(self, before: WorkerStatus, status: WorkerStatus) -> None:
-        for source, was, now in zip(("made", "used"), before.signatures, status.signatures, strict=True):
-            self._signatures.labels(source).inc(now - was)
+        for source, previous_count, count in zip(
+            ("made", "used"), before.signatures, status.signatures, strict=True
+        ):
+            self._signatures.labels(source).inc(count - previous_count)
         self._seconds.inc(status.signing_s - before.signing_s)
         self._unsigned.inc(status.unsigned - before.unsigned)
 
@@ -94,17 +96,19 @@ class SigningCounters:
 Key = TypeVar("Key", bound=Hashable)
 
 
-def _increases(before: Mapping[Key, int], after: Mapping[Key, int]) -> Iterator[tuple[Key, int]]:
+def _increases(previous: Mapping[Key, int], after: Mapping[Key, int]) -> Iterator[tuple[Key, int]]:
     """Yield each counter that increased, with its increase."""
     for key, count in after.items():
-        new = count - before.get(key, 0)
-        if new > 0:
-            yield key, new
+        increase = count - previous.get(key, 0)
+        if increase > 0:
+            yield key, increase
 
 
 def _queries(status: WorkerStatus) -> dict[tuple[int, int, str, str], int]:
-    return {(qtype, rcode, decision, cluster): n for qtype, rcode, decision, cluster, n in status.counts}
+    return {
+        (qtype, rcode, decision, cluster): count for qtype, rcode, decision, cluster, count in status.counts
+    }
 
 
 def _limits(status: WorkerStatus) -> dict[tuple[str, str], int]:
-    return {(kind, verdict): n for kind, verdict, n in status.limited}
+    return {(kind, action): count for kind, action, count in status.limited}

@@ -43,8 +43,8 @@ from gtm.waiting import cancel_and_wait
 
 MAX_STATE_AGE_S = 86400.0
 _PUBLISH_TIMEOUT_S = 10.0
-_CONFIRM_EVERY_S = 60.0
-_RENEW_EVERY_S = 3600.0
+_CONFIRM_INTERVAL_S = 60.0
+_RENEW_INTERVAL_S = 3600.0
 
 _log = structlog.get_logger()
 
@@ -53,8 +53,8 @@ class WorkerPool:
     """A pool of workers that serve one table on `listen`.
 
     If the state on disk is older than `max_state_age_s`, new workers answer SERVFAIL with extended error 14
-    until the first `publish`. Adopted workers keep serving their current table. `first` is an initial table
-    that replaces the state on disk. NOTIFY messages leave from `notify_sources`, or else from `listen`.
+    until the first `publish`. Adopted workers keep serving their current table. `initial_table` replaces
+    the state on disk. NOTIFY messages leave from `notify_sources`, or else from `listen`.
     """
 
     def __init__(
@@ -73,20 +73,27 @@ class WorkerPool:
         self._state_dir = state_dir
         self._max_state_age_s = max_state_age_s
         self._options = options or ServerOptions()
-        self._stale = False
-        self._first = first
+        self._is_stale = False
+        self._initial_table = first
         self._published: AnswerTable | None = None
         self._saver = TableSaver(state_dir)
-        self._sheet: int | None = None
+        self._table_fd: int | None = None
         self._confirmed_at = 0.0
-        self._secrets_fault = self._signing_fault = ""
-        self._loop = ""
-        self._holds: list[socket.socket | IO[str]] = []
+        self._secrets_error = self._signing_error = ""
+        self._loop_status = ""
+        self._locks: list[socket.socket | IO[str]] = []
         self._tasks: list[asyncio.Task[None]] = []
-        self._publishing = asyncio.Lock()
+        self._publish_lock = asyncio.Lock()
         self._slots = [
-            WorkerSlot(number, state_dir, self._listen, self._greet, self._arguments, self._options.to_text())
-            for number in range(workers)
+            WorkerSlot(
+                worker_index,
+                state_dir,
+                self._listen,
+                self._handle_status,
+                self._arguments,
+                self._options.to_text(),
+            )
+            for worker_index in range(workers)
         ]
         self._counters = WorkerCounters(registry)
         self.removed_names = RemovedNames()
@@ -124,11 +131,11 @@ class WorkerPool:
         self._lock()
         try:
             self._check_secrets()
-            if self._first is not None:
-                self._saver.save(self._first, time.monotonic())
+            if self._initial_table is not None:
+                self._saver.save(self._initial_table, time.monotonic())
                 await self._saver.finish()
             await self._load_saved_table(revise_saved)
-            await self._begin_workers()
+            await self._start_workers()
         except BaseException:
             await self.close()
             raise
@@ -143,31 +150,32 @@ class WorkerPool:
         If the digest is unchanged, only the serial is sent. A full or hung disk does not block publishing.
         Raises TimeoutError if a worker is neither updated nor replaced in time; supervision continues.
         """
-        async with self._publishing:
-            changed = self._published is None or self._stale or table.digest != self._published.digest
-            known_s = time.monotonic() - age_s
+        async with self._publish_lock:
+            changed = self._published is None or self._is_stale or table.digest != self._published.digest
+            current_at = time.monotonic() - age_s
             if changed:
                 self._share_table(table)
             if changed or self.disk_fault:
-                self._saver.save(table, known_s)
-            self._stale = False
+                self._saver.save(table, current_at)
+            self._is_stale = False
             self._published = table
             async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
                 await asyncio.gather(*(self._sync_worker(slot, table, load=changed) for slot in self._slots))
             self._publishes.inc()
-            if not changed and time.monotonic() - self._confirmed_at > _CONFIRM_EVERY_S:
+            if not changed and time.monotonic() - self._confirmed_at > _CONFIRM_INTERVAL_S:
                 self._confirmed_at = time.monotonic()
-                self._saver.confirm(known_s)
+                self._saver.confirm(current_at)
             await self._saver.written()
             await self.notifier.published(table, self._keys())
 
     def _share_table(self, table: AnswerTable | None) -> None:
         """Put the table in a memfd for the workers to load."""
-        former, self._sheet = self._sheet, table_in_memory(table) if table is not None else None
+        previous_fd = self._table_fd
+        self._table_fd = table_in_memory(table) if table is not None else None
         for slot in self._slots:
-            slot.sheet = self._sheet
-        if former is not None:
-            os.close(former)
+            slot.sheet = self._table_fd
+        if previous_fd is not None:
+            os.close(previous_fd)
 
     def _keys(self) -> TsigKeys:
         """Load the current TSIG keys. Return none if a key file is unreadable."""
@@ -205,18 +213,18 @@ class WorkerPool:
         """
         self._state_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
         file = (self._state_dir / "lock").open("w")
-        self._holds.append(file)
+        self._locks.append(file)
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             self._release()
-            fault = "another supervisor uses it; stop it or use another directory"
-            raise ConfigError([f"state directory {self._state_dir}: {fault}"]) from error
+            message = "another supervisor uses it; stop it or use another directory"
+            raise ConfigError([f"state directory {self._state_dir}: {message}"]) from error
         for host, port in self._listen:
-            hold = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-            self._holds.append(hold)
+            address_lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+            self._locks.append(address_lock)
             try:
-                hold.bind(f"\0gtm-dns/{host}/{port}")
+                address_lock.bind(f"\0gtm-dns/{host}/{port}")
             except OSError as error:
                 self._release()
                 raise ConfigError(
@@ -224,9 +232,9 @@ class WorkerPool:
                 ) from error
 
     def _release(self) -> None:
-        for hold in self._holds:
-            hold.close()
-        self._holds = []
+        for address_lock in self._locks:
+            address_lock.close()
+        self._locks = []
 
     def _check_secrets(self) -> None:
         """Fail at startup on unreadable secrets or keys, before every worker does. Raises ConfigError."""
@@ -236,9 +244,9 @@ class WorkerPool:
         if (tls.quic or tls.https) and not (find_spec("aioquic") and find_spec("h2")):
             raise ConfigError(["dns.tls: aioquic or h2 is missing; install gtm with its dependencies"])
         if tls.listen or tls.quic or tls.https:
-            fault = Certificate(tls.certificate, tls.key).fault
-            if fault:
-                raise ConfigError([fault])
+            certificate_error = Certificate(tls.certificate, tls.key).fault
+            if certificate_error:
+                raise ConfigError([certificate_error])
         if cookies.enabled and cookies.secret_files:
             load_cookie_secrets([Path(file) for file in cookies.secret_files])
         elif cookies.enabled:
@@ -248,7 +256,7 @@ class WorkerPool:
         """Rotate the generated cookie secret daily, unless secret files are configured."""
         cookies = self._options.cookies
         while cookies.enabled and not cookies.secret_files:
-            await asyncio.sleep(_RENEW_EVERY_S)
+            await asyncio.sleep(_RENEW_INTERVAL_S)
             try:
                 renew_cookie_secret(self._state_dir)
             except OSError as error:
@@ -258,20 +266,21 @@ class WorkerPool:
         age_s = table_age_s(self._state_dir)
         try:
             self._published = load_table(self._state_dir)
-        except AnswerTableError as fault:
-            _log.warning("dns_state_unreadable", reason=str(fault))
+        except AnswerTableError as error:
+            _log.warning("dns_state_unreadable", reason=str(error))
         if self._published is not None and revise is not None:
-            saved, self._published = self._published, revise(self._published)
+            saved = self._published
+            self._published = revise(saved)
             if self._published != saved:  # a new worker reads its first table from disk
                 self._saver.save(self._published, time.monotonic() - (age_s or 0.0))
                 await self._saver.finish()
         self._share_table(self._published)
         if self._published is not None and age_s is not None and age_s > self._max_state_age_s:
-            self._stale = True
+            self._is_stale = True
             _log.warning("dns_state_too_old", age_s=round(age_s), limit_s=self._max_state_age_s)
 
-    async def _begin_workers(self) -> None:
-        await self._end_surplus()
+    async def _start_workers(self) -> None:
+        await self._stop_surplus_workers()
         try:
             async with asyncio.TaskGroup() as group:
                 for slot in self._slots:
@@ -281,38 +290,46 @@ class WorkerPool:
         for slot in self._slots:
             self._starts.labels(str(slot.number)).set(slot.starts)
 
-    async def _end_surplus(self) -> None:
+    async def _stop_surplus_workers(self) -> None:
         """Stop the extra workers of a previous supervisor that had more slots."""
-        number = len(self._slots)
-        while socket_path(self._state_dir, number).exists():
-            surplus = WorkerSlot(number, self._state_dir, self._listen, lambda *_: None, self._arguments, "")
+        worker_index = len(self._slots)
+        while socket_path(self._state_dir, worker_index).exists():
+            surplus = WorkerSlot(
+                worker_index, self._state_dir, self._listen, lambda *_: None, self._arguments, ""
+            )
             with contextlib.suppress(WorkerUnresponsive):
                 await surplus.order(WorkerCommand("status"))
             await surplus.quit()
-            socket_path(self._state_dir, number).unlink(missing_ok=True)
-            number += 1
+            socket_path(self._state_dir, worker_index).unlink(missing_ok=True)
+            worker_index += 1
 
     def _arguments(self) -> list[str]:
-        words = [f"--listen={f'[{host}]' if ':' in host else host}:{port}" for host, port in self._listen]
-        return [*words, f"--options={self._options.to_text()}", *(["--stale"] if self._stale else [])]
+        arguments = []
+        for host, port in self._listen:
+            address = f"[{host}]" if ":" in host else host
+            arguments.append(f"--listen={address}:{port}")
+        arguments.append(f"--options={self._options.to_text()}")
+        if self._is_stale:
+            arguments.append("--stale")
+        return arguments
 
-    def _greet(self, number: int, status: WorkerStatus) -> WorkerCommand | None:
+    def _handle_status(self, worker_index: int, status: WorkerStatus) -> WorkerCommand | None:
         """Update metrics from a worker's status, and return a command if its table is out of date."""
-        self._counters.add(number, status)
+        self._counters.add(worker_index, status)
         self.removed_names.add_queries(status.removed or (), time.monotonic())
-        if status.secrets_fault and status.secrets_fault != self._secrets_fault:
-            _log.error("dns_secrets_refused", slot=number, reason=status.secrets_fault)
-        self._secrets_fault = status.secrets_fault
-        if status.signing_fault and status.signing_fault != self._signing_fault:
-            _log.error("dns_signing_fault", slot=number, reason=status.signing_fault)
-        self._signing_fault = status.signing_fault
-        if status.loop != self._loop:
-            self._loop = status.loop
+        if status.secrets_fault and status.secrets_fault != self._secrets_error:
+            _log.error("dns_secrets_refused", slot=worker_index, reason=status.secrets_fault)
+        self._secrets_error = status.secrets_fault
+        if status.signing_fault and status.signing_fault != self._signing_error:
+            _log.error("dns_signing_fault", slot=worker_index, reason=status.signing_fault)
+        self._signing_error = status.signing_fault
+        if status.loop != self._loop_status:
+            self._loop_status = status.loop
             reason = {} if status.loop == COMPILED else {"reason": status.loop}
             _log.info("dns_loop", loop="python" if reason else COMPILED, **reason)
-        self._starts.labels(str(number)).set(self._slots[number].starts)
+        self._starts.labels(str(worker_index)).set(self._slots[worker_index].starts)
         table = self._published
-        if table is None or self._stale:
+        if table is None or self._is_stale:
             return None
         if status.digest != table.digest and not status.fault:
             return WorkerCommand("load")
@@ -325,15 +342,15 @@ class WorkerPool:
 
     async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, load: bool) -> None:
         """Retry until the slot's worker, or its replacement, reports the table's digest."""
-        order = WorkerCommand("load") if load else WorkerCommand("serial", table.serial)
+        command = WorkerCommand("load") if load else WorkerCommand("serial", table.serial)
         backoff = Backoff(0.01, 0.03)
         while True:
             try:
-                status = await slot.order(order, _PUBLISH_TIMEOUT_S)
+                status = await slot.order(command, _PUBLISH_TIMEOUT_S)
                 if status.digest == table.digest:
                     return
                 _log.warning("dns_table_refused", slot=slot.number, reason=status.fault)
-                order = WorkerCommand("load")
+                command = WorkerCommand("load")
             except WorkerUnresponsive:
                 pass
             await backoff.wait()  # supervision replaces the worker; `publish` sets the timeout

@@ -63,26 +63,30 @@ class RemovedNames:
     def export(self, unix_offset_s: float) -> list[SavedRemoval]:
         """Return the removals. `unix_offset_s` is Unix time minus monotonic time."""
         return [
-            SavedRemoval(name, item.removed_at + unix_offset_s, item.queries, item.queried_at + unix_offset_s)
-            for name, item in self._removals.items()
+            SavedRemoval(
+                name, removal.removed_at + unix_offset_s, removal.queries, removal.queried_at + unix_offset_s
+            )
+            for name, removal in self._removals.items()
         ]
 
     def restore(self, saved: Sequence[SavedRemoval], hosts: Iterable[bytes], unix_offset_s: float) -> None:
         """Continue after a restart. `hosts` are the services' names that the last process answered."""
         self._answered = dict.fromkeys(hosts, True)
         self._removals = {
-            item.name: _Removal(item.removed_s - unix_offset_s, item.queries, item.queried_s - unix_offset_s)
-            for item in saved[:MAX_NAMES]
+            removal.name: _Removal(
+                removal.removed_s - unix_offset_s, removal.queries, removal.queried_s - unix_offset_s
+            )
+            for removal in saved[:MAX_NAMES]
         }
 
     def compare(self, answered: dict[bytes, bool], now: float) -> None:
         """Take the next result of `names_with_addresses`. Names in use, and then hosts, have priority."""
-        gone = sorted(
+        newly_removed = sorted(
             self._answered.keys() - answered.keys(), key=lambda name: (not self._answered[name], name)
         )
-        kept = {name: removal for name, removal in self._removals.items() if name not in answered}
-        in_use = {name: removal for name, removal in kept.items() if removal.queries}
-        removals = in_use | {name: _Removal(now) for name in gone[:MAX_NAMES]} | kept
+        still_removed = {name: removal for name, removal in self._removals.items() if name not in answered}
+        in_use = {name: removal for name, removal in still_removed.items() if removal.queries}
+        removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
         self._answered, self._removals = answered, dict(list(removals.items())[:MAX_NAMES])
 
     def add_queries(self, counts: Iterable[tuple[bytes, int]], now: float) -> None:
@@ -95,7 +99,7 @@ class RemovedNames:
     def in_use(self, now: float) -> dict[str, int]:
         """Forget old removals, and return the number of queries for each name that is still queried."""
         self._removals = {
-            name: item for name, item in self._removals.items() if now - item.removed_at < WATCH_S
+            name: removal for name, removal in self._removals.items() if now - removal.removed_at < WATCH_S
         }
         return {
             name_to_text(name).rstrip("."): removal.queries

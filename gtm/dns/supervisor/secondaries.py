@@ -59,12 +59,12 @@ class Secondaries:
         self._state_age_s = state_age_s
         self._on_alerts = on_alerts
         self._serials: ZoneSerials | None = None
-        self._minimums: dict[bytes, int] = {}
+        self._min_serials: dict[bytes, int] = {}
         self._table: AnswerTable | None = None
         self._versions: Mapping[bytes, ZoneVersion] = {}
         self._watches: dict[Server, dict[bytes, _Watch]] = {}
         self.alerts: Mapping[str, str] = {}
-        self._failing = Gauge(
+        self._failing_gauge = Gauge(
             "gtm_dns_secondary_failing_zones",
             "Zones for which a secondary rejects NOTIFY, does not respond, lags or is ahead",
             ["server"],
@@ -77,26 +77,26 @@ class Secondaries:
             return table
         if self._serials is None:
             self._serials = ZoneSerials(self._pool.table)
-        minimums, self._minimums = self._minimums, {}
-        assign = partial(self._serials.assign, table, time.time(), minimums, outdated=self._is_outdated())
+        min_serials, self._min_serials = self._min_serials, {}
+        assign = partial(self._serials.assign, table, time.time(), min_serials, outdated=self._is_outdated())
         return await asyncio.to_thread(assign)
 
     def published(self, table: AnswerTable, zones: Sequence[Zone]) -> None:
         """Watch the secondaries of `zones`, and soon poll those whose serial has changed."""
         versions = self._serials.versions if self._serials else {}
-        soon = time.monotonic() + _AFTER_CHANGE_S
+        first_poll_at = time.monotonic() + _AFTER_CHANGE_S
         watches = defaultdict[Server, dict[bytes, _Watch]](dict)
         for zone in zones:
             if zone.transfer is None:
                 continue
             for target in zone.transfer.notify:
-                watch = self._watches.get(target.pair, {}).get(zone.key) or _Watch(soon)
+                watch = self._watches.get(target.pair, {}).get(zone.key) or _Watch(first_poll_at)
                 watch.is_polled = target.poll is not False
                 if versions[zone.key] != self._versions.get(zone.key):
-                    watch.due_at = min(watch.due_at, soon)
+                    watch.due_at = min(watch.due_at, first_poll_at)
                 watches[target.pair][zone.key] = watch
         if watches.keys() != self._watches.keys():
-            self._failing.clear()
+            self._failing_gauge.clear()
         self._table, self._versions, self._watches = table, versions, dict(watches)
 
     async def run(self, publish_again: Callable[[], None]) -> None:
@@ -107,7 +107,7 @@ class Secondaries:
             while True:
                 await asyncio.sleep(_TICK_S)
                 previous_hour, hour = hour, hour_of(time.time())
-                if self._versions and (self._minimums or hour != previous_hour):
+                if self._versions and (self._min_serials or hour != previous_hour):
                     publish_again()
                 polls = {server: task for server, task in polls.items() if not task.done()}
                 for server in self._watches.keys() - polls.keys():
@@ -139,11 +139,11 @@ class Secondaries:
                 watch.due_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
 
     def _evaluate(self, server: Server, key: bytes, watch: _Watch, poll: Poll, version: ZoneVersion) -> None:
-        minimum = watch.state.observe(poll, version, time.monotonic(), outdated=self._is_outdated())
+        min_serial = watch.state.observe(poll, version, time.monotonic(), outdated=self._is_outdated())
         watch.turn += not poll.differing
-        if minimum is not None:
-            self._minimums[key] = later_serial(minimum, self._minimums.get(key, minimum))
-            _log.info("dns_serial_raised", zone=name_to_text(key), server=_address(server), serial=minimum)
+        if min_serial is not None:
+            self._min_serials[key] = later_serial(min_serial, self._min_serials.get(key, min_serial))
+            _log.info("dns_serial_raised", zone=name_to_text(key), server=_address(server), serial=min_serial)
 
     def _report(self) -> None:
         alerts: dict[str, str] = {}
@@ -153,7 +153,7 @@ class Secondaries:
                 for key, watch in watches.items()
                 if (problem := self._pool.notifier.rejection(key, server) or _polled_problem(watch))
             }
-            self._failing.labels(_address(server)).set(len(problems))
+            self._failing_gauge.labels(_address(server)).set(len(problems))
             if problems and len(alerts) < _MAX_ALERTS:
                 alerts[_address(server)] = _alert(server, problems)
         for address in alerts.keys() - self.alerts.keys():
@@ -173,9 +173,10 @@ def _address(server: Server) -> str:
 
 
 def _alert(server: Server, problems: Mapping[bytes, str]) -> str:
-    first = min(problems)
-    more = f" (and {len(problems) - 1} more zones)" if len(problems) > 1 else ""
+    first_zone = min(problems)
+    other_zones = f" (and {len(problems) - 1} more zones)" if len(problems) > 1 else ""
+    zone_name = name_to_text(first_zone).rstrip(".")
     return (
-        f"secondary {_address(server)} of {name_to_text(first).rstrip('.')}{more} {problems[first]}. "
+        f"secondary {_address(server)} of {zone_name}{other_zones} {problems[first_zone]}. "
         "Its clients may miss failovers. Check its log, its primaries and its access rules"
     )

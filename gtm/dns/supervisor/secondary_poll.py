@@ -26,15 +26,15 @@ async def poll_secondary(
 ) -> Poll:
     """Poll the zone `key`. Each `turn` compares other names. Raises QueryFailed if there is no response."""
     try:
-        soas = await _ask(server, source, key, Type.SOA)
+        soas = await _query_values(server, source, key, Type.SOA)
         if not soas:
             raise _BadResponse("no SOA record")
         serial = int(soas.pop().split()[-5])
         if is_after(serial_of(table.soas[key]), serial):
             return Poll(serial)
-        for name in _sample(table, key, turn):
-            for rtype, expected in _expected(table, key, name):
-                if await _ask(server, source, name, rtype) != expected:
+        for name in _sample_names(table, key, turn):
+            for rtype, expected in _expected_rrsets(table, key, name):
+                if await _query_values(server, source, name, rtype) != expected:
                     return Poll(serial, differing=name_to_text(name))
     except _BadResponse as error:
         return Poll(error=f"does not serve the zone ({error})")
@@ -43,15 +43,15 @@ async def poll_secondary(
     return Poll(serial)
 
 
-def _sample(table: AnswerTable, key: bytes, turn: int) -> Sequence[bytes]:
-    names = [name for name, node in table.zones[key].nodes.items() if node.steered]
-    turns = len(names) // _NAMES_PER_POLL + 1
-    return names[turn % turns :: turns]
+def _sample_names(table: AnswerTable, zone_key: bytes, sample_index: int) -> Sequence[bytes]:
+    names = [name for name, node in table.zones[zone_key].nodes.items() if node.steered]
+    sample_count = len(names) // _NAMES_PER_POLL + 1
+    return names[sample_index % sample_count :: sample_count]
 
 
-def _expected(table: AnswerTable, key: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:
+def _expected_rrsets(table: AnswerTable, zone_key: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:
     """Yield each type to query at a steered name, with the values that a transfer contains."""
-    zone = table.zones[key]
+    zone = table.zones[zone_key]
     assert zone.transfer is not None
     rrsets = records_of(table, name, zone.nodes[name], zone.transfer.locality)
     rdatas = {rrset.rtype: rrset.rdatas for rrset in rrsets}
@@ -62,7 +62,7 @@ def _expected(table: AnswerTable, key: bytes, name: bytes) -> Iterator[tuple[Typ
             yield rtype, {str(ip_address(rdata)) for rdata in rdatas.get(rtype, ())}
 
 
-async def _ask(server: tuple[str, int], source: str | None, name: bytes, rtype: Type) -> set[str]:
+async def _query_values(server: tuple[str, int], source: str | None, name: bytes, rtype: Type) -> set[str]:
     """Return the values of one RRset in canonical form. Raises QueryFailed, _BadResponse and ValueError."""
     owner = name_to_text(name)
     reply = await query(server, owner, rtype.name, source=source, timeout_s=_TIMEOUT_S)

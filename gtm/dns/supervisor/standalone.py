@@ -31,7 +31,7 @@ from gtm.waiting import cancel_and_wait, wait_for_event
 
 __all__ = ["WorkerPool", "load_zones", "serve_zones"]
 
-_KEYS_EVERY_S = 10.0
+_KEY_CHECK_INTERVAL_S = 10.0
 _log = structlog.get_logger()
 
 
@@ -42,17 +42,17 @@ def read_zones(
     errors of all files.
     """
     zones: list[Zone] = []
-    faults: list[str] = []
+    errors: list[str] = []
     for origin, path in files.items():
         try:
             zone = parse_zone(zone_file_text(path), origin, include=includes_from(path.parent))
             zones.append(replace(zone, validity_s=validity_s, transfer=transfer))
         except ZoneError as error:
-            faults += [f"{path}: {fault}" for fault in error.faults]
+            errors += [f"{path}: {message}" for message in error.faults]
         except OSError as error:
-            faults.append(f"{path}: {error.strerror}; check the path and its permissions")
-    if faults:
-        raise ZoneError(faults)
+            errors.append(f"{path}: {error.strerror}; check the path and its permissions")
+    if errors:
+        raise ZoneError(errors)
     return zones
 
 
@@ -77,36 +77,37 @@ async def serve_zones(
 
     Raises ZoneError if a zone is invalid at startup, and ConfigError if an address is in use.
     """
-    options, registry = options or ServerOptions(), CollectorRegistry()
-    keys = ZoneKeyStore(Path(options.dnssec.keys) if options.dnssec.keys else None, registry)
+    options = options or ServerOptions()
+    registry = CollectorRegistry()
+    key_store = ZoneKeyStore(Path(options.dnssec.keys) if options.dnssec.keys else None, registry)
 
     def read() -> list[Zone]:
-        return read_zones(zones, keys.validity_s, transfer)
+        return read_zones(zones, key_store.validity_s, transfer)
 
-    known = read()
+    loaded_zones = read()
     host, port = listen[0]
-    folder = state_dir or Path(tempfile.gettempdir()) / f"gtm-dns-{os.getuid()}-{host}-{port}"
+    directory = state_dir or Path(tempfile.gettempdir()) / f"gtm-dns-{os.getuid()}-{host}-{port}"
     # An existing directory may belong to another server or to orphaned workers.
-    removable = state_dir is None and not folder.exists()
-    table = compile_table(keys.sign(known))
-    pool = WorkerPool(listen, workers, _private_folder(folder), registry, options=options, first=table)
-    node = _ZoneNode(read, known, pool, AliasResolver(resolvers), keys)
+    should_remove = state_dir is None and not directory.exists()
+    table = compile_table(key_store.sign(loaded_zones))
+    pool = WorkerPool(listen, workers, _private_directory(directory), registry, options=options, first=table)
+    node = _ZoneNode(read, loaded_zones, pool, AliasResolver(resolvers), key_store)
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGHUP, node.hang_up)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, node.end)
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signal_number, node.end)
     try:
         async with pool:
             await node.publish(table)
             if on_ready is not None:
                 on_ready(table)
             await node.run()
-        removable = state_dir is None
+        should_remove = state_dir is None
     finally:
-        if removable:
-            shutil.rmtree(folder, ignore_errors=True)
-        for number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
-            loop.remove_signal_handler(number)
+        if should_remove:
+            shutil.rmtree(directory, ignore_errors=True)
+        for signal_number in (signal.SIGHUP, signal.SIGTERM, signal.SIGINT):
+            loop.remove_signal_handler(signal_number)
 
 
 class _ZoneNode:
@@ -117,62 +118,62 @@ class _ZoneNode:
         read: Callable[[], list[Zone]],
         zones: list[Zone],
         pool: WorkerPool,
-        aliases: AliasResolver,
-        keys: ZoneKeyStore,
+        alias_resolver: AliasResolver,
+        key_store: ZoneKeyStore,
     ) -> None:
-        self._read = read
+        self._read_zones = read
         self._zones = zones
         self._pool = pool
-        self._aliases = aliases
-        self._keys = keys
-        self._wake = asyncio.Event()
-        self._reread = self._ended = False
+        self._alias_resolver = alias_resolver
+        self._key_store = key_store
+        self._wakeup = asyncio.Event()
+        self._reload_requested = self._is_stopped = False
 
     def hang_up(self) -> None:
         """Request a reload of the zone files."""
-        self._reread = True
-        self._wake.set()
+        self._reload_requested = True
+        self._wakeup.set()
 
     def end(self) -> None:
-        self._ended = True
-        self._wake.set()
+        self._is_stopped = True
+        self._wakeup.set()
 
     async def publish(self, table: AnswerTable | None = None) -> AnswerTable:
         """Publish `table`, or a table compiled from the loaded zones. Raises TimeoutError."""
-        self._aliases.want(external_alias_targets(self._zones))
+        self._alias_resolver.want(external_alias_targets(self._zones))
         if table is None:
-            zones = self._keys.sign(self._zones)
-            table = await asyncio.to_thread(compile_table, zones, outside=self._aliases.found)
+            zones = self._key_store.sign(self._zones)
+            table = await asyncio.to_thread(compile_table, zones, outside=self._alias_resolver.found)
         await self._pool.publish(table)
         return table
 
     async def run(self) -> None:
         """Handle reloads and key changes until shutdown."""
-        resolving = asyncio.create_task(self._aliases.run(self._wake.set))
+        resolver_task = asyncio.create_task(self._alias_resolver.run(self._wakeup.set))
         try:
-            while not self._ended:
-                await wait_for_event(self._wake, _KEYS_EVERY_S)
-                if not self._ended and (self._wake.is_set() or self._keys.is_due()):
-                    self._wake.clear()
+            while not self._is_stopped:
+                await wait_for_event(self._wakeup, _KEY_CHECK_INTERVAL_S)
+                if not self._is_stopped and (self._wakeup.is_set() or self._key_store.is_due()):
+                    self._wakeup.clear()
                     await self._renew()
         finally:
-            await cancel_and_wait(resolving)
+            await cancel_and_wait(resolver_task)
 
     async def _renew(self) -> None:
-        reread, self._reread = self._reread, False
+        should_reload, self._reload_requested = self._reload_requested, False
         try:
-            if reread:
-                self._zones = await asyncio.to_thread(self._read)
+            if should_reload:
+                self._zones = await asyncio.to_thread(self._read_zones)
             table = await self.publish()
         except ZoneError as error:
-            _log.error("dns_reload_refused", faults=list(error.faults), kept="the zones as they were")
+            _log.error("dns_reload_refused", faults=list(error.faults), kept="the previous zones")
         except TimeoutError:
             _log.error("dns_reload_incomplete", remedy="see the log of the workers")
         else:
-            _log.info("dns_reloaded" if reread else "dns_table_renewed", digest=table.digest)
+            _log.info("dns_reloaded" if should_reload else "dns_table_renewed", digest=table.digest)
 
 
-def _private_folder(path: Path) -> Path:
+def _private_directory(path: Path) -> Path:
     """Create the directory with mode 0700. Reject a directory that another user owns."""
     path.mkdir(parents=True, exist_ok=True, mode=0o700)
     if path.stat().st_uid != os.getuid():

@@ -23,13 +23,13 @@ _log = structlog.get_logger()
 
 
 class TableSaver:
-    """Writes the table file. `known_s` is the monotonic time when the source data was last current."""
+    """Writes the table file. `current_at` is the monotonic time when the source data was last current."""
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir
         self._table: AnswerTable | None = None
-        self._known_s = 0.0
-        self._hangs = False
+        self._current_at = 0.0
+        self._is_hung = False
         self._due, self._written, self._unflushed = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._written.set()
         self._thread = ThreadPoolExecutor(1, "dns-table")
@@ -42,15 +42,17 @@ class TableSaver:
 
     def confirm(self, known_s: float) -> None:
         """Queue an update of the file's timestamp."""
-        self._known_s = known_s
+        self._current_at = known_s
         self._written.clear()
         self._due.set()
 
     async def written(self) -> None:
         """Wait until the queued write completes, fails or times out."""
-        if not self._hangs and not await wait_for_event(self._written, WRITE_TIMEOUT_S):
-            self._hangs = True
-            self._tell(f"{self._state_dir}: a write took more than {WRITE_TIMEOUT_S:g} s; check the disk")
+        if not self._is_hung and not await wait_for_event(self._written, WRITE_TIMEOUT_S):
+            self._is_hung = True
+            self._set_error(
+                f"{self._state_dir}: a write took more than {WRITE_TIMEOUT_S:g} s; check the disk"
+            )
 
     async def run(self) -> None:
         """Process queued writes until cancelled."""
@@ -60,7 +62,7 @@ class TableSaver:
 
     async def finish(self) -> None:
         """Write the queued table while `run` is not running, unless the disk is hung."""
-        if self._table is not None and not self._hangs:
+        if self._table is not None and not self._is_hung:
             with suppress(TimeoutError):
                 async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await self._write_one()
@@ -76,14 +78,14 @@ class TableSaver:
 
     async def _write_one(self) -> None:
         table, loop = self._table, asyncio.get_running_loop()
-        fault = await loop.run_in_executor(self._thread, self._write, table, self._known_s)
+        error = await loop.run_in_executor(self._thread, self._write, table, self._current_at)
         if self._table is table:
             self._table = None
-        self._hangs = False
-        self._tell(fault)
+        self._is_hung = False
+        self._set_error(error)
 
-    def _write(self, table: AnswerTable | None, known_s: float) -> str:
-        age_s = time.monotonic() - known_s
+    def _write(self, table: AnswerTable | None, current_at: float) -> str:
+        age_s = time.monotonic() - current_at
         if table is None:
             confirm_table(self._state_dir, age_s)
             return ""
@@ -93,10 +95,10 @@ class TableSaver:
             return f"{self._state_dir}: {error.strerror}; free space or fix the directory"
         return ""
 
-    def _tell(self, fault: str) -> None:
-        if fault and fault != self.fault:
-            _log.error("dns_table_not_saved", reason=fault)
-        self.fault = fault
+    def _set_error(self, error: str) -> None:
+        if error and error != self.fault:
+            _log.error("dns_table_not_saved", reason=error)
+        self.fault = error
 
     async def _flush(self) -> None:
         """Fsync the file after writes. Later writes do not wait for this slow step."""

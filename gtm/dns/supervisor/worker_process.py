@@ -21,11 +21,11 @@ LIVENESS_INTERVAL_S = 0.15
 LIVENESS_TIMEOUT_S = 0.5
 _START_TIMEOUT_S = 60.0
 """Generous because a live worker may be starved of CPU. An exit is detected immediately."""
-_SETTLED_S = 5.0
-_HELD_UP_S = 0.1
-_CHANCES = 3
+_STABLE_AFTER_S = 5.0
+_STALL_THRESHOLD_S = 0.1
+_MAX_TIMEOUT_RESTARTS = 3
 
-_STATUS = msgspec.json.Decoder(WorkerStatus)
+_STATUS_DECODER = msgspec.json.Decoder(WorkerStatus)
 _log = structlog.get_logger()
 
 
@@ -34,8 +34,8 @@ class WorkerUnresponsive(Exception):
 
 
 class WorkerSlot:
-    """One worker slot. `greet` receives every status and may return a follow-up command. `sheet` is the file
-    descriptor sent with `load`.
+    """One worker slot. `on_status` receives every status and may return a follow-up command.
+    `sheet` is the file descriptor sent with `load`.
     """
 
     def __init__(
@@ -53,15 +53,15 @@ class WorkerSlot:
         self.sheet: int | None = None
         self._state_dir = state_dir
         self._listen = listen
-        self._greet = greet
+        self._on_status = greet
         self._arguments = arguments
         self._options = options
-        self._child: int | None = None
+        self._child_pid: int | None = None
         self._sock: socket.socket | None = None
         self._lock = asyncio.Lock()
 
     async def begin(self) -> None:
-        """Adopt a previous supervisor's worker, or start a new one. Raises WorkerSilent."""
+        """Adopt a previous supervisor's worker, or start a new one. Raises WorkerUnresponsive."""
         if not await self._adopt():
             await self._start()
 
@@ -70,30 +70,30 @@ class WorkerSlot:
         backoff, failures = Backoff(0.1, 5.0), 0
         while True:
             try:
-                began = asyncio.get_running_loop().time()
+                started_at = asyncio.get_running_loop().time()
                 while True:
                     await asyncio.sleep(LIVENESS_INTERVAL_S)
                     await self.order(WorkerCommand("status"))
-                    if asyncio.get_running_loop().time() - began > _SETTLED_S:
+                    if asyncio.get_running_loop().time() - started_at > _STABLE_AFTER_S:
                         failures = 0
-            except WorkerUnresponsive as silent:
-                _log.warning("dns_worker_replaced", slot=self.number, reason=str(silent))
+            except WorkerUnresponsive as error:
+                _log.warning("dns_worker_replaced", slot=self.number, reason=str(error))
             if failures:  # the first replacement starts at once
                 await asyncio.sleep(backoff.delay_s(failures - 1))
             failures += 1
             try:
                 await self._start()
-            except WorkerUnresponsive as silent:
-                _log.error("dns_worker_not_started", slot=self.number, reason=str(silent))
+            except WorkerUnresponsive as error:
+                _log.error("dns_worker_not_started", slot=self.number, reason=str(error))
 
     async def order(self, order: WorkerCommand, timeout_s: float = LIVENESS_TIMEOUT_S) -> WorkerStatus:
-        """Send a command and return the worker's status. Raises WorkerSilent."""
+        """Send a command and return the worker's status. Raises WorkerUnresponsive."""
         async with self._lock:
             status = await self._exchange(order, timeout_s)
-            more = self._greet(self.number, status)
-            if more is not None:
-                status = await self._exchange(more, timeout_s)
-                self._greet(self.number, status)
+            follow_up = self._on_status(self.number, status)
+            if follow_up is not None:
+                status = await self._exchange(follow_up, timeout_s)
+                self._on_status(self.number, status)
             return status
 
     async def quit(self) -> None:
@@ -103,41 +103,41 @@ class WorkerSlot:
                 await self._exchange(WorkerCommand("quit"), 1.0)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(1.0):
-                await self._gone()
+                await self._wait_for_exit()
         with contextlib.suppress(WorkerUnresponsive):
-            await self._kill(self._left_behind())
+            await self._kill(self._running_worker_pid())
 
-    async def _gone(self) -> None:
-        while self._left_behind() is not None and not self._reaped():  # noqa: ASYNC110  # adopted: no child
+    async def _wait_for_exit(self) -> None:
+        while self._running_worker_pid() is not None and not self._reaped():  # noqa: ASYNC110  # adopted: no child
             await asyncio.sleep(0.01)
 
     def _reaped(self) -> bool:
         """Reap the child process if it has exited, and return whether it has."""
-        if self._child is None:
+        if self._child_pid is None:
             return False
         try:
-            found, _ = os.waitpid(self._child, os.WNOHANG)
+            exited_pid, _ = os.waitpid(self._child_pid, os.WNOHANG)
         except ChildProcessError:
-            found = self._child
-        if found:
-            self._child = None
-        return bool(found)
+            exited_pid = self._child_pid
+        if exited_pid:
+            self._child_pid = None
+        return bool(exited_pid)
 
-    async def _exchange(self, order: WorkerCommand, timeout_s: float) -> WorkerStatus:
+    async def _exchange(self, command: WorkerCommand, timeout_s: float) -> WorkerStatus:
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(timeout_s):
                 if self._sock is None:
                     self._sock = connect_control(self._state_dir, self.number)
-                if order.op == "load" and self.sheet is not None:
-                    socket.send_fds(self._sock, [msgspec.json.encode(order)], [self.sheet])
+                if command.op == "load" and self.sheet is not None:
+                    socket.send_fds(self._sock, [msgspec.json.encode(command)], [self.sheet])
                 else:
-                    await loop.sock_sendall(self._sock, msgspec.json.encode(order))
-            pid = self._child or (self.status.pid if self.status else 0)
-            answer = await receive(self._sock, timeout_s, pid)
-            if not answer:
+                    await loop.sock_sendall(self._sock, msgspec.json.encode(command))
+            pid = self._child_pid or (self.status.pid if self.status else 0)
+            reply = await receive(self._sock, timeout_s, pid)
+            if not reply:
                 raise ConnectionResetError("it closed the connection")
-            self.status = _STATUS.decode(answer)
+            self.status = _STATUS_DECODER.decode(reply)
             return self.status
         except (OSError, TimeoutError, msgspec.DecodeError) as error:
             self.disconnect()
@@ -166,8 +166,8 @@ class WorkerSlot:
         return True
 
     async def _start(self) -> None:
-        await self._kill(self._left_behind())
-        child = self._child = self._spawn()
+        await self._kill(self._running_worker_pid())
+        child = self._child_pid = self._spawn()
         self.starts += 1
         deadline = asyncio.get_running_loop().time() + _START_TIMEOUT_S
         backoff = Backoff(0.005, 0.015)  # the worker's socket appears within about 100 ms
@@ -179,45 +179,47 @@ class WorkerSlot:
             except WorkerUnresponsive:
                 pass
             if self._reaped() or asyncio.get_running_loop().time() > deadline:
-                raise WorkerUnresponsive(f"worker {self.number} didn't start; its standard error says why")
+                raise WorkerUnresponsive(f"worker {self.number} didn't start; see its standard error output")
             await backoff.wait()
 
     def _spawn(self) -> int:
         """Spawn a worker in its own session, so that it outlives the supervisor and its terminal.
 
-        Raises WorkerSilent if the process cannot be created.
+        Raises WorkerUnresponsive if the process cannot be created.
         """
-        words = [sys.executable, "-m", "gtm.dns.worker", "--state-dir", str(self._state_dir)]
-        words += ["--slot", str(self.number), *self._arguments()]
-        null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
+        argv = [sys.executable, "-m", "gtm.dns.worker", "--state-dir", str(self._state_dir)]
+        argv += ["--slot", str(self.number), *self._arguments()]
+        stdin_from_null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         try:
-            return os.posix_spawn(sys.executable, words, os.environ, file_actions=null, setsid=True)
+            return os.posix_spawn(sys.executable, argv, os.environ, file_actions=stdin_from_null, setsid=True)
         except OSError as error:
             raise WorkerUnresponsive(
                 f"worker {self.number}: no process can be started: {error.strerror}"
             ) from error
 
-    def _left_behind(self) -> int | None:
+    def _running_worker_pid(self) -> int | None:
         """Return the PID from the slot's PID file if /proc confirms that it is a running worker."""
         try:
             pid = int(pid_path(self._state_dir, self.number).read_text())
-            words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+            argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         except (OSError, ValueError):
             return None
-        return pid if b"gtm.dns.worker" in words and str(self._state_dir).encode() in words else None
+        return pid if b"gtm.dns.worker" in argv and str(self._state_dir).encode() in argv else None
 
     async def _kill(self, pid: int | None) -> None:
-        """Send SIGKILL to the child process and to `pid`. Raises WorkerSilent."""
+        """Send SIGKILL to the child process and to `pid`. Raises WorkerUnresponsive."""
         self.disconnect()
-        for victim in {self._child, pid} - {None}:
+        for target_pid in {self._child_pid, pid} - {None}:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(victim or 0, signal.SIGKILL)
+                os.kill(target_pid or 0, signal.SIGKILL)
         try:
             async with asyncio.timeout(_START_TIMEOUT_S):
-                while self._child is not None and not self._reaped():  # noqa: ASYNC110  # killed: a moment
+                while self._child_pid is not None and not self._reaped():  # noqa: ASYNC110  # killed: a moment
                     await asyncio.sleep(0.002)
         except TimeoutError as error:
-            raise WorkerUnresponsive(f"worker {self.number}: cannot kill process {self._child}") from error
+            raise WorkerUnresponsive(
+                f"worker {self.number}: cannot kill process {self._child_pid}"
+            ) from error
 
 
 async def receive(
@@ -229,34 +231,34 @@ async def receive(
     If this process was itself stalled, the timeout restarts, up to a few times. `cpu_clock` replaces the CPU
     time from /proc.
     """
-    cpu_clock = cpu_clock or _running_s
+    cpu_clock = cpu_clock or _cpu_time_s
     loop = asyncio.get_running_loop()
     received = asyncio.ensure_future(loop.sock_recv(sock, 1 << 20))
-    began_s: float | None = None
-    chances = _CHANCES
+    initial_cpu_s: float | None = None
+    attempts_left = _MAX_TIMEOUT_RESTARTS
     try:
-        while chances:
-            due = loop.time() + timeout_s
+        while attempts_left:
+            deadline = loop.time() + timeout_s
             await asyncio.wait({received}, timeout=timeout_s)
             if received.done():
                 return received.result()
-            late_s, used_s = loop.time() - due, cpu_clock(pid)
-            began_s = used_s if began_s is None else began_s
-            if used_s is not None and began_s is not None and used_s - began_s < timeout_s:
+            late_s, cpu_s = loop.time() - deadline, cpu_clock(pid)
+            initial_cpu_s = cpu_s if initial_cpu_s is None else initial_cpu_s
+            if cpu_s is not None and initial_cpu_s is not None and cpu_s - initial_cpu_s < timeout_s:
                 continue
-            if used_s is None:  # the worker is asleep, but its reply may still be unread
-                await asyncio.wait({received}, timeout=_HELD_UP_S)
+            if cpu_s is None:  # the worker is asleep, but its reply may still be unread
+                await asyncio.wait({received}, timeout=_STALL_THRESHOLD_S)
                 if received.done():
                     return received.result()
-            if late_s < _HELD_UP_S:
+            if late_s < _STALL_THRESHOLD_S:
                 break
-            chances -= 1
+            attempts_left -= 1
         raise TimeoutError
     finally:
         received.cancel()
 
 
-def _running_s(pid: int) -> float | None:
+def _cpu_time_s(pid: int) -> float | None:
     """Return the CPU seconds used by a runnable process, or None if it is sleeping or gone."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

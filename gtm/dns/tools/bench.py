@@ -22,8 +22,8 @@ from gtm.model.errors import ConfigError
 
 MAX_DURATION_S = 300.0
 _MAX_CLIENTS, _MAX_OUTSTANDING, _MAX_QUERIES = 64, 4096, 100_000
-_BUCKETS_A_DECADE = 200
-_FASTEST_S = 1e-6
+_BUCKETS_PER_DECADE = 200
+_MIN_LATENCY_S = 1e-6
 _READ_SIZE = 65536
 
 
@@ -54,12 +54,12 @@ class BenchPlan:
             ("subnets", self.subnets, 0, 65536),
             ("rate", 1 if self.rate is None else self.rate, 1, 10_000_000),
         )
-        found = [
+        errors = [
             f"{name}: {value:g} is not in {low:g}..{high:g}"
             for name, value, low, high in checks
             if not low <= value <= high
         ]
-        return found if self.transport in ("udp", "tcp") else [*found, f"transport: {self.transport}"]
+        return errors if self.transport in ("udp", "tcp") else [*errors, f"transport: {self.transport}"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,9 +81,9 @@ class BenchResult:
 
 def run_bench(plan: BenchPlan) -> BenchResult:
     """Run a benchmark. Raises ConfigError for bad settings, QueryFailed for an unreachable server."""
-    faults = plan.faults()
-    if faults:
-        raise ConfigError(faults)
+    errors = plan.faults()
+    if errors:
+        raise ConfigError(errors)
     run = _Run(plan)
     try:
         run.open()
@@ -112,8 +112,8 @@ class _Run:
         self._plan = plan
         self._poller = select.epoll()
         self._clients: dict[int, _Client] = {}
-        self._queries = _endless(plan)
-        self._each = plan.outstanding // plan.clients
+        self._queries = _query_cycle(plan)
+        self._window_per_client = plan.outstanding // plan.clients
         self._histogram: Counter[int] = Counter()
         self._rcodes: Counter[int] = Counter()
         self._sent = self._lost = self._truncated = 0
@@ -138,14 +138,14 @@ class _Run:
 
     def drive(self) -> None:
         """Keep the query window full until time is up, then wait for the remaining responses."""
-        began = now = time.perf_counter()
-        end = began + self._plan.duration_s
-        expire_at = began + self._plan.timeout_s
+        started_at = now = time.perf_counter()
+        end = started_at + self._plan.duration_s
+        expire_at = started_at + self._plan.timeout_s
         while now < end or (self._outstanding() and now < end + self._plan.timeout_s):
             if now < end:
-                allowed = self._allowed(now - began)
+                allowed = self._allowed(now - started_at)
                 for client in self._clients.values():
-                    allowed -= self._fill(client, min(allowed, self._each - len(client.since)))
+                    allowed -= self._fill(client, min(allowed, self._window_per_client - len(client.since)))
             for fd, _ in self._poller.poll(0.005):
                 self._drain(self._clients[fd])
             now = time.perf_counter()
@@ -153,7 +153,7 @@ class _Run:
                 expire_at = now + self._plan.timeout_s / 4
                 self._expire(now)
             if now < end:
-                self._elapsed_s = now - began
+                self._elapsed_s = now - started_at
         self._expire(now + self._plan.timeout_s)
 
     def _outstanding(self) -> int:
@@ -167,12 +167,12 @@ class _Run:
 
     def _fill(self, client: _Client, count: int) -> int:
         sent = 0
-        tcp = self._plan.transport == "tcp"
+        over_tcp = self._plan.transport == "tcp"
         for _ in range(max(0, count)):
             client.ident = (client.ident + 1) & 0xFFFF
             wire = client.ident.to_bytes(2, "big") + next(self._queries)
             try:
-                if tcp:  # a short write needs a full send buffer
+                if over_tcp:  # a short write needs a full send buffer
                     client.sock.setblocking(True)
                     client.sock.sendall(len(wire).to_bytes(2, "big") + wire)
                     client.sock.setblocking(False)
@@ -193,43 +193,47 @@ class _Run:
                 data = client.sock.recv(_READ_SIZE)
                 now = time.perf_counter()
                 if self._plan.transport == "udp":
-                    self._take(client, data, now)
+                    self._record_response(client, data, now)
                 elif data:
                     client.received += data
-                    self._frames(client, now)
+                    self._read_frames(client, now)
                 else:
                     raise ConnectionResetError("the server closed the connection")
         except (BlockingIOError, ConnectionRefusedError):
             return
 
-    def _frames(self, client: _Client, now: float) -> None:
-        received, at = client.received, 0
-        while len(received) - at >= 2:
-            (length,) = struct.unpack_from("!H", received, at)
-            if len(received) - at - 2 < length:
+    def _read_frames(self, client: _Client, now: float) -> None:
+        received, offset = client.received, 0
+        while len(received) - offset >= 2:
+            (length,) = struct.unpack_from("!H", received, offset)
+            if len(received) - offset - 2 < length:
                 break
-            self._take(client, bytes(received[at + 2 : at + 2 + length]), now)
-            at += 2 + length
-        del received[:at]
+            self._record_response(client, bytes(received[offset + 2 : offset + 2 + length]), now)
+            offset += 2 + length
+        del received[:offset]
 
-    def _take(self, client: _Client, wire: bytes, now: float) -> None:
+    def _record_response(self, client: _Client, wire: bytes, now: float) -> None:
         if len(wire) < 12:
             return
-        since = client.since.pop((wire[0] << 8) | wire[1], None)
-        if since is None:
+        sent_at = client.since.pop((wire[0] << 8) | wire[1], None)
+        if sent_at is None:
             return  # already timed out and counted as lost
-        took = now - since
-        self._slowest_s = max(self._slowest_s, took)
-        self._histogram[_bucket(took)] += 1
+        latency_s = now - sent_at
+        self._slowest_s = max(self._slowest_s, latency_s)
+        self._histogram[_bucket(latency_s)] += 1
         self._rcodes[wire[3] & 0xF] += 1
         self._truncated += (wire[2] >> 1) & 1
 
     def _expire(self, now: float) -> None:
         for client in self._clients.values():
-            late = [ident for ident, at in client.since.items() if now - at > self._plan.timeout_s]
-            for ident in late:
-                del client.since[ident]
-            self._lost += len(late)
+            expired_ids = [
+                message_id
+                for message_id, sent_at in client.since.items()
+                if now - sent_at > self._plan.timeout_s
+            ]
+            for message_id in expired_ids:
+                del client.since[message_id]
+            self._lost += len(expired_ids)
 
     def result(self) -> BenchResult:
         answered = sum(self._rcodes.values())
@@ -250,30 +254,30 @@ class _Run:
             max_s=self._slowest_s if answered else None,
         )
 
-    def _quantile(self, share: float) -> float | None:
-        wanted = share * sum(self._histogram.values())
-        seen = 0
+    def _quantile(self, quantile: float) -> float | None:
+        rank = quantile * sum(self._histogram.values())
+        cumulative = 0
         for bucket, count in sorted(self._histogram.items()):
-            seen += count
-            if seen >= wanted:
-                return float(_FASTEST_S * 10 ** (bucket / _BUCKETS_A_DECADE))
+            cumulative += count
+            if cumulative >= rank:
+                return float(_MIN_LATENCY_S * 10 ** (bucket / _BUCKETS_PER_DECADE))
         return None
 
 
 def _bucket(seconds: float) -> int:
-    return round(math.log10(max(seconds, _FASTEST_S) / _FASTEST_S) * _BUCKETS_A_DECADE)
+    return round(math.log10(max(seconds, _MIN_LATENCY_S) / _MIN_LATENCY_S) * _BUCKETS_PER_DECADE)
 
 
-def _endless(plan: BenchPlan) -> Iterator[bytes]:
+def _query_cycle(plan: BenchPlan) -> Iterator[bytes]:
     """Return an endless cycle of queries without their ID field."""
     if not plan.subnets:
         return cycle([build_query(name, rtype, ident=0)[2:] for name, rtype in plan.questions])
     count = max(plan.subnets, len(plan.questions))
-    asked = [plan.questions[number % len(plan.questions)] for number in range(count)]
+    questions = [plan.questions[number % len(plan.questions)] for number in range(count)]
     subnets = [IPv4Address(0x0A000000 + ((number % plan.subnets) << 8)) for number in range(count)]
     return cycle(
         [
             build_query(name, rtype, ident=0, client=subnet)[2:]
-            for (name, rtype), subnet in zip(asked, subnets, strict=True)
+            for (name, rtype), subnet in zip(questions, subnets, strict=True)
         ]
     )

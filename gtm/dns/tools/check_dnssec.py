@@ -12,6 +12,7 @@ from dataclasses import dataclass
 import dns.exception
 import dns.message
 import dns.name
+import dns.rdata
 import dns.rdatatype
 import dns.rrset
 
@@ -26,7 +27,7 @@ with warnings.catch_warnings():
 SOON_S = 2 * 86400
 """A signature this close to expiry is overdue for renewal."""
 
-_MISSING = "gtm-check-does-not-exist"
+_NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 _DENIALS = (dns.rdatatype.NSEC, dns.rdatatype.NSEC3)
 Tell = Callable[[Level, str], None]
 
@@ -50,11 +51,11 @@ class _Chain:
                 signatures = message.get_rrset(
                     section, rrset.name, rrset.rdclass, dns.rdatatype.RRSIG, rrset.rdtype
                 )
-                kind = f"{what}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
+                rrset_label = f"{what}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
                 if signatures is None:
-                    self.tell(Level.FAULT, f"{kind} has no signature; validators reject it")
+                    self.tell(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
                 else:
-                    self.validate(rrset, signatures, self.keys, kind)
+                    self.validate(rrset, signatures, self.keys, rrset_label)
 
     def validate(
         self, rrset: dns.rrset.RRset, signatures: dns.rrset.RRset, keys: dns.rrset.RRset, kind: str
@@ -68,16 +69,16 @@ class _Chain:
     async def denial(self, name: dns.name.Name, rtype: dns.rdatatype.RdataType) -> None:
         """Check that nonexistent data has a signed and consistent denial of existence."""
         reply = await query_with_dnssec(self.server, name, rtype)
-        what = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
+        subject = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
         proofs = [rrset for rrset in reply.authority if rrset.rdtype in _DENIALS]
         if not proofs:
-            self.tell(Level.FAULT, f"{what} has no NSEC or NSEC3 record; validators reject it")
-        if any(rrset.name == name and _lists(rrset, rtype) for rrset in proofs):
-            self.tell(Level.FAULT, f"{what}: its NSEC record lists the type; validators reject it")
-        self.judge(reply, what)
+            self.tell(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
+        if any(rrset.name == name and _bitmap_has_type(rrset, rtype) for rrset in proofs):
+            self.tell(Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it")
+        self.judge(reply, subject)
 
 
-def _lists(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> bool:
+def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> bool:
     """Return whether the NSEC type bitmap contains the type."""
     return dns.rdatatype.to_text(rtype) in rrset[0].to_text().split()[1:]
 
@@ -90,9 +91,9 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, tel
     origin = dns.name.from_text(zone)
     reply = await query_with_dnssec(server, origin, dns.rdatatype.DNSKEY)
     keys = answer_rrset(reply, origin, dns.rdatatype.DNSKEY)
-    records = frozenset[bytes]().union(*parent.records.values()) if parent is not None else frozenset()
+    ds_records = frozenset[bytes]().union(*parent.records.values()) if parent is not None else frozenset()
     if keys is None:
-        if records:
+        if ds_records:
             tell(Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone")
         return
     signatures = reply.get_rrset(
@@ -102,35 +103,36 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, tel
         tell(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
         return
     chain = _Chain(server, origin, keys, tell, 1 << 62)
-    entries = _entries(origin, keys, records)
-    if parent is not None and not records:
+    trusted_keys = _keys_matching_ds(origin, keys, ds_records)
+    if parent is not None and not ds_records:
         tell(
             Level.NOTE,
             "is signed, but its parent has no DS, so resolvers do not validate it: "
             f"gtm dns ds {zone} --keys DIR",
         )
-    elif records and not entries:
+    elif ds_records and not trusted_keys:
         tell(Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone")
         return
-    chain.validate(keys, signatures, entries or keys, "DNSKEY")
+    chain.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
     for rtype in (dns.rdatatype.SOA, dns.rdatatype.NS):
         chain.judge(await query_with_dnssec(server, origin, rtype), dns.rdatatype.to_text(rtype))
-    await chain.denial(dns.name.from_text(_MISSING, origin), dns.rdatatype.A)
+    await chain.denial(dns.name.from_text(_NONEXISTENT_LABEL, origin), dns.rdatatype.A)
     await chain.denial(origin, dns.rdatatype.RdataType(1000))
-    left = chain.first_end - time.time()
-    if 0 < left < SOON_S:
-        tell(Level.WARNING, f"a signature expires within {left / 3600:.0f} h; check that it is being renewed")
+    remaining_s = chain.first_end - time.time()
+    if 0 < remaining_s < SOON_S:
+        tell(
+            Level.WARNING,
+            f"a signature expires within {remaining_s / 3600:.0f} h; check that it is being renewed",
+        )
 
 
-def _entries(
+def _keys_matching_ds(
     origin: dns.name.Name, keys: dns.rrset.RRset, records: Iterable[bytes]
 ) -> dns.rrset.RRset | None:
     """Return the keys that match one of the parent's DS records."""
-    wanted = set(records)
-    found = [
-        key
-        for key in keys
-        for digest in ("SHA256", "SHA384")
-        if (dns.dnssec.make_ds(origin, key, digest).to_wire() or b"") in wanted
-    ]
-    return dns.rrset.from_rdata_list(origin, keys.ttl, found) if found else None
+    parent_ds = set(records)
+    matching_keys: list[dns.rdata.Rdata] = []
+    for key in keys:
+        ds_records = [dns.dnssec.make_ds(origin, key, digest) for digest in ("SHA256", "SHA384")]
+        matching_keys += [key for ds in ds_records if (ds.to_wire() or b"") in parent_ds]
+    return dns.rrset.from_rdata_list(origin, keys.ttl, matching_keys) if matching_keys else None

@@ -14,7 +14,7 @@ from gtm.dns.tools.client import QueryFailed, Reply, query
 from gtm.dns.tools.parent_ds import ParentView
 
 _SUBNET = ip_address("198.51.100.1")
-_MISSING = "gtm-check-does-not-exist"
+_NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,15 +58,15 @@ class _Check:
 
     async def apex(self) -> tuple[str, ...]:
         """Return the SOA records, and check that UDP and TCP agree."""
-        plain = await self.ask("SOA")
-        soa = _texts(plain, "SOA")
-        if plain is not None and not soa:
-            self.tell(Level.FAULT, f"isn't served: {plain.rcode}")
-        if plain is None or not soa:
+        over_udp = await self.ask("SOA")
+        soa = _texts(over_udp, "SOA")
+        if over_udp is not None and not soa:
+            self.tell(Level.FAULT, f"isn't served: {over_udp.rcode}")
+        if over_udp is None or not soa:
             return ()
-        if "aa" not in plain.flags:
+        if "aa" not in over_udp.flags:
             self.tell(Level.WARNING, "the answer for the SOA isn't authoritative (no AA)")
-        if "ra" in plain.flags:
+        if "ra" in over_udp.flags:
             self.tell(Level.WARNING, "offers recursion (RA); an authoritative server shouldn't")
         over_tcp = await self.ask("SOA", transport="tcp")
         if over_tcp is not None and _texts(over_tcp, "SOA") != soa:
@@ -75,17 +75,18 @@ class _Check:
 
     async def denials(self) -> None:
         """Check negative answers and the ECS scope of static data."""
-        missing = await self.ask("A", label=_MISSING)
+        missing = await self.ask("A", label=_NONEXISTENT_LABEL)
         if missing is not None and missing.rcode == "NXDOMAIN" and not missing.authority:
             self.tell(Level.WARNING, "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)")
-        untyped = await self.ask("TYPE1000")
-        if untyped is not None and (untyped.rcode != "NOERROR" or untyped.answer):
+        unknown_type = await self.ask("TYPE1000")
+        if unknown_type is not None and (unknown_type.rcode != "NOERROR" or unknown_type.answer):
             self.tell(
-                Level.WARNING, f"an unknown type gives {untyped.rcode}, not NODATA (RFC 8906 section 8.1.2)"
+                Level.WARNING,
+                f"an unknown type gives {unknown_type.rcode}, not NODATA (RFC 8906 section 8.1.2)",
             )
-        located = await self.ask("SOA", subnet=True)
-        if located is not None and located.scope:
-            self.tell(Level.WARNING, f"the SOA's scope is {located.scope}, not 0 (RFC 7871 section 7.4)")
+        with_ecs = await self.ask("SOA", subnet=True)
+        if with_ecs is not None and with_ecs.scope:
+            self.tell(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
 
 
 def _texts(reply: Reply | None, rtype: str) -> tuple[str, ...]:
@@ -100,10 +101,10 @@ async def check_server(
     """
     check = _Check(server, origin, timeout_s)
     soa = await check.apex()
-    servers: tuple[str, ...] = ()
+    name_servers: tuple[str, ...] = ()
     if soa:
-        servers = _texts(await check.ask("NS"), "NS")
-        if not servers:
+        name_servers = _texts(await check.ask("NS"), "NS")
+        if not name_servers:
             check.tell(Level.WARNING, "has no NS records")
         await check.denials()
         try:
@@ -111,7 +112,7 @@ async def check_server(
         except QueryFailed as error:
             check.tell(Level.FAULT, str(error))
     return ServerView(
-        server=check.where, soa=soa[0] if soa else "", servers=servers, findings=tuple(check.found)
+        server=check.where, soa=soa[0] if soa else "", servers=name_servers, findings=tuple(check.found)
     )
 
 
@@ -120,21 +121,21 @@ def check_servers_agree(origin: str, views: Sequence[ServerView]) -> tuple[ZoneF
 
     Different serials are only a note, because independent nodes count their changes separately.
     """
-    found = []
+    findings = []
     views = [view for view in views if view.soa]
-    for what, values in (
+    for rtype, values in (
         ("SOA", {view.server: _without_serial(view.soa) for view in views}),
         ("NS", {view.server: " ".join(view.servers) for view in views}),
     ):
         if len(set(values.values())) > 1:
-            told = "; ".join(f"{server} has {value}" for server, value in values.items())
-            message = f"{origin}: servers differ in {what}: {told}"
-            found.append(ZoneFinding(level=Level.WARNING, where="all servers", message=message))
-    if not found and len({view.soa for view in views}) > 1:
+            details = "; ".join(f"{server} has {value}" for server, value in values.items())
+            message = f"{origin}: servers differ in {rtype}: {details}"
+            findings.append(ZoneFinding(level=Level.WARNING, where="all servers", message=message))
+    if not findings and len({view.soa for view in views}) > 1:
         serials = "; ".join(f"{view.server} has {view.soa.split()[2]}" for view in views)
         message = f"{origin}: serials differ, which is normal for independent nodes: {serials}"
-        found.append(ZoneFinding(level=Level.NOTE, where="all servers", message=message))
-    return tuple(found)
+        findings.append(ZoneFinding(level=Level.NOTE, where="all servers", message=message))
+    return tuple(findings)
 
 
 def _without_serial(soa: str) -> str:

@@ -52,7 +52,7 @@ def check_table(table: AnswerTable) -> tuple[ZoneFinding, ...]:
 
 
 def faults_as_findings(where: str, faults: Iterable[str]) -> tuple[ZoneFinding, ...]:
-    return tuple(ZoneFinding(level=Level.FAULT, where=where, message=fault) for fault in faults)
+    return tuple(ZoneFinding(level=Level.FAULT, where=where, message=error) for error in faults)
 
 
 def _advice(zone: Zone) -> Iterator[str]:
@@ -66,7 +66,7 @@ def _soa_advice(zone: Zone) -> Iterator[str]:
     """Check the SOA timers (RFC 1912 section 2.2, RFC 2308 section 5)."""
     rdata = zone.records[zone.key][Type.SOA].rdatas[0]
     serial, refresh, retry, expire, minimum = (
-        int.from_bytes(rdata[at : at + 4], "big") for at in range(len(rdata) - 20, len(rdata), 4)
+        int.from_bytes(rdata[offset : offset + 4], "big") for offset in range(len(rdata) - 20, len(rdata), 4)
     )
     if not serial and not zone.serial_derived:
         yield "SOA: serial 0; secondaries may treat other serials as older (RFC 1982)"
@@ -87,18 +87,20 @@ def _server_advice(zone: Zone) -> Iterator[str]:
 def _ttl_advice(zone: Zone) -> Iterator[str]:
     for owner, types in sorted(zone.records.items()):
         for rtype, records in sorted(types.items()):
-            what = f"{name_to_text(owner)} {type_name(rtype)}: TTL {records.ttl}"
+            subject = f"{name_to_text(owner)} {type_name(rtype)}: TTL {records.ttl}"
             if records.ttl == 0:
-                yield f"{what} is never cached; every lookup reaches this server"
+                yield f"{subject} is never cached; every lookup reaches this server"
             elif records.ttl > _WEEK_S:
-                yield f"{what} is above a week; changes take that long to propagate"
+                yield f"{subject} is above a week; changes take that long to propagate"
 
 
 def _target_advice(zone: Zone) -> Iterator[str]:
     """Report in-zone MX and SRV targets that have no address."""
     for owner, types in sorted(zone.records.items()):
         for rtype in (Type.MX, Type.SRV):
-            for rdata in types[rtype].rdatas if rtype in types else ():
+            if rtype not in types:
+                continue
+            for rdata in types[rtype].rdatas:
                 start = TARGET_OFFSET[rtype]
                 target = rdata[start : name_end(rdata, start)].lower()
                 if len(target) > 1 and is_within(target, zone.key) and not _may_have_address(zone, target):
@@ -113,12 +115,12 @@ def _may_have_address(zone: Zone, target: bytes) -> bool:
     if target in zone.records:
         types = zone.records[target]
         return not types.keys().isdisjoint((Type.A, Type.AAAA, Type.CNAME, Type.ALIAS))
-    above = ancestors(target, zone.key)
+    names = ancestors(target, zone.key)
     return any(
         WILDCARD + name in zone.records
         or Type.DNAME in zone.records.get(name, {})
         or (name != zone.key and Type.NS in zone.records.get(name, {}))
-        for name in above
+        for name in names
     )
 
 
@@ -127,19 +129,19 @@ def document_findings(documents: Iterable[Document], known: Iterable[Finding]) -
 
     Resources with an error in `known` are skipped to avoid duplicates.
     """
-    wrong = {finding.document for finding in known if finding.severity is Severity.ERROR}
-    found: list[Finding] = []
-    for document in documents:
-        if not isinstance(document, DnsZone) or str(document.key) in wrong:
+    invalid_resources = {finding.document for finding in known if finding.severity is Severity.ERROR}
+    findings: list[Finding] = []
+    for resource in documents:
+        if not isinstance(resource, DnsZone) or str(resource.key) in invalid_resources:
             continue
         try:
-            told = [(Severity.WARNING, text) for text in zone_from_document(document).warnings]
+            messages = [(Severity.WARNING, text) for text in zone_from_document(resource).warnings]
         except ZoneError as error:
-            told = [(Severity.ERROR, fault) for fault in error.faults]
-        found += [
+            messages = [(Severity.ERROR, text) for text in error.faults]
+        findings += [
             Finding(
-                severity=severity, document=str(document.key), path="spec", message=message, rule="zone-unfit"
+                severity=severity, document=str(resource.key), path="spec", message=message, rule="zone-unfit"
             )
-            for severity, message in told
+            for severity, message in messages
         ]
-    return found
+    return findings

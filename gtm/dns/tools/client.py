@@ -72,17 +72,18 @@ def build_query(
     Raises ConfigError for an invalid name or type.
     """
     upper = rtype.upper()
-    number = TYPE_NUMBERS.get(upper, int(upper[4:]) if upper[:4] == "TYPE" and upper[4:].isdigit() else -1)
-    if not 0 <= number <= 65535:
+    generic_number = int(upper[4:]) if upper[:4] == "TYPE" and upper[4:].isdigit() else -1
+    qtype = TYPE_NUMBERS.get(upper, generic_number)
+    if not 0 <= qtype <= 65535:
         raise ConfigError([f"{rtype}: is not a record type; write TYPEnnn for an unnamed type"])
     try:
         wire = name_from_text(name if name.endswith(".") else name + ".")
-    except InvalidNameError as fault:
-        raise ConfigError([f"name: {fault}"]) from None
+    except InvalidNameError as error:
+        raise ConfigError([f"name: {error}"]) from None
     options = _subnet_option(client) if client is not None else b""
     opt = struct.pack("!BHHIH", 0, Type.OPT, UDP_SIZE, 0x8000 if dnssec_ok else 0, len(options)) + options
-    head = HEADER.pack(ident, RD if recursion else 0, 1, 0, 0, 1 if edns else 0)
-    return head + wire + struct.pack("!HH", number, CLASS_IN) + (opt if edns else b"")
+    header = HEADER.pack(ident, RD if recursion else 0, 1, 0, 0, 1 if edns else 0)
+    return header + wire + struct.pack("!HH", qtype, CLASS_IN) + (opt if edns else b"")
 
 
 def _subnet_option(client: Subnet) -> bytes:
@@ -162,15 +163,15 @@ async def query(
     wire = build_query(
         name, rtype, ident=secrets.randbelow(65536), client=client, dnssec_ok=dnssec_ok, recursion=recursion
     )  # fmt: skip
-    began = time.monotonic()
+    started_at = time.monotonic()
     try:
         async with asyncio.timeout(timeout_s):
-            reply, used = await exchange(server, wire, transport=transport, source=source)
+            reply, used_transport = await exchange(server, wire, transport=transport, source=source)
     except TimeoutError:
         raise QueryFailed(f"{server[0]}:{server[1]}: no response within {timeout_s:g} s") from None
     except OSError as error:
         raise QueryFailed(f"{server[0]}:{server[1]}: {error}") from error
-    return parse_reply(reply, elapsed_s=time.monotonic() - began, transport=used)
+    return parse_reply(reply, elapsed_s=time.monotonic() - started_at, transport=used_transport)
 
 
 __all__ = ["IPAddress", "QueryFailed", "Reply", "ReplyRecord", "build_query", "parse_reply", "query"]

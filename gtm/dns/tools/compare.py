@@ -37,19 +37,19 @@ class HostComparison(msgspec.Struct, frozen=True, kw_only=True):
 
 def planned_addresses(plan: RoutingPlan, service: str) -> dict[str, str]:
     """Return the addresses that any client locality may receive, each with its cluster."""
-    found: dict[str, str] = {}
-    decided = plan.services[service]
-    for route in decided.routes:
+    clusters_by_address: dict[str, str] = {}
+    service_plan = plan.services[service]
+    for route in service_plan.routes:
         if route.source.kind is not SourceKind.CLIENTS:
             continue
         for target in route.targets:
-            usable = decided.clusters[target.cluster].public_gateways
+            usable = service_plan.clusters[target.cluster].public_gateways
             for gateway in plan.clusters[target.cluster].gateways:
                 if gateway.name in usable:
-                    found |= dict.fromkeys(gateway.addresses, target.cluster)
+                    clusters_by_address |= dict.fromkeys(gateway.addresses, target.cluster)
         if not route.targets:
-            found |= dict.fromkeys(decided.fallback_addresses, "fallback")
-    return dict(sorted(found.items()))
+            clusters_by_address |= dict.fromkeys(service_plan.fallback_addresses, "fallback")
+    return dict(sorted(clusters_by_address.items()))
 
 
 def compare_host(

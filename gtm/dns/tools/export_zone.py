@@ -53,7 +53,7 @@ class ZoneText:
         lines = [f"$ORIGIN {self.origin}"]
         if self.locality:
             lines.append(f"; steered names as clients of {self.locality} see them now")
-        lines += [f"; {name}: nothing is up" for name in self.left_out if name not in self.unresolved]
+        lines += [f"; {name}: no cluster is up" for name in self.left_out if name not in self.unresolved]
         lines += [
             f"; {name}: the addresses of a flattened CNAME target are unknown" for name in self.unresolved
         ]
@@ -75,10 +75,10 @@ def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality: int = 0) -> Ite
     apex = zone.origin.lower()
     for key in sorted(zone.nodes, key=lambda key: (key != apex, key[::-1])):
         node = zone.nodes[key]
-        for rtype in sorted(node.sets, key=lambda number: (number != Type.SOA, number)):
-            found = node.sets[rtype]
-            rdatas = table.soas[apex].rdatas if rtype == Type.SOA else found.rdatas
-            yield SnapshotRrset(Rrset(key, rtype, found.ttl, rdatas))
+        for rtype in sorted(node.sets, key=lambda rtype: (rtype != Type.SOA, rtype)):
+            records = node.sets[rtype]
+            rdatas = table.soas[apex].rdatas if rtype == Type.SOA else records.rdatas
+            yield SnapshotRrset(Rrset(key, rtype, records.ttl, rdatas))
         for rtype, steered, shares in steered_families(table, node, locality):
             weights = ", ".join(f"{steered.clusters[cluster]} {weight}" for cluster, weight in shares)
             yield SnapshotRrset(steered_rrset(key, rtype, steered, shares), f"{steered.service}: {weights}")
@@ -89,32 +89,33 @@ def zone_text(
 ) -> ZoneText:
     """Export the zone as the clients of the locality with this index see it.
 
-    With `signer`, a signed zone also gets RRSIG and NSEC records, for servers that cannot sign. Raises NoKey.
+    With `signer`, a signed zone also gets RRSIG and NSEC records, for servers that cannot sign.
+    Raises MissingPrivateKey.
     """
-    found = list(snapshot_zone(table, zone, locality))
-    owners = {each.rrset.owner for each in found if each.steered}
-    left_out = [key for key, node in zone.nodes.items() if node.steered and key not in owners]
+    snapshots = list(snapshot_zone(table, zone, locality))
+    owners = {snapshot.rrset.owner for snapshot in snapshots if snapshot.steered}
+    without_addresses = [key for key, node in zone.nodes.items() if node.steered and key not in owners]
     if signer is not None and zone.signing is not None:
-        whole = sign_whole_zone(zone, [each.rrset for each in found], signer)
-        found += map(SnapshotRrset, islice(whole, len(found), None))
+        signed_zone = sign_whole_zone(zone, [snapshot.rrset for snapshot in snapshots], signer)
+        snapshots += map(SnapshotRrset, islice(signed_zone, len(snapshots), None))
     return ZoneText(
         origin=name_to_text(zone.origin),
         locality=table.localities.names[locality],
-        records=tuple(record for each in found for record in _records(each)),
-        left_out=tuple(name_to_text(key) for key in left_out),
+        records=tuple(record for snapshot in snapshots for record in _records(snapshot)),
+        left_out=tuple(name_to_text(key) for key in without_addresses),
         unresolved=tuple(name_to_text(key) for key in sorted(table.unresolved_targets) if key in zone.nodes),
     )
 
 
-def _records(found: SnapshotRrset) -> Iterator[TextRecord]:
-    rrset = found.rrset
+def _records(snapshot: SnapshotRrset) -> Iterator[TextRecord]:
+    rrset = snapshot.rrset
     for rdata in rrset.rdatas:
         yield TextRecord(
             name=name_to_text(rrset.owner),
             ttl_s=rrset.ttl,
             type=type_name(rrset.rtype),
             data=rdata_text(rrset.rtype, rdata),
-            steered=found.steered,
+            steered=snapshot.steered,
         )
 
 
@@ -131,7 +132,7 @@ def rdata_text(rtype: int, rdata: bytes) -> str:
                 dns.rdataclass.IN, dns.rdatatype.RdataType(rtype), rdata, 0, len(rdata)
             ).to_text()
         )
-        same = encode_rdata(rtype, split_fields(text), b"\0") == rdata
+        round_trips = encode_rdata(rtype, split_fields(text), b"\0") == rdata
     except (dns.exception.DNSException, RdataError, ValueError):
         return generic
-    return text if same else generic
+    return text if round_trips else generic

@@ -32,13 +32,13 @@ async def query_with_dnssec(
     try:
         async with asyncio.timeout(3.0):
             wire, _ = await exchange(server, query.to_wire())
-        found = dns.message.from_wire(wire)
-        if not query.is_response(found):  # an empty response without a question is no proof of absence
+        response = dns.message.from_wire(wire)
+        if not query.is_response(response):  # an empty response without a question is no proof of absence
             raise ConnectionError("the response does not match the query")
     except (dns.exception.DNSException, OSError) as error:
-        why = "no response within 3 s" if isinstance(error, TimeoutError) else str(error)
-        raise QueryFailed(f"{host}:{port}: {name} {dns.rdatatype.to_text(rtype)}: {why}") from error
-    return found
+        reason = "no response within 3 s" if isinstance(error, TimeoutError) else str(error)
+        raise QueryFailed(f"{host}:{port}: {name} {dns.rdatatype.to_text(rtype)}: {reason}") from error
+    return response
 
 
 def answer_rrset(
@@ -62,29 +62,29 @@ async def fetch_parent_ds(zone: str, servers: Sequence[Server], resolver: Server
     """
     name = dns.name.from_text(zone)
     if not servers and resolver is not None:
-        servers = await _servers_above(name, resolver)
+        servers = await _parent_servers(name, resolver)
     if not servers:
         raise QueryFailed(f"{zone}: no server of its parent is known; give --parent or --resolver HOST:PORT")
     replies = await asyncio.gather(*(query_with_dnssec(server, name, dns.rdatatype.DS) for server in servers))
     records, ttl = {}, 0
     for (host, port), reply in zip(servers, replies, strict=True):
-        found = answer_rrset(reply, name, dns.rdatatype.DS)
-        records[f"{host}:{port}"] = frozenset(rdata.to_wire() or b"" for rdata in found or ())
-        ttl = max(ttl, found.ttl if found is not None else 0)
+        ds_rrset = answer_rrset(reply, name, dns.rdatatype.DS)
+        records[f"{host}:{port}"] = frozenset(rdata.to_wire() or b"" for rdata in ds_rrset or ())
+        ttl = max(ttl, ds_rrset.ttl if ds_rrset is not None else 0)
     return ParentView(records, ttl)
 
 
-async def _servers_above(name: dns.name.Name, resolver: Server) -> list[Server]:
+async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]:
     """Return the IPv4 addresses of the parent zone's name servers."""
     while name != dns.name.root:
         name = name.parent()
-        found = answer_rrset(
+        ns_rrset = answer_rrset(
             await query_with_dnssec(resolver, name, dns.rdatatype.NS, resolve=True), name, dns.rdatatype.NS
         )
-        if found is None:
+        if ns_rrset is None:
             continue
         servers: list[Server] = []
-        for rdata in found:
+        for rdata in ns_rrset:
             host = dns.name.from_text(rdata.to_text())
             reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, resolve=True)
             servers += [

@@ -86,82 +86,86 @@ class Trace:
 def trace(
     table: AnswerTable, qname: str, qtype: str, client: IPAddress, background: TraceInputs | None = None
 ) -> Trace:
-    """Explain the answer to a query from `client`. Raises NameFault or RdataFault if it is invalid."""
-    known = background or TraceInputs()
+    """Explain the answer to a query from `client`. Raises InvalidNameError or RdataError if it is invalid."""
+    trace_inputs = background or TraceInputs()
     name = name_from_text(qname if qname.endswith(".") else qname + ".")
-    number = int(Type.ANY) if qtype.upper() == "ANY" else type_number(qtype)
+    rtype = int(Type.ANY) if qtype.upper() == "ANY" else type_number(qtype)
     locality = table.localities.locate(client)
-    outcome = lookup(table, name, number, locality, 0, client=unmapped(client))
+    result = lookup(table, name, rtype, locality, 0, client=unmapped(client))
     rule = (
-        describe_client_rule(known.client_map, client, known.place)
-        if known.client_map or not table.locate(client)
+        describe_client_rule(trace_inputs.client_map, client, trace_inputs.place)
+        if trace_inputs.client_map or not table.locate(client)
         else ""
     )
-    head = [
+    intro = [
         f"{client} is in client locality {table.locate(client) or '(any)'}" + (f": {rule}" if rule else "")
     ]
     if not table.hears(name.lower()):
-        head.append("the zone ignores client subnets: the source address is used, and the scope is 0")
+        intro.append("the zone ignores client subnets: the source address is used, and the scope is 0")
     if table.not_ready:
-        head.append("the table is stale or not loaded: SERVFAIL until a new table is published")
-    service = outcome.use.steered.service if outcome.use else None
-    decided = known.plan.services.get(service or "") if known.plan else None
-    heard = outcome.use is not None and table.hears(name.lower())
-    ttl_s = min((found.ttl for found in outcome.answer or outcome.authority), default=None)
+        intro.append("the table is stale or not loaded: SERVFAIL until a new table is published")
+    service = result.use.steered.service if result.use else None
+    service_plan = trace_inputs.plan.services.get(service or "") if trace_inputs.plan else None
+    uses_ecs = result.use is not None and table.hears(name.lower())
+    ttl_s = min((rrset.ttl for rrset in result.answer or result.authority), default=None)
     return Trace(
         locality=table.locate(client),
         rule=rule,
-        zone=name_to_text(outcome.zone.origin) if outcome.zone is not None else None,
-        scope=ecs_scope(table, outcome, client) if heard else 0,
-        rcode="SERVFAIL" if table.not_ready else outcome.rcode.name,
+        zone=name_to_text(result.zone.origin) if result.zone is not None else None,
+        scope=ecs_scope(table, result, client) if uses_ecs else 0,
+        rcode="SERVFAIL" if table.not_ready else result.rcode.name,
         ttl_s=ttl_s,
-        ttl_reason=_ttl_reason(outcome, decided, known),
+        ttl_reason=_ttl_reason(result, service_plan, trace_inputs),
         service=service,
-        variants=len(outcome.cycle(table).order),
-        caveat="" if outcome.caveat is Caveat.NONE else CAVEATS[outcome.caveat][1],
-        steps=(*head, *_sentences(table, outcome, number)),
-        shares=_shares(outcome, _route(decided, table.locate(client))),
+        variants=len(result.cycle(table).order),
+        caveat="" if result.caveat is Caveat.NONE else CAVEATS[result.caveat][1],
+        steps=(*intro, *_sentences(table, result, rtype)),
+        shares=_shares(result, _route(service_plan, table.locate(client))),
     )
 
 
-def _ttl_reason(outcome: LookupResult, decided: ServicePlan | None, known: TraceInputs) -> str:
-    if outcome.use is None:
+def _ttl_reason(result: LookupResult, service_plan: ServicePlan | None, inputs: TraceInputs) -> str:
+    if result.use is None:
         return (
             "set in the zone"
-            if outcome.answer
+            if result.answer
             else "the lowest of the SOA TTL, the SOA minimum and the name's TTL"
         )
-    ttls = (known.ttls or {}).get(outcome.use.steered.service)
-    if decided is None or ttls is None:
+    ttls = (inputs.ttls or {}).get(result.use.steered.service)
+    if service_plan is None or ttls is None:
         return "set by the current plan"
-    if decided.ttl_s >= ttls.max:
+    if service_plan.ttl_s >= ttls.max:
         return "the service's maximum: no change is expected"
-    due = "" if decided.next_change_at is None else f", the next at plan time {decided.next_change_at:.0f} s"
-    return f"below the service's maximum ({ttls.max:g} s): a change is in progress or pending{due}"
+    next_change = (
+        ""
+        if service_plan.next_change_at is None
+        else f", the next at plan time {service_plan.next_change_at:.0f} s"
+    )
+    return f"below the service's maximum ({ttls.max:g} s): a change is in progress or pending{next_change}"
 
 
-def _route(decided: ServicePlan | None, locality: str) -> Route | None:
+def _route(service_plan: ServicePlan | None, locality: str) -> Route | None:
     """Return the locality's route. Like the table, use the first route for an unknown locality."""
-    if decided is None:
+    if service_plan is None:
         return None
-    routes = [route for route in decided.routes if route.source.kind is SourceKind.CLIENTS]
-    exact = decided.route(Source(SourceKind.CLIENTS, locality))
+    routes = [route for route in service_plan.routes if route.source.kind is SourceKind.CLIENTS]
+    exact = service_plan.route(Source(SourceKind.CLIENTS, locality))
     return exact or min(routes, key=lambda route: route.source, default=None)
 
 
-def _sentences(table: AnswerTable, outcome: LookupResult, qtype: int) -> list[str]:
-    steps = outcome.steps
-    if outcome.use is not None:  # later steps hold only for one of the variants
+def _sentences(table: AnswerTable, result: LookupResult, qtype: int) -> list[str]:
+    steps = result.steps
+    if result.use is not None:  # later steps hold only for one of the variants
         steps = [step for step in steps if step.kind not in (LookupStepKind.NODATA, LookupStepKind.ANY)]
-    unresolved = table.unresolved_targets.get(outcome.turn[0], ())
+    unresolved = table.unresolved_targets.get(result.turn[0], ())
     if unresolved:
         steps = [step for step in steps if step.kind is not LookupStepKind.UNRESOLVED]
-    found = [_sentence(step, qtype) for step in steps]
+    sentences = [_sentence(step, qtype) for step in steps]
     if table.sources and table.sources.layout and qtype in (Type.A, Type.AAAA):
         for service, names in table.sources.layout.names.items():
-            if service and outcome.turn[0] in names:
-                found += table.sources.steered[service].warnings
-    return found + [
+            if service and result.turn[0] in names:
+                sentences += table.sources.steered[service].warnings
+    return sentences + [
         f"the CNAME target {name_to_text(name)} is flattened by each DNS node; this explanation omits it"
         for name in unresolved
     ]
@@ -174,10 +178,10 @@ def _sentence(step: LookupStep, qtype: int) -> str:
     )
 
 
-def _shares(outcome: LookupResult, route: Route | None) -> tuple[TracedShare, ...]:
-    if outcome.use is None:
+def _shares(result: LookupResult, route: Route | None) -> tuple[TracedShare, ...]:
+    if result.use is None:
         return ()
-    steered = outcome.use.steered
+    steered = result.use.steered
     reasons = {target.cluster: str(target.because) for target in route.targets} if route else {}
     if route is not None and route.outcome is not None:
         reasons = {cluster: str(route.outcome) for cluster in steered.clusters} | reasons
@@ -186,10 +190,10 @@ def _shares(outcome: LookupResult, route: Route | None) -> tuple[TracedShare, ..
             cluster=steered.clusters[index],
             weight=weight,
             addresses=tuple(
-                name_to_text(rdata) if index in outcome.use.cnames else str(ip_address(rdata))
+                name_to_text(rdata) if index in result.use.cnames else str(ip_address(rdata))
                 for rdata in steered.addresses[index]
             ),
             because=reasons.get(steered.clusters[index], ""),
         )
-        for index, weight in outcome.use.shares
+        for index, weight in result.use.shares
     )

@@ -34,7 +34,7 @@ def steered_families(
 
 def addresses_of(steered: SteeredSet, shares: Shares) -> tuple[bytes, ...]:
     """Return the distinct addresses of all clusters that have a share."""
-    return tuple(dict.fromkeys([one for cluster, _ in shares for one in steered.addresses[cluster]]))
+    return tuple(dict.fromkeys([address for cluster, _ in shares for address in steered.addresses[cluster]]))
 
 
 def steered_rrset(name: bytes, rtype: int, steered: SteeredSet, shares: Shares) -> Rrset:

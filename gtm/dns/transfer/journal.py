@@ -15,10 +15,10 @@ from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.message import Rrset
 from gtm.dns.transfer.flatten import changed_names, records_of
 
-_MOST_STATES = 64
-_MOST_RECORDS = 20_000
-_MOST_SERIALS = 1024
-_MOST_TRANSFERS = 1024
+_MAX_VERSIONS = 64
+_MAX_RECORDS = 20_000
+_MAX_SERIALS = 1024
+_MAX_TRANSFERS = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class _State:
         return next(reversed(self.soas.values()))
 
     def note(self, soa: Rrset) -> None:
-        if len(self.soas) >= _MOST_SERIALS:
+        if len(self.soas) >= _MAX_SERIALS:
             del self.soas[next(iter(self.soas))]
         self.soas[serial_of(soa)] = soa
 
@@ -70,34 +70,36 @@ class Journal:
         """Record the table now being served, and return the zones whose records changed."""
         if table is self._table:
             return frozenset()
-        before, self._table = self._table, table
-        moved = set()
-        for key in self._states.keys() - table.zones.keys():
-            del self._states[key]
-        for key, zone in table.zones.items():
+        previous, self._table = self._table, table
+        changed_zones = set()
+        for zone_key in self._states.keys() - table.zones.keys():
+            del self._states[zone_key]
+        for zone_key, zone in table.zones.items():
             if zone.transfer is None or table.not_ready:
-                self._states.pop(key, None)
+                self._states.pop(zone_key, None)
                 continue
-            difference = zone_delta(key, table, before)
-            states = self._states.get(key)
-            known = states is not None and any(serial_of(table.soas[key]) in one.soas for one in states)
-            if states is None or difference is None or (known and difference.size):
+            delta = zone_delta(zone_key, table, previous)
+            states = self._states.get(zone_key)
+            is_known_serial = states is not None and any(
+                serial_of(table.soas[zone_key]) in state.soas for state in states
+            )
+            if states is None or delta is None or (is_known_serial and delta.size):
                 # A serial with two contents is ambiguous, so the history starts again.
-                states = self._states[key] = deque([_State()])
-                moved.add(key)
-            elif difference.size:
-                states[-1].next = difference
+                states = self._states[zone_key] = deque([_State()])
+                changed_zones.add(zone_key)
+            elif delta.size:
+                states[-1].next = delta
                 states.append(_State())
-                moved.add(key)
-            states[-1].note(table.soas[key])
-            while len(states) > _MOST_STATES or _size(states) > _MOST_RECORDS:
+                changed_zones.add(zone_key)
+            states[-1].note(table.soas[zone_key])
+            while len(states) > _MAX_VERSIONS or _size(states) > _MAX_RECORDS:
                 states.popleft()
-        return frozenset(moved)
+        return frozenset(changed_zones)
 
     def note_transfer(self, key: bytes, serial: int, client: IPAddress) -> None:
         """Record that this process sent a version to `client`."""
         for state in self._states.get(key, ()):
-            if serial in state.soas and len(state.transfers) < _MOST_TRANSFERS:
+            if serial in state.soas and len(state.transfers) < _MAX_TRANSFERS:
                 state.transfers.add((client, serial))
 
     def has_transferred(self, key: bytes, serial: int, client: IPAddress) -> bool:
@@ -107,9 +109,9 @@ class Journal:
     def since(self, key: bytes, serial: int) -> tuple[Rrset, ...] | None:
         """Return the difference sequences since `serial` (RFC 1995 section 4), or None if it is unknown."""
         states = list(self._states.get(key, ()))
-        for at, state in enumerate(states):
+        for index, state in enumerate(states):
             if serial in state.soas:
-                return tuple(_steps(states[at:], state.soas[serial]))
+                return tuple(_difference_sequences(states[index:], state.soas[serial]))
         return None
 
 
@@ -117,7 +119,7 @@ def serial_of(soa: Rrset) -> int:
     return int.from_bytes(soa.rdatas[0][-20:-16], "big")
 
 
-def _steps(states: Sequence[_State], soa: Rrset) -> Iterator[Rrset]:
+def _difference_sequences(states: Sequence[_State], soa: Rrset) -> Iterator[Rrset]:
     if len(states) == 1 and states[0].last != soa:
         yield from (soa, states[0].last)  # the same records under a later serial
     for state, following in pairwise(states):
@@ -133,20 +135,22 @@ def _size(states: deque[_State]) -> int:
 def zone_delta(key: bytes, table: AnswerTable, before: AnswerTable | None) -> ZoneDelta | None:
     """Return a zone's changes between two tables, or None if there is no comparable version."""
     zone = table.zones[key]
-    was: ZoneTable | None = before.zones.get(key) if before is not None and not before.not_ready else None
-    if before is None or was is None or was.transfer is None or zone.transfer is None:
+    old_zone: ZoneTable | None = (
+        before.zones.get(key) if before is not None and not before.not_ready else None
+    )
+    if before is None or old_zone is None or old_zone.transfer is None or zone.transfer is None:
         return None
-    if zone is was or table.digest == before.digest:  # usually only the serial changed
+    if zone is old_zone or table.digest == before.digest:  # usually only the serial changed
         return ZoneDelta((), ())
-    names = changed_names(zone, was)
-    if was.transfer.locality != zone.transfer.locality:
-        names = zone.nodes.keys() | was.nodes.keys()
+    names = changed_names(zone, old_zone)
+    if old_zone.transfer.locality != zone.transfer.locality:
+        names = zone.nodes.keys() | old_zone.nodes.keys()
     removed: list[Rrset] = []
     added: list[Rrset] = []
     for name in sorted(names):
-        old, new = was.nodes.get(name), zone.nodes.get(name)
-        then = list(records_of(before, name, old, was.transfer.locality)) if old else []
-        now = list(records_of(table, name, new, zone.transfer.locality)) if new else []
-        removed += [rrset for rrset in then if rrset not in now]
-        added += [rrset for rrset in now if rrset not in then]
+        old, new = old_zone.nodes.get(name), zone.nodes.get(name)
+        old_rrsets = list(records_of(before, name, old, old_zone.transfer.locality)) if old else []
+        new_rrsets = list(records_of(table, name, new, zone.transfer.locality)) if new else []
+        removed += [rrset for rrset in old_rrsets if rrset not in new_rrsets]
+        added += [rrset for rrset in new_rrsets if rrset not in old_rrsets]
     return ZoneDelta(tuple(removed), tuple(added))

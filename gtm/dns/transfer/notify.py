@@ -25,9 +25,9 @@ from gtm.waiting import cancel_and_wait
 
 _NOTIFY = 4 << 11
 _ATTEMPTS = 6
-_FIRST_S, _LAST_S = 1.5, 48.0
+_FIRST_TIMEOUT_S, _LAST_TIMEOUT_S = 1.5, 48.0
 """Timeouts of the first and the last attempt. All attempts together take 63 to 95 seconds."""
-_PAUSE_S = 1.0
+_COALESCE_S = 1.0
 """Changes within this interval share one NOTIFY."""
 
 _log = structlog.get_logger()
@@ -48,10 +48,10 @@ class Notifier:
         self._journal = Journal()
         self._thread = ThreadPoolExecutor(1, "notify")
         self._keys: TsigKeys = {}
-        self._telling: dict[tuple[bytes, Target], asyncio.Task[None]] = {}
-        self._pausing: set[tuple[bytes, Target]] = set()
+        self._tasks: dict[tuple[bytes, Target], asyncio.Task[None]] = {}
+        self._pending: set[tuple[bytes, Target]] = set()
         self._soas: dict[bytes, Rrset] = {}
-        self._told = Counter(
+        self._notify_counter = Counter(
             "gtm_dns_notifies",
             "Zone change notifications to secondaries, by outcome.",
             ["outcome"],
@@ -61,25 +61,29 @@ class Notifier:
     async def published(self, table: AnswerTable, keys: TsigKeys) -> None:
         """Notify the secondaries of every zone whose records, or whose serial of this node, changed."""
         self._keys = keys
-        changed = await self._note(table)
-        rules = {key: zone.transfer for key, zone in table.zones.items() if zone.transfer is not None}
-        self._targets = {key: rule.notify for key, rule in rules.items()}
-        self._rejections = {
-            (key, target): text
-            for (key, target), text in self._rejections.items()
-            if target in self._targets.get(key, ())
+        changed = await self._changed_zones(table)
+        rules = {
+            zone_key: zone.transfer for zone_key, zone in table.zones.items() if zone.transfer is not None
         }
-        for key, rule in rules.items():
-            if key in changed or (rule.node_serials and self._soas.get(key) != table.soas[key]):
-                self._soas[key] = table.soas[key]
+        self._targets = {zone_key: rule.notify for zone_key, rule in rules.items()}
+        self._rejections = {
+            (zone_key, target): text
+            for (zone_key, target), text in self._rejections.items()
+            if target in self._targets.get(zone_key, ())
+        }
+        for zone_key, rule in rules.items():
+            if zone_key in changed or (
+                rule.node_serials and self._soas.get(zone_key) != table.soas[zone_key]
+            ):
+                self._soas[zone_key] = table.soas[zone_key]
                 for target in rule.notify:
-                    self._start(key, target)
+                    self._start(zone_key, target)
 
     def repeat(self, key: bytes, server: tuple[str, int]) -> None:
         """Notify a secondary again, unless an earlier NOTIFY is still being retried."""
         for target in self._targets.get(key, ()):
-            running = self._telling.get((key, target))
-            if target[:2] == server and key in self._soas and (running is None or running.done()):
+            task = self._tasks.get((key, target))
+            if target[:2] == server and key in self._soas and (task is None or task.done()):
                 self._start(key, target)
 
     def rejection(self, key: bytes, server: tuple[str, int]) -> str:
@@ -104,16 +108,16 @@ class Notifier:
                 return str(routed)
         return str(usable[0])
 
-    def _start(self, key: bytes, target: Target) -> None:
-        if (key, target) in self._pausing:
+    def _start(self, zone_key: bytes, target: Target) -> None:
+        if (zone_key, target) in self._pending:
             return  # the pending NOTIFY covers this change; restarting it could starve it
-        running = self._telling.get((key, target))
-        if running is not None:
-            running.cancel()
-        self._pausing.add((key, target))
-        self._telling[key, target] = asyncio.create_task(self._tell(key, target))
+        task = self._tasks.get((zone_key, target))
+        if task is not None:
+            task.cancel()
+        self._pending.add((zone_key, target))
+        self._tasks[zone_key, target] = asyncio.create_task(self._notify(zone_key, target))
 
-    async def _note(self, table: AnswerTable) -> frozenset[bytes]:
+    async def _changed_zones(self, table: AnswerTable) -> frozenset[bytes]:
         """Return the changed zones. Comparing transferable zones is slow, so it runs in a thread."""
         if self._journal.holds() or any(zone.transfer is not None for zone in table.zones.values()):
             loop = asyncio.get_running_loop()
@@ -121,16 +125,18 @@ class Notifier:
         return self._journal.note(table)
 
     async def close(self) -> None:
-        await cancel_and_wait(*self._telling.values())
-        self._telling = {}
+        await cancel_and_wait(*self._tasks.values())
+        self._tasks = {}
 
-    async def _tell(self, key: bytes, target: Target) -> None:
-        host, port, name = target
-        await asyncio.sleep(_PAUSE_S)
-        self._pausing.discard((key, target))
-        outcome, rejection, soa = "unanswered", "", self._soas[key]
+    async def _notify(self, zone_key: bytes, target: Target) -> None:
+        host, port, tsig_key_name = target
+        await asyncio.sleep(_COALESCE_S)
+        self._pending.discard((zone_key, target))
+        outcome, rejection = "unanswered", ""
+        soa = self._soas[zone_key]
         source = self.source_for((host, port))
-        loop, timeouts = asyncio.get_running_loop(), Backoff(_FIRST_S, _LAST_S, jitter=1 / 3)
+        loop = asyncio.get_running_loop()
+        timeouts = Backoff(_FIRST_TIMEOUT_S, _LAST_TIMEOUT_S, jitter=1 / 3)
         due = loop.time()
         for _attempt in range(_ATTEMPTS):
             # A closed port fails at once. Wait out the timeout, so that a restarting secondary is notified.
@@ -139,7 +145,7 @@ class Notifier:
             due = loop.time() + wait_s
             try:
                 async with asyncio.timeout(wait_s):
-                    message = self._message(key, soa, name)
+                    message = self._message(zone_key, soa, tsig_key_name)
                     reply, _ = await exchange((host, port), message, transport="udp", source=source)
                 rcode = reply[3] & 0xF
                 outcome = "heard" if rcode == Rcode.NOERROR else f"rcode-{rcode}"
@@ -150,13 +156,15 @@ class Notifier:
                 break
             except KeyError:
                 outcome = "no-key"
-                rejection = f"gets no NOTIFY, because dns.tsig_key_files lacks the key {name_to_text(name)}"
+                rejection = (
+                    f"gets no NOTIFY, because dns.tsig_key_files lacks the key {name_to_text(tsig_key_name)}"
+                )
                 break
             except OSError:
                 continue
-        self._told.labels(outcome).inc()
-        self._rejections[key, target] = rejection
-        zone = name_to_text(key)
+        self._notify_counter.labels(outcome).inc()
+        self._rejections[zone_key, target] = rejection
+        zone = name_to_text(zone_key)
         if outcome == "heard":
             _log.info("dns_secondary_notified", zone=zone, server=f"{host}:{port}")
         else:
@@ -164,10 +172,10 @@ class Notifier:
                 "dns_secondary_not_notified", zone=zone, server=f"{host}:{port}", reason=rejection or outcome
             )
 
-    def _message(self, key: bytes, soa: Rrset, name: bytes) -> bytes:
+    def _message(self, zone_key: bytes, soa: Rrset, tsig_key_name: bytes) -> bytes:
         """Build a NOTIFY with the SOA as a hint (section 3.7). Raises KeyError for an unknown TSIG key."""
-        writer = MessageWriter(Question(key, Type.SOA, CLASS_IN, key + b"\0\6\0\1", 0))
+        writer = MessageWriter(Question(zone_key, Type.SOA, CLASS_IN, zone_key + b"\0\6\0\1", 0))
         writer.rrset(soa)
         HEADER.pack_into(writer.buffer, 0, secrets.randbelow(1 << 16), _NOTIFY | AA, 1, 1, 0, 0)
         message = bytes(writer.buffer)
-        return TsigSigner(self._keys[name]).sign(message, time.time()) if name else message
+        return TsigSigner(self._keys[tsig_key_name]).sign(message, time.time()) if tsig_key_name else message

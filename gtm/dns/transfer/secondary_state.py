@@ -39,7 +39,7 @@ class SecondaryState:
 
         A node whose state is `outdated` never overrules another node.
         """
-        minimum = None
+        min_serial = None
         if poll.error:
             problem = poll.error
         elif poll.serial != own.serial and not is_after(poll.serial, own.serial):
@@ -49,26 +49,27 @@ class SecondaryState:
         elif outdated:
             problem = _ahead(poll) if poll.differing else ""
         else:
-            minimum = self._resolve(poll, own, now)
-            problem = _ahead(poll) if minimum not in (None, poll.serial) else ""
+            min_serial = self._resolve(poll, own, now)
+            problem = _ahead(poll) if min_serial not in (None, poll.serial) else ""
         self.is_synced = not problem
         if not problem:
             self._unsynced_at = None
         elif self._unsynced_at is None:
-            self._unsynced_at, self._awaited_serial = now, own.serial if minimum is None else minimum
+            self._unsynced_at = now
+            self._awaited_serial = own.serial if min_serial is None else min_serial
         if len(self._conflicts) == _CONFLICTS and now - self._conflicts[0] < _CONFLICT_WINDOW_S:
             self.problem = "keeps getting ahead with other records, so another primary disagrees"
         else:
             is_overdue = self._unsynced_at is not None and now - self._unsynced_at >= GRACE_S
             self.problem = problem if is_overdue else ""
-        return minimum
+        return min_serial
 
-    def _resolve(self, poll: Poll, own: ZoneVersion, now: float) -> int | None:
+    def _resolve(self, poll: Poll, local_version: ZoneVersion, now: float) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
-        is_ahead = poll.serial != own.serial
-        has_news = self._compared_changes != own.changes
-        self._compared_changes = own.changes
-        if is_ahead and has_news:
+        is_ahead = poll.serial != local_version.serial
+        has_local_changes = self._compared_changes != local_version.changes
+        self._compared_changes = local_version.changes
+        if is_ahead and has_local_changes:
             return next_serial(poll.serial)  # it may have ignored this node's last change
         if poll.differing:
             self._conflicts.append(now)

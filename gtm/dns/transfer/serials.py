@@ -80,24 +80,26 @@ class ZoneSerials:
         return served
 
     def _advance(self, key: bytes, table: AnswerTable, now: float, *, outdated: bool) -> ZoneVersion:
-        zone, hour, before = table.zones[key], hour_of(now), self.versions.get(key)
-        compiled = serial_of(table.soas[key])
+        zone, hour, previous = table.zones[key], hour_of(now), self.versions.get(key)
+        compiled_serial = serial_of(table.soas[key])
         if not zone.serial_derived:
-            on_change = on_hour = compiled  # the zone file's serial
+            change_serial = hour_serial = compiled_serial  # the zone file's serial
         elif outdated:
-            on_change = on_hour = hour - STEP_S
+            change_serial = hour_serial = hour - STEP_S
         else:
-            on_change, on_hour = int(now), hour
-        if zone.serial_derived and compiled > on_change:
+            change_serial, hour_serial = int(now), hour
+        if zone.serial_derived and compiled_serial > change_serial:
             # Releases up to 0.2.0 served the store's position, which passes the clock after six restores.
-            on_change = later_serial(on_change, next_serial(compiled))
-        if before is None:
-            return ZoneVersion(on_change % _MODULUS, hour, 0)
+            change_serial = later_serial(change_serial, next_serial(compiled_serial))
+        if previous is None:
+            return ZoneVersion(change_serial % _MODULUS, hour, 0)
         if self._has_changed(key, table):
-            return ZoneVersion(later_serial(next_serial(before.serial), on_change), hour, before.changes + 1)
-        is_renewed = zone.signing is not None and hour != before.hour
-        serial = next_serial(before.serial) if is_renewed else before.serial
-        return ZoneVersion(later_serial(serial, on_hour), hour, before.changes)
+            return ZoneVersion(
+                later_serial(next_serial(previous.serial), change_serial), hour, previous.changes + 1
+            )
+        is_renewed = zone.signing is not None and hour != previous.hour
+        serial = next_serial(previous.serial) if is_renewed else previous.serial
+        return ZoneVersion(later_serial(serial, hour_serial), hour, previous.changes)
 
     def _has_changed(self, key: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""

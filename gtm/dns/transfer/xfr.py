@@ -33,10 +33,10 @@ from gtm.dns.protocol.tsig import TsigError, TsigSigner, read_tsig, verify_tsig
 from gtm.dns.transfer.flatten import zone_records
 from gtm.dns.transfer.journal import Journal, serial_of
 
-_MESSAGE_OCTETS = 16000
+_MESSAGE_BYTES = 16000
 """The size at which a message ends. Compression pointers cannot reach beyond 16 KiB."""
 
-_TYPES = (b"\0\xfb", b"\0\xfc")
+_TRANSFER_TYPES = (b"\0\xfb", b"\0\xfc")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,43 +52,57 @@ def transfer(
     query: bytes, client: IPAddress, table: AnswerTable, journal: Journal, *, now: float, secrets: Secrets
 ) -> Iterator[bytes] | None:
     """Return the response messages, or None if the query is not a permitted transfer request."""
-    end = query.find(b"\0", 12) + 1
-    if not end or query[end : end + 2] not in _TYPES or query[2] & 0xF8:
+    qname_end = query.find(b"\0", 12) + 1
+    if not qname_end or query[qname_end : qname_end + 2] not in _TRANSFER_TYPES or query[2] & 0xF8:
         return None
     try:
-        signed = read_tsig(query)
-        if signed is not None and verify_tsig(signed, secrets.keys, now) is not TsigError.NOERROR:
+        signed_query = read_tsig(query)
+        if signed_query is not None and verify_tsig(signed_query, secrets.keys, now) is not TsigError.NOERROR:
             return None
-        request = _read(query[:2] + signed.message[2:] if signed is not None else query)
+        request = _request_from_wire(
+            query[:2] + signed_query.message[2:] if signed_query is not None else query
+        )
     except MalformedMessageError:
         return None
     key = request.question.name.lower()
     zone = None if table.not_ready else table.zones.get(key)
     rules = zone.transfer if zone is not None else None
-    if zone is None or rules is None or not rules.allows(client, signed.key if signed is not None else b""):
+    if (
+        zone is None
+        or rules is None
+        or not rules.allows(client, signed_query.key if signed_query is not None else b"")
+    ):
         return None
     if zone.signing is not None and not _can_sign(zone.signing, secrets.signer):
         return None
-    steps = None if request.serial is None else _ixfr_records(table, journal, key, request.serial, client)
-    found = _axfr_records(table, zone, rules.locality, secrets.signer) if steps is None else steps
-    signer = TsigSigner(secrets.keys[signed.key], signed.mac) if signed is not None else None
+    ixfr_records = (
+        None if request.serial is None else _ixfr_records(table, journal, key, request.serial, client)
+    )
+    rrsets = (
+        _axfr_records(table, zone, rules.locality, secrets.signer) if ixfr_records is None else ixfr_records
+    )
+    signer = (
+        TsigSigner(secrets.keys[signed_query.key], signed_query.mac) if signed_query is not None else None
+    )
     opt = write_opt(request.edns, nsid=secrets.nsid) if request.edns is not None else b""
 
     def messages() -> Iterator[bytes]:
-        yield from _messages(found, request.question, query[:2], opt, signer, now)
-        if steps is None or len(steps) > 1:
+        yield from _messages(rrsets, request.question, query[:2], opt, signer, now)
+        if ixfr_records is None or len(ixfr_records) > 1:
             journal.note_transfer(key, serial_of(table.soas[key]), client)
 
     return messages()
 
 
-def _read(message: bytes) -> _Request:
-    """Parse a transfer request. Raises WireFault if it is malformed."""
+def _request_from_wire(message: bytes) -> _Request:
+    """Parse a transfer request. Raises MalformedMessageError if it is malformed."""
     question = read_question(message)
     counts = HEADER.unpack_from(message)
     records, end = read_records(message, question.end, sum(counts[3:]))
     edns = read_edns(records, "tcp")
-    serials = [one.rdata[-20:-16] for one in records if one.rtype == Type.SOA and len(one.rdata) > 21]
+    serials = [
+        record.rdata[-20:-16] for record in records if record.rtype == Type.SOA and len(record.rdata) > 21
+    ]
     if counts[2] != 1 or question.qclass != CLASS_IN or end != len(message):
         raise MalformedMessageError("not a query with exactly one question")
     if edns is not None and (edns.fault or edns.version):
@@ -112,9 +126,10 @@ def _axfr_records(
     """Yield the whole zone between two SOA records, with RRSIG and NSEC records if it is signed."""
     soa = table.soas[zone.origin.lower()]
     records = chain((soa,), zone_records(table, zone, locality))
-    yield from (
-        sign_whole_zone(zone, records, signer) if zone.signing is not None and signer is not None else records
-    )
+    if zone.signing is not None and signer is not None:
+        yield from sign_whole_zone(zone, records, signer)
+    else:
+        yield from records
     yield soa
 
 
@@ -131,30 +146,37 @@ def _ixfr_records(
     zone = table.zones[key]
     if zone.transfer and zone.transfer.node_serials and not journal.has_transferred(key, serial, client):
         return None  # another node may have sent it other records under that serial
-    steps = journal.since(key, serial)
-    if steps is None or len(steps) > len(zone.nodes) + 8 or zone.signing is not None:
+    changes = journal.since(key, serial)
+    if changes is None or len(changes) > len(zone.nodes) + 8 or zone.signing is not None:
         return None
-    return (soa, *steps, soa)
+    return (soa, *changes, soa)
 
 
 def _messages(
-    rrsets: Iterable[Rrset], question: Question, ident: bytes, opt: bytes, tsig: TsigSigner | None, now: float
+    rrsets: Iterable[Rrset],
+    question: Question,
+    message_id: bytes,
+    opt: bytes,
+    tsig: TsigSigner | None,
+    now: float,
 ) -> Iterator[bytes]:
     """Pack RRsets into messages. Only the first has the question and OPT (RFC 5936 section 2.2)."""
-    writer, count, first = MessageWriter(question), 0, True
-    room = (tsig.room if tsig is not None else 0) + len(opt)
+    writer, count, is_first = MessageWriter(question), 0, True
+    reserved_size = (tsig.room if tsig is not None else 0) + len(opt)
 
     def finished() -> bytes:
-        tail = opt if first else b""
-        HEADER.pack_into(writer.buffer, 0, int.from_bytes(ident, "big"), QR | AA, first, count, 0, bool(tail))
-        wire = bytes(writer.buffer) + tail
+        opt_wire = opt if is_first else b""
+        HEADER.pack_into(
+            writer.buffer, 0, int.from_bytes(message_id, "big"), QR | AA, is_first, count, 0, bool(opt_wire)
+        )
+        wire = bytes(writer.buffer) + opt_wire
         return wire if tsig is None else tsig.sign(wire, now)
 
     for rrset in rrsets:
         for rdata in rrset.rdatas:
-            size = len(writer.buffer) + len(rrset.owner) + 10 + len(rdata) + room
-            if count and (len(writer.buffer) > _MESSAGE_OCTETS or size > 65535):
+            size = len(writer.buffer) + len(rrset.owner) + 10 + len(rdata) + reserved_size
+            if count and (len(writer.buffer) > _MESSAGE_BYTES or size > 65535):
                 yield finished()
-                writer, count, first = MessageWriter(None), 0, False
+                writer, count, is_first = MessageWriter(None), 0, False
             count += writer.rrset(Rrset(rrset.owner, rrset.rtype, rrset.ttl, (rdata,)))
     yield finished()

@@ -30,7 +30,7 @@ from gtm.dns.transport.tcp import ConnectionLimiter
 from gtm.dns.transport.tls import pad_response
 from gtm.files.changes import WatchedFiles
 
-_HANDSHAKE_S = 10.0
+_HANDSHAKE_TIMEOUT_S = 10.0
 
 
 class AsyncioTransportThread:
@@ -45,7 +45,7 @@ class AsyncioTransportThread:
     ) -> None:
         self._quic, self._https = quic, https
         self._paths = (Path(certificate[0]), Path(certificate[1]))
-        self._clients = ConnectionLimiter(limits.per_client, limits.connections)
+        self._limiter = ConnectionLimiter(limits.per_client, limits.connections)
         self._files = WatchedFiles(*self._paths)
         self._files.needs_reload()
         self._configuration = QuicConfiguration(
@@ -56,7 +56,7 @@ class AsyncioTransportThread:
         self._load()
         self._state: tuple[AnswerTable, Secrets] | None = None
         self._draws = itertools.count(random.SystemRandom().randrange(1 << 20))
-        self._tallies: Counter[QueryLabels] = Counter()
+        self._query_counts: Counter[QueryLabels] = Counter()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._run, name="beside", daemon=True)
 
@@ -73,7 +73,7 @@ class AsyncioTransportThread:
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield the number of queries answered, by kind."""
-        yield from self._tallies.copy().items()
+        yield from self._query_counts.copy().items()
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -86,11 +86,11 @@ class AsyncioTransportThread:
         table, secrets = self._state
         client = ip_address(host.partition("%")[0])
         draw = next(self._draws)
-        found = respond(query, client, table, transport="tcp", now=time.time(), draw=draw, secrets=secrets)
-        if found is None:
+        response = respond(query, client, table, transport="tcp", now=time.time(), draw=draw, secrets=secrets)
+        if response is None:
             return None
-        self._tallies[query_labels(found.qtype, found.rcode, decision_of(found), "")] += 1
-        return pad_response(query, found.wire)
+        self._query_counts[query_labels(response.qtype, response.rcode, decision_of(response), "")] += 1
+        return pad_response(query, response.wire)
 
     def _load(self) -> None:
         """Load the certificate, or keep the previous one. gtm.dns.transport.tls reports the error."""
@@ -106,11 +106,11 @@ class AsyncioTransportThread:
 
     async def _open(self) -> None:
         for sock in self._quic:
-            await quic_server(self.answer, self._configuration, sock, self._clients)
+            await quic_server(self.answer, self._configuration, sock, self._limiter)
         for sock in self._https:
             await self._loop.create_server(
-                lambda: HttpsConnection(self.answer, self._clients),
+                lambda: HttpsConnection(self.answer, self._limiter),
                 sock=sock,
                 ssl=self._context,
-                ssl_handshake_timeout=_HANDSHAKE_S,
+                ssl_handshake_timeout=_HANDSHAKE_TIMEOUT_S,
             )

@@ -25,9 +25,9 @@ from gtm.dns.protocol.message import HEADER, MalformedMessageError, read_questio
 from gtm.dns.transport.tcp import ConnectionLimiter
 
 PATH = "/dns-query"
-_MEDIA = "application/dns-message"
-_MOST_OCTETS = 65535
-_MOST_STREAMS = 256
+_MEDIA_TYPE = "application/dns-message"
+_MAX_BODY_BYTES = 65535
+_MAX_STREAMS = 256
 _IDLE_S = 30.0
 
 Answer = Callable[[bytes, str], bytes | None]
@@ -47,29 +47,29 @@ class HttpsConnection(asyncio.Protocol):
 
     def __init__(self, answer: Answer, clients: ConnectionLimiter) -> None:
         self._answer = answer
-        self._clients = clients
-        self._entered = False
+        self._limiter = clients
+        self._is_counted = False
         self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
         self._requests: dict[int, _Request] = {}
-        self._waiting: dict[int, bytes] = {}
-        self._idle: asyncio.TimerHandle | None = None
+        self._unsent: dict[int, bytes] = {}
+        self._idle_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Apply the connection limits and send the HTTP/2 preface."""
         self._transport = cast("asyncio.Transport", transport)
         self._host = str((transport.get_extra_info("peername") or ("",))[0])
-        self._entered = bool(self._host) and self._clients.enter(self._host)
-        if not self._entered:
+        self._is_counted = bool(self._host) and self._limiter.enter(self._host)
+        if not self._is_counted:
             self._transport.abort()
             return
         self._http.initiate_connection()
         self._flush()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._idle is not None:
-            self._idle.cancel()
-        if self._entered:
-            self._clients.leave(self._host)
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        if self._is_counted:
+            self._limiter.leave(self._host)
 
     def pause_writing(self) -> None:
         """Stop reading while the write buffer is full."""
@@ -83,83 +83,85 @@ class HttpsConnection(asyncio.Protocol):
         """Process frames. On a protocol error, send GOAWAY and close the connection."""
         try:
             events = self._http.receive_data(data)
-            given_up = {event.stream_id for event in events if isinstance(event, StreamReset)}
-            for stream in given_up:
-                self._requests.pop(stream, None)
-                self._waiting.pop(stream, None)
+            reset_streams = {event.stream_id for event in events if isinstance(event, StreamReset)}
+            for stream_id in reset_streams:
+                self._requests.pop(stream_id, None)
+                self._unsent.pop(stream_id, None)
             for event in events:  # h2 has already applied later resets, so skip those streams
-                if getattr(event, "stream_id", None) not in given_up:
-                    self._take(event)
+                if getattr(event, "stream_id", None) not in reset_streams:
+                    self._handle_event(event)
         except (ProtocolError, ValueError):  # undecodable headers raise ValueError
             self._flush()
             self._transport.close()
             return
         self._flush()
 
-    def _take(self, event: Event) -> None:
+    def _handle_event(self, event: Event) -> None:
         if isinstance(event, RequestReceived):
-            self._requests[event.stream_id] = _Request({str(k): str(v) for k, v in event.headers or ()})
-            if len(self._requests) > _MOST_STREAMS:
+            self._requests[event.stream_id] = _Request(
+                {str(name): str(value) for name, value in event.headers or ()}
+            )
+            if len(self._requests) > _MAX_STREAMS:
                 self._transport.close()
         elif isinstance(event, DataReceived):
             self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
             request = self._requests.get(event.stream_id)
-            if request is not None and len(request.body) <= _MOST_OCTETS:
+            if request is not None and len(request.body) <= _MAX_BODY_BYTES:
                 request.body += event.data or b""
         elif isinstance(event, StreamEnded):
             self._reply(event.stream_id, self._requests.pop(event.stream_id))
         elif isinstance(event, WindowUpdated):
-            for stream in list(self._waiting):
-                self._send(stream)
+            for stream_id in list(self._unsent):
+                self._send(stream_id)
         elif isinstance(event, ConnectionTerminated):
             self._transport.close()
 
-    def _reply(self, stream: int, request: _Request) -> None:
+    def _reply(self, stream_id: int, request: _Request) -> None:
         query = _query_of(request.headers, bytes(request.body))
         response = self._answer(query, self._host) if isinstance(query, bytes) else None
         if response is None:
             status = query if isinstance(query, int) else 400
-            self._http.send_headers(stream, [(":status", str(status))], end_stream=True)
+            self._http.send_headers(stream_id, [(":status", str(status))], end_stream=True)
             return
-        headers = [(":status", "200"), ("content-type", _MEDIA), ("content-length", str(len(response)))]
+        headers = [(":status", "200"), ("content-type", _MEDIA_TYPE), ("content-length", str(len(response)))]
         headers.append(("cache-control", f"max-age={_freshness(response)}"))
-        self._http.send_headers(stream, headers)
-        self._waiting[stream] = response
-        self._send(stream)
+        self._http.send_headers(stream_id, headers)
+        self._unsent[stream_id] = response
+        self._send(stream_id)
 
-    def _send(self, stream: int) -> None:
+    def _send(self, stream_id: int) -> None:
         """Send as much of the response as flow control allows."""
-        rest = self._waiting[stream]
-        while rest:
-            room = min(self._http.local_flow_control_window(stream), self._http.max_outbound_frame_size)
-            size = min(room, len(rest))
+        unsent = self._unsent[stream_id]
+        while unsent:
+            window = min(self._http.local_flow_control_window(stream_id), self._http.max_outbound_frame_size)
+            size = min(window, len(unsent))
             if size <= 0:
-                self._waiting[stream] = rest
+                self._unsent[stream_id] = unsent
                 return
-            self._http.send_data(stream, rest[:size], end_stream=size == len(rest))
-            rest = rest[size:]
-        del self._waiting[stream]
+            self._http.send_data(stream_id, unsent[:size], end_stream=size == len(unsent))
+            unsent = unsent[size:]
+        del self._unsent[stream_id]
 
     def _flush(self) -> None:
         self._transport.write(self._http.data_to_send())
-        if self._idle is not None:
-            self._idle.cancel()
-        self._idle = asyncio.get_running_loop().call_later(_IDLE_S, self._transport.close)
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        self._idle_timer = asyncio.get_running_loop().call_later(_IDLE_S, self._transport.close)
 
 
 def _query_of(headers: Mapping[str, str], body: bytes) -> bytes | int:
     """Return the DNS query, or an HTTP error status (section 4.2)."""
-    address = urlsplit(headers.get(":path", ""))
+    url = urlsplit(headers.get(":path", ""))
     method = headers.get(":method")
-    if address.path != PATH:
+    if url.path != PATH:
         return 404
     if method == "POST":
-        if headers.get("content-type") != _MEDIA:
+        if headers.get("content-type") != _MEDIA_TYPE:
             return 415
-        return body if len(body) <= _MOST_OCTETS else 413
+        return body if len(body) <= _MAX_BODY_BYTES else 413
     if method != "GET":
         return 405
-    text = parse_qs(address.query).get("dns", [""])[0]
+    text = parse_qs(url.query).get("dns", [""])[0]
     try:
         return urlsafe_b64decode(text + "=" * (-len(text) % 4)) or 400
     except (NotBase64, ValueError):

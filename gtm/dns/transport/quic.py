@@ -22,7 +22,7 @@ from gtm.dns.transport.tcp import ConnectionLimiter
 
 _PROTOCOL_ERROR, _EXCESSIVE_LOAD = 0x2, 0x4
 MOST_OCTETS = 2 + 65535
-_MOST_STREAMS = 256
+_MAX_STREAMS = 256
 
 Answer = Callable[[bytes, str], bytes | None]
 """Returns the response to a query from a client address."""
@@ -50,15 +50,15 @@ class _Connection(QuicConnectionProtocol):
     def __init__(
         self,
         answer: Answer,
-        clients: ConnectionLimiter,
+        limiter: ConnectionLimiter,
         quic: QuicConnection,
         stream_handler: QuicStreamHandler | None,
     ) -> None:
         super().__init__(quic, stream_handler)
-        self._answers = answer
-        self._clients = clients
-        self._entered = ""
-        self._arriving: dict[int, bytearray] = {}
+        self._answer_query = answer
+        self._limiter = limiter
+        self._counted_host = ""
+        self._stream_buffers: dict[int, bytearray] = {}
         self._host = ""
 
     def datagram_received(self, data: bytes | str, addr: tuple[str, int]) -> None:
@@ -69,41 +69,45 @@ class _Connection(QuicConnectionProtocol):
     def quic_event_received(self, event: QuicEvent) -> None:
         """Buffer stream data, and respond when the stream ends."""
         if isinstance(event, StreamDataReceived):
-            self._gather(event)
+            self._buffer_stream_data(event)
         elif isinstance(event, StreamReset):
-            self._arriving.pop(event.stream_id, None)
+            self._stream_buffers.pop(event.stream_id, None)
         elif isinstance(event, HandshakeCompleted):
-            if self._clients.enter(self._host):
-                self._entered = self._host
+            if self._limiter.enter(self._host):
+                self._counted_host = self._host
             else:
-                self._refuse(_EXCESSIVE_LOAD)
-        elif isinstance(event, ConnectionTerminated) and self._entered:
-            self._clients.leave(self._entered)
-            self._entered = ""
+                self._close_with_error(_EXCESSIVE_LOAD)
+        elif isinstance(event, ConnectionTerminated) and self._counted_host:
+            self._limiter.leave(self._counted_host)
+            self._counted_host = ""
 
-    def _gather(self, event: StreamDataReceived) -> None:
-        received = self._arriving.setdefault(event.stream_id, bytearray())
+    def _buffer_stream_data(self, event: StreamDataReceived) -> None:
+        received = self._stream_buffers.setdefault(event.stream_id, bytearray())
         received += event.data
-        if len(self._arriving) > _MOST_STREAMS:
-            self._refuse(_EXCESSIVE_LOAD)
+        if len(self._stream_buffers) > _MAX_STREAMS:
+            self._close_with_error(_EXCESSIVE_LOAD)
         elif len(received) > MOST_OCTETS:
-            self._refuse(_PROTOCOL_ERROR)
+            self._close_with_error(_PROTOCOL_ERROR)
         elif event.end_stream:
-            del self._arriving[event.stream_id]
+            del self._stream_buffers[event.stream_id]
             self._answer(event.stream_id, bytes(received))
 
-    def _answer(self, stream: int, received: bytes) -> None:
+    def _answer(self, stream_id: int, received: bytes) -> None:
         size, query = int.from_bytes(received[:2], "big"), received[2:]
-        whole = len(received) >= 14 and len(query) == size and query[:2] == b"\0\0"
+        is_complete = len(received) >= 14 and len(query) == size and query[:2] == b"\0\0"
         # edns-tcp-keepalive is a protocol error (section 5.5.2).
-        invalid = stream & 3 or not whole or (query[4:6] == b"\0\1" and has_option(query, KEEPALIVE))
-        reply = None if invalid else self._answers(query, self._host)
+        is_invalid = (
+            stream_id & 3 or not is_complete or (query[4:6] == b"\0\1" and has_option(query, KEEPALIVE))
+        )
+        reply = None if is_invalid else self._answer_query(query, self._host)
         if reply is None:
-            self._refuse(_PROTOCOL_ERROR)
+            self._close_with_error(_PROTOCOL_ERROR)
             return
-        self.quic_connection.send_stream_data(stream, len(reply).to_bytes(2, "big") + reply, end_stream=True)
+        self.quic_connection.send_stream_data(
+            stream_id, len(reply).to_bytes(2, "big") + reply, end_stream=True
+        )
         self.transmit()
 
-    def _refuse(self, code: int) -> None:
-        self._arriving.clear()
+    def _close_with_error(self, code: int) -> None:
+        self._stream_buffers.clear()
         self.close(error_code=code)

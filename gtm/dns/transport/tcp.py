@@ -22,8 +22,8 @@ from gtm.dns.transport.tls import Certificate, SecureSocket, pad_response
 _MAX_OUTPUT = 64 * 1024
 _READ_SIZE = 65536
 _MAX_INPUT = 2 + 65535
-_QUERIES_A_TURN = 64
-_IN = select.EPOLLIN | select.EPOLLRDHUP
+_MAX_QUERIES_PER_ITERATION = 64
+_READ_EVENTS = select.EPOLLIN | select.EPOLLRDHUP
 
 Answer = Callable[[bytes, str], bytes | Iterator[bytes] | None]
 """Returns a response, a lazy iterator over the messages of a transfer, or None for no response."""
@@ -56,28 +56,28 @@ class CloseReason(StrEnum):
 
 
 class ConnectionLimiter:
-    """Limits connections to `most` per IPv4 address or IPv6 /64, and to `together` in total."""
+    """Limits the connections of each IPv4 address or IPv6 /64, and their total."""
 
     def __init__(self, most: int, together: int) -> None:
-        self._most = most
-        self._left = together
-        self._found: Counter[str] = Counter()
+        self._max_per_client = most
+        self._remaining = together
+        self._counts: Counter[str] = Counter()
 
     def enter(self, host: str) -> bool:
         """Count a new connection. Return False if a limit is reached."""
         client = _client_of(host)
-        if not self._left or self._found.get(client, 0) >= self._most:
+        if not self._remaining or self._counts.get(client, 0) >= self._max_per_client:
             return False
-        self._left -= 1
-        self._found[client] += 1
+        self._remaining -= 1
+        self._counts[client] += 1
         return True
 
     def leave(self, host: str) -> None:
         client = _client_of(host)
-        self._left += 1
-        self._found[client] -= 1
-        if not self._found[client]:
-            del self._found[client]
+        self._remaining += 1
+        self._counts[client] -= 1
+        if not self._counts[client]:
+            del self._counts[client]
 
 
 class _Connection:
@@ -139,7 +139,7 @@ class TcpConnections:
         self._connections: dict[int, _Connection] = {}
         """Ordered by last use, least recent first."""
         # One extra connection exists just before an eviction.
-        self._clients = ConnectionLimiter(limits.per_client, limits.connections + 1)
+        self._limiter = ConnectionLimiter(limits.per_client, limits.connections + 1)
         self.accepted = 0
         self.endings: Counter[CloseReason] = Counter()
 
@@ -164,21 +164,23 @@ class TcpConnections:
                 sock, peer = listener.accept()
             except OSError as error:
                 if error.errno in (errno.EMFILE, errno.ENFILE) and self._connections:
-                    self._end(next(iter(self._connections)), CloseReason.MADE_ROOM)
+                    self._close_with_reason(next(iter(self._connections)), CloseReason.MADE_ROOM)
                 return
             if balancers is not None and not balancers.trusts(peer[0]):
                 sock.close()
                 continue
-            if balancers is None and not self._clients.enter(peer[0]):
+            if balancers is None and not self._limiter.enter(peer[0]):
                 self.endings[CloseReason.TOO_MANY] += 1
                 sock.close()
                 continue
             if len(self._connections) >= self._limits.connections:
-                self._end(next(iter(self._connections)), CloseReason.MADE_ROOM)
+                self._close_with_reason(next(iter(self._connections)), CloseReason.MADE_ROOM)
             client = "" if balancers is not None else peer[0]
-            self._take(sock, certificate, _Connection(sock, peer[0], client, now))
+            self._register(sock, certificate, _Connection(sock, peer[0], client, now))
 
-    def _take(self, sock: socket.socket, certificate: Certificate | None, connection: _Connection) -> None:
+    def _register(
+        self, sock: socket.socket, certificate: Certificate | None, connection: _Connection
+    ) -> None:
         connection.proxied = not connection.client
         sock.setblocking(False)
         try:
@@ -188,12 +190,12 @@ class TcpConnections:
         except OSError:  # the client reset the connection, or no certificate is loaded
             sock.close()
             if connection.client:
-                self._clients.leave(connection.client)
+                self._limiter.leave(connection.client)
             return
         fd = connection.sock.fileno()
         self._connections[fd] = connection
         self.accepted += 1
-        self._poller.register(fd, _IN)
+        self._poller.register(fd, _READ_EVENTS)
         self._set_offloaded(fd, connection, connection.can_offload())
 
     def _set_offloaded(self, fd: int, connection: _Connection, offloaded: bool) -> None:
@@ -228,7 +230,7 @@ class TcpConnections:
             self._close(fd)
             return
         try:
-            readable = events & _IN or connection.blocked
+            readable = events & _READ_EVENTS or connection.blocked
             if readable and not connection.ended and len(connection.received) < _MAX_INPUT:
                 self._read(connection)
             self._serve(connection, now)
@@ -246,16 +248,16 @@ class TcpConnections:
 
     def expire(self, now: float) -> None:
         """Close connections that are idle for too long or send a query too slowly."""
-        for fd, item in list(self._connections.items()):
-            if now - item.used_at > self._limits.idle_s:
-                self._end(fd, CloseReason.IDLE)
-            elif item.begun_at is not None and now - item.begun_at > self._limits.query_s:
-                self._end(fd, CloseReason.SLOW)
+        for fd, connection in list(self._connections.items()):
+            if now - connection.used_at > self._limits.idle_s:
+                self._close_with_reason(fd, CloseReason.IDLE)
+            elif connection.begun_at is not None and now - connection.begun_at > self._limits.query_s:
+                self._close_with_reason(fd, CloseReason.SLOW)
 
     def finish(self, now: float) -> None:
         """Answer the complete queries already received, then close all connections."""
         for fd in list(self._connections):
-            self.handle(fd, _IN, now)
+            self.handle(fd, _READ_EVENTS, now)
         for fd in list(self._connections):
             self._close(fd)
 
@@ -268,20 +270,20 @@ class TcpConnections:
             connection.ended = True  # half-closed: answers still go out
         connection.received += data
         if connection.proxied:
-            self._take_header(connection)
+            self._consume_proxy_header(connection)
 
-    def _take_header(self, connection: _Connection) -> None:
+    def _consume_proxy_header(self, connection: _Connection) -> None:
         """Read the client address from the PROXY header. Raises OSError if the header is invalid."""
         try:
-            found = read_proxy_header(connection.received, connection.host)
-        except MalformedMessageError as fault:
-            raise ConnectionAbortedError(str(fault)) from fault
-        if found is None:
+            header = read_proxy_header(connection.received, connection.host)
+        except MalformedMessageError as error:
+            raise ConnectionAbortedError(str(error)) from error
+        if header is None:
             return
-        connection.host, size = found
+        connection.host, size = header
         connection.proxied = False
         del connection.received[:size]
-        if not self._clients.enter(connection.host):
+        if not self._limiter.enter(connection.host):
             self.endings[CloseReason.TOO_MANY] += 1
             raise ConnectionAbortedError("too many connections from one client")
         connection.client = connection.host
@@ -290,8 +292,12 @@ class TcpConnections:
         """Answer a bounded number of queries in order. Length and message share a write (RFC 7766 8)."""
         received, output = connection.received, connection.output
         position = served = 0
-        self._continue(connection, now)
-        while len(received) - position >= 2 and len(output) < _MAX_OUTPUT and served < _QUERIES_A_TURN:
+        self._continue_transfer(connection, now)
+        while (
+            len(received) - position >= 2
+            and len(output) < _MAX_OUTPUT
+            and served < _MAX_QUERIES_PER_ITERATION
+        ):
             if connection.rest is not None or connection.proxied:
                 break
             length = (received[position] << 8) | received[position + 1]
@@ -322,7 +328,7 @@ class TcpConnections:
         elif connection.begun_at is None:
             connection.begun_at = now
 
-    def _continue(self, connection: _Connection, now: float) -> None:
+    def _continue_transfer(self, connection: _Connection, now: float) -> None:
         """Queue one message of a transfer per iteration, so that other connections are not starved."""
         if connection.output or connection.rest is None:
             return
@@ -342,18 +348,18 @@ class TcpConnections:
         """Update the epoll mask: stop reading under backpressure, and wake up for pending queries."""
         mask = select.EPOLLOUT if connection.output or connection.whole() or connection.blocked else 0
         if len(connection.output) < _MAX_OUTPUT and not connection.ended and not connection.whole():
-            mask |= _IN
+            mask |= _READ_EVENTS
         self._poller.modify(connection.sock.fileno(), mask)
 
-    def _end(self, fd: int, why: CloseReason) -> None:
-        self.endings[why] += 1
+    def _close_with_reason(self, fd: int, reason: CloseReason) -> None:
+        self.endings[reason] += 1
         self._close(fd)
 
     def _close(self, fd: int) -> None:
         connection = self._connections.pop(fd)
         self._set_offloaded(fd, connection, False)
         if connection.client:
-            self._clients.leave(connection.client)
+            self._limiter.leave(connection.client)
         with contextlib.suppress(OSError):
             self._poller.unregister(fd)
         connection.sock.close()

@@ -14,7 +14,7 @@ from gtm.dns.protocol.message import HEADER, Type, read_question, read_records
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
 
-_BLOCK = 468
+_PADDING_BLOCK_BYTES = 468
 """Responses are padded to a multiple of this many bytes (RFC 8467 section 4.1)."""
 
 
@@ -32,8 +32,8 @@ class SecureSocket:
         """Return received data, or b"" at EOF. Drain the TLS buffer, because epoll cannot see it."""
         try:
             data = self._sock.recv(size)
-            while left := self._sock.pending():
-                data += self._sock.recv(left)
+            while pending_bytes := self._sock.pending():
+                data += self._sock.recv(pending_bytes)
         except ssl.SSLWantReadError as error:
             self.blocked = False
             raise BlockingIOError from error
@@ -94,7 +94,7 @@ class Certificate:
         try:
             context.load_cert_chain(certificate, key, password="")
         except ssl.SSLError as error:
-            text = f"{certificate} and {key}: {error.reason or error}; give a PEM chain and its plain key"
+            text = f"{certificate} and {key}: {error.reason or error}; use a PEM chain and an unencrypted key"
             raise ConfigError([text]) from error
         except OSError as error:
             raise ConfigError(
@@ -113,8 +113,8 @@ def pad_response(query: bytes, response: bytes) -> bytes:
     last, end = read_records(response, start, 1)
     if last[0].rtype != Type.OPT or end != len(response):
         return response  # a TSIG-signed response must not change
-    fill = -(len(response) + 4) % _BLOCK
-    rdata = last[0].rdata + option(PADDING, bytes(fill))
-    if len(response) + 4 + fill > 65535:
+    padding_size = -(len(response) + 4) % _PADDING_BLOCK_BYTES
+    rdata = last[0].rdata + option(PADDING, bytes(padding_size))
+    if len(response) + 4 + padding_size > 65535:
         return response
     return response[: end - len(last[0].rdata) - 2] + len(rdata).to_bytes(2, "big") + rdata

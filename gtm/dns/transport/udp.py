@@ -12,8 +12,8 @@ from typing import Protocol
 _IP_PKTINFO = 8
 """The Linux value, which Python's socket module does not define."""
 
-_V4, _V6 = struct.Struct("@i4s4s"), struct.Struct("@16sI")
-_SPACE = socket.CMSG_SPACE(_V6.size)
+_IN_PKTINFO, _IN6_PKTINFO = struct.Struct("@i4s4s"), struct.Struct("@16sI")
+_ANCILLARY_SIZE = socket.CMSG_SPACE(_IN6_PKTINFO.size)
 
 Peer = tuple[str, int, *tuple[int | bytes, ...]]
 """A socket address. On a wildcard socket, the query's destination address is appended."""
@@ -53,20 +53,24 @@ class WildcardSocket:
 
     def recvfrom(self, size: int, /) -> tuple[bytes, Peer]:
         """Return the next datagram and its peer, with the destination address appended."""
-        data, told, _, peer = self._sock.recvmsg(size, _SPACE)
-        found = told[0][2]
-        return data, (*peer, found[4:8] if len(found) == _V4.size else found[:16])
+        data, ancillary, _, peer = self._sock.recvmsg(size, _ANCILLARY_SIZE)
+        pktinfo = ancillary[0][2]
+        return data, (*peer, pktinfo[4:8] if len(pktinfo) == _IN_PKTINFO.size else pktinfo[:16])
 
     def sendto(self, data: bytes, peer: Peer, /) -> int:
         """Send a datagram from the address that the peer queried."""
         address = list(peer)
-        asked = address.pop()
-        assert isinstance(asked, bytes)
-        if len(asked) == 4:
-            told = (socket.IPPROTO_IP, _IP_PKTINFO, _V4.pack(0, asked, bytes(4)))
+        local_address = address.pop()
+        assert isinstance(local_address, bytes)
+        if len(local_address) == 4:
+            ancillary = (socket.IPPROTO_IP, _IP_PKTINFO, _IN_PKTINFO.pack(0, local_address, bytes(4)))
         else:
-            told = (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, _V6.pack(asked, address[3]))
-        return self._sock.sendmsg([data], [told], 0, tuple(address))
+            ancillary = (
+                socket.IPPROTO_IPV6,
+                socket.IPV6_PKTINFO,
+                _IN6_PKTINFO.pack(local_address, address[3]),
+            )
+        return self._sock.sendmsg([data], [ancillary], 0, tuple(address))
 
 
 def datagrams(sock: socket.socket, host: str) -> Datagrams:

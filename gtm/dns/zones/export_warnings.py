@@ -20,30 +20,30 @@ def export_warnings(
     records: Sequence[ZoneRecord], ignored: Sequence[ZoneRecord], sets: Sets, apex: bytes
 ) -> Iterator[str]:
     """Yield the warnings for a valid zone. `ignored` holds its out-of-zone records."""
-    outside = f"is outside the zone {name_to_text(apex)} and is ignored"
-    for kind in (
-        (record_message(record, outside) for record in ignored),
+    out_of_zone_text = f"is outside the zone {name_to_text(apex)} and is ignored"
+    for warnings in (
+        (record_message(record, out_of_zone_text) for record in ignored),
         _inherited_ttl(records, sets, apex),
         _repeated_origins(records, apex),
         _lost_routing_policies(records),
         _lost_proxying(records),
     ):
-        yield from islice(kind, _MAX_WARNINGS_PER_KIND)
-        if rest := sum(1 for _ in kind):
-            yield f"has {rest} more records with the same warning"
+        yield from islice(warnings, _MAX_WARNINGS_PER_KIND)
+        if remaining := sum(1 for _ in warnings):
+            yield f"has {remaining} more records with the same warning"
 
 
-def _inherited_ttl(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Iterator[str]:
+def _inherited_ttl(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
     """Report the first record that takes an unusual TTL from another RRset. BIND and Windows DNS would give
     it the SOA minimum if the SOA states no TTL."""
-    usual = sets[apex][Type.SOA].ttl
+    soa_ttl = rrsets[apex][Type.SOA].ttl
     stated = {(record.owner, record.rtype) for record in records if not record.inherits_ttl}
     for record in records:
-        if record.inherits_ttl and record.ttl != usual and (record.owner, record.rtype) not in stated:
+        if record.inherits_ttl and record.ttl != soa_ttl and (record.owner, record.rtype) not in stated:
             yield record_message(
                 record,
                 f"there is no $TTL, so this record uses TTL {record.ttl} from an earlier line, and later "
-                f"records may too. To use the SOA's TTL, add $TTL {usual} at the top of the file",
+                f"records may too. To use the SOA's TTL, add $TTL {soa_ttl} at the top of the file",
             )
             return
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Expands BIND's $GENERATE directive into the lines that it stands for."""
+"""Expands BIND's $GENERATE directive into zone file lines."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -10,7 +10,7 @@ MAX_GENERATED_RECORDS = 65536
 """The maximum number of records from one $GENERATE."""
 
 _RANGE = re.compile(r"^(\d{1,9})-(\d{1,9})(?:/(\d{1,9}))?$")
-_PART = re.compile(r"\\.|\$\$|\$\{([^}]*)\}|\$", re.DOTALL)
+_PLACEHOLDER = re.compile(r"\\.|\$\$|\$\{([^}]*)\}|\$", re.DOTALL)
 _MODIFIER = re.compile(r"^(-?\d{1,9})(?:,(\d{1,3})(?:,([doxXnN]))?)?$")
 
 
@@ -27,8 +27,8 @@ def expand(arguments: Sequence[Token]) -> Iterator[tuple[Token, ...]]:
     """
     if len(arguments) < 4:
         raise GenerateError("$GENERATE takes a range, an owner, a type and data")
-    for number in _numbers(arguments[0].text):
-        yield tuple(Token(_fill_template(token.text, number), token.quoted) for token in arguments[1:])
+    for counter in _numbers(arguments[0].text):
+        yield tuple(Token(_fill_template(token.text, counter), token.quoted) for token in arguments[1:])
 
 
 def expanded_size(arguments: Sequence[Token]) -> tuple[int, int]:
@@ -53,28 +53,28 @@ def _numbers(text: str) -> range:
     return numbers
 
 
-def _fill_template(template: str, number: int) -> str:
+def _fill_template(template: str, counter: int) -> str:
     if "$" not in template:
         return template
 
     def replace(match: re.Match[str]) -> str:
-        found = match[0]
-        if found[0] == "\\":
-            return found
-        if found == "$$":
+        placeholder = match[0]
+        if placeholder[0] == "\\":
+            return placeholder
+        if placeholder == "$$":
             return "\\$"
-        return str(number) if match[1] is None else _format_counter(match[1], number)
+        return str(counter) if match[1] is None else _format_counter(match[1], counter)
 
-    return _PART.sub(replace, template)
+    return _PLACEHOLDER.sub(replace, template)
 
 
-def _format_counter(modifier: str, number: int) -> str:
+def _format_counter(modifier: str, counter: int) -> str:
     match = _MODIFIER.match(modifier)
     if match is None:
         raise GenerateError(f"${{{modifier}}}: is not ${{OFFSET,WIDTH,BASE}}")
-    value, width, base = number + int(match[1]), int(match[2] or 0), match[3] or "d"
+    value, width, base = counter + int(match[1]), int(match[2] or 0), match[3] or "d"
     if value < 0:
-        raise GenerateError(f"${{{modifier}}}: turns {number} into {value}; the result must not be negative")
+        raise GenerateError(f"${{{modifier}}}: turns {counter} into {value}; the result must not be negative")
     if base in "nN":
         digits = format(value, "x" if base == "n" else "X").zfill((width + 1) // 2)
         return ".".join(reversed(digits)) + ("." if 2 * len(digits) == width else "")

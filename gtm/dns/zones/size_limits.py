@@ -17,26 +17,27 @@ MAX_APPLY_CHARACTERS = 64 * 1024 * 1024
 
 def check_zone_sizes(documents: Iterable[Document]) -> None:
     """Raises ConfigError if a DnsZone, or all of them together, would expand beyond the limits."""
-    faults = []
+    errors = []
     records = characters = 0
-    for zone in (document for document in documents if isinstance(document, DnsZone)):
+    for zone in (resource for resource in documents if isinstance(resource, DnsZone)):
         size = measure(zone.spec.zone_file)
-        count = size.records + sum(len(part.values) for part in zone.spec.records)
-        records, characters = records + count, characters + size.characters
+        count = size.records + sum(len(record.values) for record in zone.spec.records)
+        records += count
+        characters += size.characters
         if count > MAX_ZONE_RECORDS:
-            faults.append(
+            errors.append(
                 f"{zone.key}: the zone has {count} records, counting $GENERATE; the limit is "
                 f"{MAX_ZONE_RECORDS}. Delegate a part of it to another zone"
             )
-    if not faults and records > MAX_APPLY_RECORDS:
-        faults.append(
+    if not errors and records > MAX_APPLY_RECORDS:
+        errors.append(
             f"the zones have {records} records together; the limit for one apply is {MAX_APPLY_RECORDS}. "
             "Apply them separately"
         )
-    if not faults and characters > MAX_APPLY_CHARACTERS:
-        faults.append(
+    if not errors and characters > MAX_APPLY_CHARACTERS:
+        errors.append(
             f"the zone files expand to {characters} characters; the limit for one apply is "
             f"{MAX_APPLY_CHARACTERS}. Generate fewer or shorter records"
         )
-    if faults:
-        raise ConfigError(faults)
+    if errors:
+        raise ConfigError(errors)

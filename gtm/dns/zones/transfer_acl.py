@@ -24,6 +24,6 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
         """Return whether a client may transfer the zone. `key` names the TSIG key that signed its query."""
         address = unmapped(client)
         return any(
-            (not wanted or wanted == key) and (not network or address in ip_network(network))
-            for network, wanted in self.allow
+            (not required_key or required_key == key) and (not network or address in ip_network(network))
+            for network, required_key in self.allow
         )

@@ -31,8 +31,8 @@ Sets = Mapping[bytes, Mapping[int, RecordSet]]
 
 def record_message(record: ZoneRecord, reason: str) -> str:
     """Format a message about one record, prefixed with its line number if known."""
-    place = f"{record.place}: " if record.place else ""
-    return f"{place}{name_to_text(record.owner)} {type_name(record.rtype)}: {reason}"
+    location = f"{record.place}: " if record.place else ""
+    return f"{location}{name_to_text(record.owner)} {type_name(record.rtype)}: {reason}"
 
 
 def served_ttl(ttl: int) -> int:
@@ -43,10 +43,10 @@ def served_ttl(ttl: int) -> int:
 def zone_errors(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> list[str]:
     """Return every error that makes the zone invalid. `apex` must be lowercase."""
     return [
-        *_apex_faults(records, sets, apex),
-        *_cname_faults(records, sets, apex),
-        *_alias_faults(sets),
-        *_dname_faults(records, sets, apex),
+        *_apex_errors(records, sets, apex),
+        *_cname_errors(records, sets, apex),
+        *_alias_errors(sets),
+        *_dname_errors(records, sets, apex),
     ]
 
 
@@ -61,31 +61,31 @@ def zone_warnings(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> lis
     ]
 
 
-def _apex_faults(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Iterator[str]:
-    here = sets.get(apex, {})
-    if Type.SOA not in here:
+def _apex_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+    apex_rrsets = rrsets.get(apex, {})
+    if Type.SOA not in apex_rrsets:
         yield "has no SOA record at its apex"
-    elif len(here[Type.SOA].rdatas) > 1:
+    elif len(apex_rrsets[Type.SOA].rdatas) > 1:
         yield "has several SOA records at its apex"
-    if Type.NS not in here:
+    if Type.NS not in apex_rrsets:
         yield "has no NS record at its apex"
     for record in records:
         if record.rtype == Type.SOA and record.owner != apex:
             yield record_message(record, "is only allowed at the zone apex")
 
 
-def _cname_faults(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Iterator[str]:
+def _cname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
     reported: set[bytes] = set()
     for record in records:
         if record.rtype != Type.CNAME or record.owner in reported:
             continue
         reported.add(record.owner)
-        others = sorted(type_name(rtype) for rtype in sets[record.owner] if rtype not in _BESIDE_CNAME)
-        if others:
+        other_types = sorted(type_name(rtype) for rtype in rrsets[record.owner] if rtype not in _BESIDE_CNAME)
+        if other_types:
             rule = "a CNAME allows no other data (RFC 2181 section 10.1)"
             hint = ". At the zone apex, write ALIAS instead of CNAME" if record.owner == apex else ""
-            yield record_message(record, f"conflicts with {', '.join(others)}; {rule}{hint}")
-        if len(sets[record.owner][Type.CNAME].rdatas) > 1:
+            yield record_message(record, f"conflicts with {', '.join(other_types)}; {rule}{hint}")
+        if len(rrsets[record.owner][Type.CNAME].rdatas) > 1:
             yield record_message(
                 record,
                 "there are several; a name can have only one CNAME. To split traffic or fail over between "
@@ -93,8 +93,8 @@ def _cname_faults(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Ite
             )
 
 
-def _alias_faults(sets: Sets) -> Iterator[str]:
-    for owner, types in sets.items():
+def _alias_errors(rrsets: Sets) -> Iterator[str]:
+    for owner, types in rrsets.items():
         if Type.ALIAS not in types:
             continue
         if Type.A in types or Type.AAAA in types:
@@ -103,83 +103,85 @@ def _alias_faults(sets: Sets) -> Iterator[str]:
             yield f"{name_to_text(owner)} ALIAS: there are several; a name can have only one"
 
 
-def _dname_faults(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Iterator[str]:
-    dnames = {owner for owner, types in sets.items() if Type.DNAME in types}
+def _dname_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
+    dnames = {owner for owner, types in rrsets.items() if Type.DNAME in types}
     if not dnames:
         return
     for record in records:
-        for above in ancestors(record.owner, b"\0")[1:]:
-            if above in dnames:
+        for ancestor in ancestors(record.owner, b"\0")[1:]:
+            if ancestor in dnames:
                 yield record_message(
-                    record, f"is below the DNAME at {name_to_text(above)} (RFC 6672 section 2.4)"
+                    record, f"is below the DNAME at {name_to_text(ancestor)} (RFC 6672 section 2.4)"
                 )
     for owner in sorted(dnames):
-        if len(sets[owner][Type.DNAME].rdatas) > 1:
+        if len(rrsets[owner][Type.DNAME].rdatas) > 1:
             yield f"{name_to_text(owner)} DNAME: there are several; a name can have only one"
-        if Type.NS in sets[owner] and owner != apex:
+        if Type.NS in rrsets[owner] and owner != apex:
             yield f"{name_to_text(owner)} DNAME: conflicts with NS below the apex (RFC 6672 section 2.3)"
 
 
-def _repairs(records: Sequence[ZoneRecord], sets: Sets) -> Iterator[str]:
-    first: dict[tuple[bytes, int], ZoneRecord] = {}
+def _repairs(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
+    first_records: dict[tuple[bytes, int], ZoneRecord] = {}
     seen: set[tuple[bytes, int, bytes]] = set()
     for record in records:
         if record.ttl is not None and record.ttl > MAX_TTL:
             yield record_message(
                 record, f"TTL {record.ttl} is above {MAX_TTL} and counts as 0 (RFC 2181 section 8)"
             )
-        found = first.setdefault((record.owner, record.rtype), record)
-        if record.ttl != found.ttl and record.ttl is not None and found.ttl is not None:
-            lowest = sets[record.owner][record.rtype].ttl
+        first_record = first_records.setdefault((record.owner, record.rtype), record)
+        if record.ttl != first_record.ttl and record.ttl is not None and first_record.ttl is not None:
+            lowest = rrsets[record.owner][record.rtype].ttl
             yield record_message(
                 record,
-                f"TTL {record.ttl} differs from {found.ttl} in the same RRset; using {lowest} for "
+                f"TTL {record.ttl} differs from {first_record.ttl} in the same RRset; using {lowest} for "
                 "all (RFC 2181 section 5.2)",
             )
-        same = (record.owner, record.rtype, canonical_rdata(record.rtype, record.rdata))
-        if same in seen:
+        identity = (record.owner, record.rtype, canonical_rdata(record.rtype, record.rdata))
+        if identity in seen:
             yield record_message(record, "is a duplicate and is ignored (RFC 2181 section 5)")
-        seen.add(same)
+        seen.add(identity)
 
 
-def _server_warnings(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> Iterator[str]:
+def _server_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> Iterator[str]:
     """Warn about NS targets that are CNAMEs, or that are in-domain and have no glue (RFC 9471)."""
     for record in records:
         if record.rtype != Type.NS:
             continue
         target = record.rdata[: name_end(record.rdata, 0)].lower()
-        types = sets.get(target, {})
+        types = rrsets.get(target, {})
         if Type.CNAME in types:
             yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
         elif Type.A in types or Type.AAAA in types or not is_within(target, record.owner):
             continue
-        elif record.owner != apex or not _is_cut(sets, target, apex):
+        elif record.owner != apex or not _is_cut(rrsets, target, apex):
             yield record_message(record, f"{name_to_text(target)} has no address record in the zone")
 
 
-def _is_cut(sets: Sets, name: bytes, apex: bytes) -> bool:
-    return any(above != apex and Type.NS in sets.get(above, {}) for above in ancestors(name, apex))
+def _is_cut(rrsets: Sets, name: bytes, apex: bytes) -> bool:
+    return any(ancestor != apex and Type.NS in rrsets.get(ancestor, {}) for ancestor in ancestors(name, apex))
 
 
-def _target_warnings(records: Sequence[ZoneRecord], sets: Sets) -> Iterator[str]:
+def _target_warnings(records: Sequence[ZoneRecord], rrsets: Sets) -> Iterator[str]:
     """Warn about MX and SRV targets that are CNAMEs (RFC 2181 section 10.3, RFC 2782), and AliasMode
     parameters.
     """
     for record in records:
-        bound = record.rtype in (Type.SVCB, Type.HTTPS)
-        if bound and record.rdata[:2] == b"\0\0" and name_end(record.rdata, 2) < len(record.rdata):
+        is_svcb = record.rtype in (Type.SVCB, Type.HTTPS)
+        if is_svcb and record.rdata[:2] == b"\0\0" and name_end(record.rdata, 2) < len(record.rdata):
             yield record_message(
                 record, "AliasMode record has parameters, which clients ignore (RFC 9460 section 2.4.2)"
             )
         if record.rtype in (Type.MX, Type.SRV):
             target = record.rdata[TARGET_OFFSET[record.rtype] :].lower()
-            if Type.CNAME in sets.get(target, {}):
+            if Type.CNAME in rrsets.get(target, {}):
                 yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
 
 
-def _loop_warnings(sets: Sets) -> Iterator[str]:
+def _loop_warnings(rrsets: Sets) -> Iterator[str]:
     reported: set[bytes] = set()
-    aliases = {o: types[Type.CNAME].rdatas[0].lower() for o, types in sets.items() if Type.CNAME in types}
+    aliases = {
+        owner: types[Type.CNAME].rdatas[0].lower() for owner, types in rrsets.items() if Type.CNAME in types
+    }
     for start in sorted(aliases):
         path: dict[bytes, None] = {}
         name = start
@@ -189,7 +191,9 @@ def _loop_warnings(sets: Sets) -> Iterator[str]:
         if name in path and reported.isdisjoint(path):
             yield f"{name_to_text(name)} CNAME: forms a loop, so the name never resolves"
         reported.update(path)
-    dnames = {o: types[Type.DNAME].rdatas[0].lower() for o, types in sets.items() if Type.DNAME in types}
+    dnames = {
+        owner: types[Type.DNAME].rdatas[0].lower() for owner, types in rrsets.items() if Type.DNAME in types
+    }
     for start in sorted(dnames):
         if _dname_loops(start, dnames):
             yield f"{name_to_text(start)} DNAME: forms a loop, so names below it never resolve"
@@ -199,7 +203,7 @@ def _dname_loops(start: bytes, dnames: Mapping[bytes, bytes]) -> bool:
     """Return whether DNAME substitution from `start` returns to `start` for every name below it."""
     name = dnames[start]
     for _ in range(_MAX_CHAIN_LENGTH):
-        owner = next((above for above in ancestors(name, b"\0") if above in dnames), None)
+        owner = next((ancestor for ancestor in ancestors(name, b"\0") if ancestor in dnames), None)
         if owner is None:
             return False
         if owner == start:
@@ -208,8 +212,8 @@ def _dname_loops(start: bytes, dnames: Mapping[bytes, bytes]) -> bool:
     return False
 
 
-def _delegation_warnings(sets: Sets, apex: bytes) -> Iterator[str]:
-    for owner, types in sets.items():
+def _delegation_warnings(rrsets: Sets, apex: bytes) -> Iterator[str]:
+    for owner, types in rrsets.items():
         if Type.DS in types and (owner == apex or Type.NS not in types):
             yield f"{name_to_text(owner)} DS: there is no delegation (RFC 4035 section 2.4)"
         if Type.NS in types and owner[:2] == b"\1*" and owner != apex:

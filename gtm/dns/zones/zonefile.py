@@ -149,27 +149,37 @@ def measure(text: str, include: Include | None = None) -> ZoneFileSize:
     """Count records without parsing or expanding them. Stops reading included files beyond a limit."""
     scan = cache(_scan)
     first, files = scan(text)
-    total, waiting = replace(first), [(file, 1) for file in reversed(files)]
+    total = replace(first)
+    pending_files = [(file, 1) for file in reversed(files)]
     for _ in range(_MAX_INCLUDES):
-        if not include or not waiting or total.records > _MAX_RECORDS or total.characters > _MAX_CHARACTERS:
+        if (
+            not include
+            or not pending_files
+            or total.records > _MAX_RECORDS
+            or total.characters > _MAX_CHARACTERS
+        ):
             break
-        file, depth = waiting.pop()
+        file, depth = pending_files.pop()
         with suppress(IncludeError):
             size, files = scan(include(file))
             total.records += size.records
             total.characters += size.characters
-            waiting += [(file, depth + 1) for file in reversed(files)] if depth < _MAX_INCLUDE_DEPTH else []
+            if depth < _MAX_INCLUDE_DEPTH:
+                pending_files += [(file, depth + 1) for file in reversed(files)]
     return total
 
 
 def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     """Return the size of one file and the names of the files that it includes."""
-    size, files, depth = ZoneFileSize(characters=len(text)), [], 0
+    size = ZoneFileSize(characters=len(text))
+    files: list[str] = []
+    depth = 0
     lines = text.split("\n")
-    for at, line in enumerate(lines):
+    for index, line in enumerate(lines):
         if line[:1] == "$":
             entry = next(
-                _logical_lines(lines[at : at + _MAX_DIRECTIVE_LINES], 0, owner_ends=False), _Entry(at)
+                _logical_lines(lines[index : index + _MAX_DIRECTIVE_LINES], 0, owner_ends=False),
+                _Entry(index),
             )
             name = entry.tokens[0].text.upper() if entry.tokens else ""
             if name == "$INCLUDE":
@@ -183,8 +193,8 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
             size.records += 1
         if "(" in line or ")" in line:
             with suppress(_ZoneSyntaxError):
-                signs = [token.text for token in _tokens(line) if not token.quoted]
-                depth = max(0, depth + signs.count("(") - signs.count(")"))
+                unquoted = [token.text for token in _tokens(line) if not token.quoted]
+                depth = max(0, depth + unquoted.count("(") - unquoted.count(")"))
     return size, files
 
 
@@ -194,8 +204,8 @@ def _read(text: str, context: _Context) -> None:
             if entry.fault:
                 raise _ZoneSyntaxError(entry.fault)
             _parse_entry(entry, context)
-        except (_ZoneSyntaxError, InvalidNameError, RdataError, GenerateError, IncludeError) as fault:
-            context.fail(entry.line, fault)
+        except (_ZoneSyntaxError, InvalidNameError, RdataError, GenerateError, IncludeError) as error:
+            context.fail(entry.line, error)
 
 
 def split_fields(text: str) -> tuple[Token, ...]:
@@ -210,13 +220,15 @@ def split_fields(text: str) -> tuple[Token, ...]:
 def _entries(text: str) -> Iterator[_Entry]:
     """Yield logical lines, joining the lines within parentheses. An invalid line carries its error."""
     lines = text.split("\n")
-    begun = yield from _logical_lines(lines, 0, owner_ends=False)
-    if begun is None:
+    unclosed_index = yield from _logical_lines(lines, 0, owner_ends=False)
+    if unclosed_index is None:
         return
-    yield _Entry(begun + 1, fault=_UNCLOSED)
+    yield _Entry(unclosed_index + 1, fault=_UNCLOSED)
     # The intended end of the record is unknown, so resume at the next line that has an owner name.
-    rest = (at for at in range(begun + 1, len(lines)) if _names_owner(lines[at]))
-    last = yield from _logical_lines(lines, next(rest, len(lines)), owner_ends=True)
+    owner_lines = (
+        index for index in range(unclosed_index + 1, len(lines)) if _starts_with_owner(lines[index])
+    )
+    last = yield from _logical_lines(lines, next(owner_lines, len(lines)), owner_ends=True)
     if last is not None:
         yield _Entry(last + 1, fault=_UNCLOSED)
 
@@ -229,33 +241,37 @@ def _logical_lines(
     With `owner_ends`, a line that has an owner name ends an open parenthesis with an error.
     """
     tokens: list[Token] = []
-    depth, first = 0, start
-    broken: _Entry | None = None
-    for at in range(start, len(lines)):
-        if depth and owner_ends and _names_owner(lines[at]):
-            yield _Entry(first + 1, fault=_UNCLOSED)
+    depth, first_index = 0, start
+    invalid_entry: _Entry | None = None
+    for index in range(start, len(lines)):
+        if depth and owner_ends and _starts_with_owner(lines[index]):
+            yield _Entry(first_index + 1, fault=_UNCLOSED)
             depth = 0
         if not depth:
-            tokens, first, broken = [], at, None
+            tokens, first_index, invalid_entry = [], index, None
         try:
-            for token in _tokens(lines[at]):
+            for token in _tokens(lines[index]):
                 if token.quoted or token.text not in ("(", ")"):
                     tokens.append(token)
                     continue
                 depth += 1 if token.text == "(" else -1
                 if depth < 0:
                     raise _ZoneSyntaxError("a closing parenthesis without an opening one")
-        except _ZoneSyntaxError as fault:
-            depth, broken = max(depth, 0), broken or _Entry(at + 1, fault=str(fault))
-        if not depth and (broken or tokens):
-            comment = _COMMENT.match(lines[at]) if ";" in lines[at] else None
-            yield broken or _Entry(
-                first + 1, lines[first][:1] in _BLANK, tuple(tokens), comment=comment[1] if comment else ""
+        except _ZoneSyntaxError as error:
+            depth = max(depth, 0)
+            invalid_entry = invalid_entry or _Entry(index + 1, fault=str(error))
+        if not depth and (invalid_entry or tokens):
+            comment = _COMMENT.match(lines[index]) if ";" in lines[index] else None
+            yield invalid_entry or _Entry(
+                first_index + 1,
+                lines[first_index][:1] in _BLANK,
+                tuple(tokens),
+                comment=comment[1] if comment else "",
             )
-    return first if depth else None
+    return first_index if depth else None
 
 
-def _names_owner(line: str) -> bool:
+def _starts_with_owner(line: str) -> bool:
     return line[:1] not in ("", "\r", ";", ")", *_BLANK)
 
 
@@ -296,9 +312,9 @@ def _find_end(line: str, position: int, stops: str) -> int:
 
 
 def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -> None:
-    head = entry.tokens[0].text
-    if head.startswith("$") and not entry.tokens[0].quoted and not entry.blank_owner:
-        _directive(head.upper(), entry, context)
+    first_token = entry.tokens[0].text
+    if first_token.startswith("$") and not entry.tokens[0].quoted and not entry.blank_owner:
+        _directive(first_token.upper(), entry, context)
         return
     tokens = list(entry.tokens)
     if not entry.blank_owner:
@@ -311,7 +327,7 @@ def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -
         raise _ZoneSyntaxError(f"{name_to_text(context.owner)} has neither a type nor data")
     rtype = type_number(tokens[0].text)
     rdata = encode_rdata(rtype, _unquote(rtype, tokens[1:]) if generated else tokens[1:], context.origin)
-    inherits = ttl is None and context.default_ttl is None and context.stated_ttl is not None
+    inherits_ttl = ttl is None and context.default_ttl is None and context.stated_ttl is not None
     if ttl is not None:
         context.stated_ttl = ttl
     elif context.default_ttl is not None:
@@ -321,7 +337,7 @@ def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -
     if len(context.records) >= _MAX_RECORDS:
         raise ZoneTooLarge(f"the zone has more than {_MAX_RECORDS} records")
     context.records.append(
-        ZoneRecord(context.place(entry.line), context.owner, rtype, ttl, rdata, inherits, entry.comment)
+        ZoneRecord(context.place(entry.line), context.owner, rtype, ttl, rdata, inherits_ttl, entry.comment)
     )
 
 

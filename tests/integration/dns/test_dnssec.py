@@ -10,7 +10,7 @@ import signal
 import subprocess
 import time
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
 import dns.asyncquery
@@ -129,7 +129,7 @@ class World:
 
 
 def older(times: KeyTimes, seconds: int) -> KeyTimes:
-    names = ("created", "publish", "activate", "inactive", "delete", "offer", "withdraw")
+    names = [field.name for field in fields(times)]
     was = {name: getattr(times, name) for name in names}
     return replace(times, **{name: at - seconds for name, at in was.items() if at is not None})
 

@@ -12,7 +12,7 @@ from itertools import count
 
 import pytest
 
-from gtm.dns.supervisor.worker_process import _running_s, receive
+from gtm.dns.supervisor.worker_process import _cpu_time_s, receive
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
@@ -81,10 +81,10 @@ async def test_a_real_process_in_a_busy_loop_times_out() -> None:
 def test_the_cpu_clock_reads_a_running_process_and_no_stopped_one() -> None:
     with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as worker:
         try:
-            while (_running_s(worker.pid) or 0) < 0.05:
+            while (_cpu_time_s(worker.pid) or 0) < 0.05:
                 os.sched_yield()
             worker.send_signal(signal.SIGSTOP)
             os.waitpid(worker.pid, os.WUNTRACED)
-            assert _running_s(worker.pid) is None
+            assert _cpu_time_s(worker.pid) is None
         finally:
             worker.kill()
