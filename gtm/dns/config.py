@@ -71,6 +71,7 @@ class ProxiedOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     listen: tuple[tuple[str, int], ...] = ()
     trusted: tuple[str, ...] = ()
+    """The networks of the trusted load balancers, in CIDR notation."""
 
 
 class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -246,14 +246,14 @@ class Worker:
                 return messages
         return response_cache.answer(query, host, "tcp")
 
-    def _drain(self, sock: Datagrams, limit: int) -> None:
-        """Answer up to `limit` queries waiting on a UDP socket. This loop is performance-critical."""
+    def _drain(self, sock: Datagrams, max_queries: int) -> None:
+        """Answer up to `max_queries` queries waiting on a UDP socket. This loop is performance-critical."""
         receive, send, response_cache = sock.recvfrom, sock.sendto, self._cache
         single_cache = response_cache.alone()
         find = None if single_cache is None else single_cache.get
         answer, caches = response_cache.answer, response_cache.caches
         try:
-            for _ in range(limit):
+            for _ in range(max_queries):
                 query, peer = receive(_MAX_QUERY_BYTES)
                 if find is not None:
                     entry = find(query[2:])
@@ -307,23 +307,23 @@ class Worker:
                 except OSError:
                     response_cache.dropped += 1
 
-    def _drain_compiled(self, sock: Datagrams, limit: int) -> None:
+    def _drain_compiled(self, sock: Datagrams, max_queries: int) -> None:
         """Like `_drain`, but use the compiled loop and answer only its misses in Python."""
         assert self._compiled_loop is not None
         now = int(self._cache.now)
         fd, serve = sock.fileno(), self._compiled_loop.serve
         drained = False
-        while not drained and limit > 0:
+        while not drained and max_queries > 0:
             misses, drained = serve(fd, now)
-            limit -= len(misses) or MAX_QUERIES_PER_CALL
+            max_queries -= len(misses) or MAX_QUERIES_PER_CALL
             self._answer_misses(sock, misses)
 
-    def _drain_limited(self, sock: Datagrams, limit: int) -> None:
+    def _drain_limited(self, sock: Datagrams, max_queries: int) -> None:
         """Like `_drain`, but apply response rate limiting."""
         assert self._rate_limited_responder is not None
         now = time.monotonic()
         with contextlib.suppress(OSError):  # no more queries, or an ICMP error for an earlier response
-            for _ in range(limit):
+            for _ in range(max_queries):
                 query, peer = sock.recvfrom(_MAX_QUERY_BYTES)
                 reply = self._rate_limited_responder.answer(query, peer[0], now) if peer[1] else None
                 if reply is not None:

@@ -86,13 +86,15 @@ def fail_over_families(
 
 
 def _without_clusters(
-    weights: Weights, down: Collection[str], usable: Collection[str], route: Route
+    weights: Weights, down_clusters: Collection[str], usable_clusters: Collection[str], route: Route
 ) -> Weights:
     """Return the other clusters' weights if one of them is usable, or else the first usable fallback."""
-    remaining = {name: weight for name, weight in weights.items() if name not in down}
-    if any(name in usable for name in remaining):
+    remaining = {name: weight for name, weight in weights.items() if name not in down_clusters}
+    if any(name in usable_clusters for name in remaining):
         return remaining
-    return next(({fallback.cluster: 1} for fallback in route.fallbacks if fallback.cluster in usable), {})
+    return next(
+        ({fallback.cluster: 1} for fallback in route.fallbacks if fallback.cluster in usable_clusters), {}
+    )
 
 
 def partial_family_warnings(

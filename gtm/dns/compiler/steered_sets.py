@@ -251,14 +251,17 @@ def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
 
 
 def _family_sets(
-    base_set: SteeredSet, routes: _Routes, answered: Sequence[Mapping[int, Weights]], records: ClusterRecords
+    base_set: SteeredSet,
+    routes: _Routes,
+    answered_weights: Sequence[Mapping[int, Weights]],
+    records: ClusterRecords,
 ) -> dict[int, SteeredSet]:
     sets: dict[int, SteeredSet] = {}
     with_shares = base_set
     previous_key = None
     for rtype in FAMILIES:
         clusters = tuple(sorted([name for name, rdatas in records.items() if rtype in rdatas]))
-        weights = [by_family[rtype] for by_family in answered]
+        weights = [by_family[rtype] for by_family in answered_weights]
         if (clusters, weights) != previous_key:
             with_shares = _with_shares(base_set, clusters, routes, weights)
             previous_key = (clusters, weights)

@@ -89,9 +89,9 @@ def make_cookie(client: bytes, address: bytes, now: float, known: CookieSecrets)
     return header + siphash24(known.secrets[0], client + header + address)
 
 
-def _age(now: int, then: int) -> int:
-    """Return `now` - `then` in serial number arithmetic (RFC 1982). It is negative for a future time."""
-    return ((now - then + 0x80000000) & 0xFFFFFFFF) - 0x80000000
+def _age(now: int, timestamp: int) -> int:
+    """Return `now` - `timestamp` in serial number arithmetic (RFC 1982). It is negative for a future time."""
+    return ((now - timestamp + 0x80000000) & 0xFFFFFFFF) - 0x80000000
 
 
 def siphash24(key: bytes, data: bytes) -> bytes:

@@ -178,7 +178,7 @@ def _endpoints(
     plan: RoutingPlan,
     table: AnswerTable,
     node: Node,
-    history: Sequence[Endpoint],
+    previous_endpoints: Sequence[Endpoint],
 ) -> tuple[str, list[Endpoint]]:
     """Return the host's service and endpoints."""
     endpoints: list[Endpoint] = []
@@ -192,7 +192,7 @@ def _endpoints(
             continue
         if settings.weights == "aws":
             known_addresses = _known_addresses(spec, plan, service, rtype)
-            endpoints += _weighted(rtype, ttl, shares, limit, known_addresses, history)
+            endpoints += _weighted(rtype, ttl, shares, limit, known_addresses, previous_endpoints)
         elif chosen := choose_addresses(shares, float(spec.least_share), limit):
             endpoints.append(Endpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
     return service, endpoints
@@ -202,18 +202,22 @@ def _weighted(
     rtype: str,
     ttl: int,
     shares: Sequence[PublishedShare],
-    limit: int,
+    max_answers: int,
     known_addresses: Mapping[str, Targets],
-    history: Sequence[Endpoint],
+    previous_endpoints: Sequence[Endpoint],
 ) -> list[Endpoint]:
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
     current = {
         **known_addresses,
         **{set_identifier(share.cluster): _texts(share.addresses, rtype) for share in shares},
     }
-    published = [(endpoint.cluster, endpoint.targets) for endpoint in history if endpoint.rtype == rtype]
+    published = [
+        (endpoint.cluster, endpoint.targets) for endpoint in previous_endpoints if endpoint.rtype == rtype
+    ]
     return [
-        Endpoint(rtype=rtype, ttl=ttl, targets=targets[:limit], cluster=name, weight=weights.get(name, 0))
+        Endpoint(
+            rtype=rtype, ttl=ttl, targets=targets[:max_answers], cluster=name, weight=weights.get(name, 0)
+        )
         for name, targets in with_departed(current, published)
     ]
 
@@ -258,12 +262,12 @@ def _endpoint_object(
     settings: DnsEndpointPart,
     service: str,
     endpoints: Sequence[Endpoint],
-    history: Sequence[Endpoint],
+    previous_endpoints: Sequence[Endpoint],
 ) -> EndpointObject:
     name = object_name(publication, host)
     annotations = {OWNER: spec.owner, "gtm.internal/service": service}
     served = {endpoint.rtype for endpoint in endpoints}
-    withdrawn = [endpoint for endpoint in history if endpoint.rtype not in served]
+    withdrawn = [endpoint for endpoint in previous_endpoints if endpoint.rtype not in served]
     if withdrawn:
         annotations[WITHDRAWN] = json.dumps(
             [endpoint.body(host) for endpoint in withdrawn], separators=(",", ":")

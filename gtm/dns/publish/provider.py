@@ -36,6 +36,7 @@ class Provider(ABC):
     """One zone at a provider. Methods raise PublishFault, and the caller retries."""
 
     title: ClassVar[str]
+    """The provider's name in messages."""
     extra: ClassVar[str]
     """The extra of gtm's distribution that installs the SDK."""
     sdk_module: ClassVar[str]

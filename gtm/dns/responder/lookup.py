@@ -297,13 +297,17 @@ def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
 
 
 def _answer_with_cnames(
-    request: _LookupRequest, cnames: SteeredSet, family: SteeredSet | None, name: bytes, result: LookupResult
+    request: _LookupRequest,
+    cnames: SteeredSet,
+    family_set: SteeredSet | None,
+    name: bytes,
+    result: LookupResult,
 ) -> None:
     """Select a cluster, and answer with its CNAME or else with its records of the queried type.
 
     The CNAME is not followed, because its target may need another ECS scope (RFC 7871 section 7.2.1).
     """
-    steered, shares = with_cnames(cnames, family, request.locality)
+    steered, shares = with_cnames(cnames, family_set, request.locality)
     rdatas = _select_addresses(request, steered, shares, name, result)
     assert result.use is not None
     result.use = replace(

@@ -24,6 +24,7 @@ class ServerView:
     server: str
     soa: str
     servers: tuple[str, ...]
+    """The targets of the zone's NS records."""
     findings: tuple[ZoneFinding, ...]
 
 

@@ -32,6 +32,7 @@ class HostComparison(msgspec.Struct, frozen=True, kw_only=True):
     host: str
     agreement: Agreement
     live: tuple[str, ...]
+    """The addresses that live DNS returns."""
     planned: dict[str, str]
 
 

@@ -49,6 +49,7 @@ class TracedShare:
     weight: int
     addresses: tuple[str, ...]
     because: str = ""
+    """The plan's reason for the weight."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,6 +72,7 @@ class Trace:
 
     locality: str
     rule: str
+    """The rule of the client map that assigned the locality."""
     zone: str | None
     scope: int
     rcode: str

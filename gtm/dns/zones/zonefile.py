@@ -305,8 +305,8 @@ def _tokens(line: str) -> Iterator[Token]:
             position = end
 
 
-def _find_end(line: str, position: int, stops: str) -> int:
-    while position < len(line) and line[position] not in stops:
+def _find_end(line: str, position: int, stop_chars: str) -> int:
+    while position < len(line) and line[position] not in stop_chars:
         position += 2 if line[position] == "\\" else 1
     return min(position, len(line))
 
