@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The released `ServicePolicy` and its functions, on top of gtm.xds.ir. Only `gtm.aliases` refers to them."""
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from operator import attrgetter
-from typing import Any
+from typing import TypeVar
 
 from envoy.config.route.v3.route_components_pb2 import Route, VirtualHost
 from envoy.extensions.filters.network.sni_dynamic_forward_proxy.v3 import sni_dynamic_forward_proxy_pb2
@@ -40,6 +40,7 @@ from gtm.xds.resources.route.virtual_hosts import VirtualHosts, build_virtual_ho
 from gtm.xds.resources.session_policies import add_session_persistence
 from gtm.xds.service_policies import PORT_PROTOCOLS, build_timeouts, translate_services
 
+_Ir = TypeVar("_Ir")
 _SERVICE_FIELDS = {
     "service": "key",
     "domains": "hosts.domains",
@@ -86,7 +87,7 @@ _PORT_FIELDS = {
     "plaintext": "security.accepts_plaintext",
 }
 """Where each of the other fields is in a `Port`."""
-_NESTED_TYPES = {
+_NESTED_TYPES: Mapping[str, Callable[..., object]] = {
     "hosts": Hosts,
     "callers": Callers,
     "destinations": Destinations,
@@ -144,8 +145,8 @@ class ServicePolicy:
 
     @cached_property
     def ir(self) -> Service:
-        ports = tuple(Port(**_ir_arguments(policy, _PORT_FIELDS)) for policy in (self, *self.others))
-        return Service(ports=ports, **_ir_arguments(self, _SERVICE_FIELDS))
+        ports = tuple(_to_ir(Port, policy, _PORT_FIELDS) for policy in (self, *self.others))
+        return _to_ir(partial(Service, ports=ports), self, _SERVICE_FIELDS)
 
     # These let a policy replace a `Service` in the released functions that kept their names.
     key = property(lambda self: self.service)
@@ -207,14 +208,15 @@ class ServicePolicy:
         return session_affinity.consistent_hash_of(*_unpack(self), cluster)
 
 
-def _ir_arguments(policy: ServicePolicy, paths: Mapping[str, str]) -> dict[str, Any]:
-    arguments: dict[str, Any] = {}
-    nested_arguments: dict[str, dict[str, Any]] = {}
+def _to_ir(ir_type: Callable[..., _Ir], policy: ServicePolicy, paths: Mapping[str, str]) -> _Ir:
+    arguments: dict[str, object] = {}
+    nested_arguments: dict[str, dict[str, object]] = {}
     for old_name, path in paths.items():
         parent, _, name = path.rpartition(".")
         target = nested_arguments.setdefault(parent, {}) if parent else arguments
         target[name] = getattr(policy, old_name)
-    return arguments | {name: _NESTED_TYPES[name](**values) for name, values in nested_arguments.items()}
+    nested = {name: _NESTED_TYPES[name](**values) for name, values in nested_arguments.items()}
+    return ir_type(**arguments, **nested)
 
 
 def _from_ir(service: Service) -> ServicePolicy:

@@ -92,6 +92,7 @@ PURE = (
     ),
     *(
         "gtm.xds.rollout.phases",
+        "gtm.xds.ir",
         "gtm.xds.resource",
         "gtm.xds.resources",
         "gtm.xds.translator.priorities",

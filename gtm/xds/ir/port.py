@@ -60,7 +60,8 @@ class Backend:
     @property
     def subset_names(self) -> tuple[str, ...]:
         """The sorted names of the subsets."""
-        return tuple(subset.name for subset in self.traffic_policy.subsets)
+        subsets = self.traffic_policy.subsets
+        return tuple(subset.name for subset in subsets) if subsets else ()
 
     def endpoint_policy(self, subset: str = "") -> EndpointPolicyPart:
         """Return the traffic policy of a subset, or of all endpoints for ''."""

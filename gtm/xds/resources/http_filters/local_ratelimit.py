@@ -128,7 +128,9 @@ def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescripto
 
 
 def _configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> None:
-    apply_rate_limits(host, context.service.rate_limits, context.listener.value)
+    limits = context.service.rate_limits
+    if limits.limits:
+        apply_rate_limits(host, limits, context.listener.value)
 
 
 FEATURE = HttpFeature(
