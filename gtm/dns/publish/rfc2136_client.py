@@ -133,10 +133,10 @@ class ZoneServer:
         if code == expected:
             return
         if code == dns.rcode.NOERROR:
-            raise PublishFault(f"{self._server_label}: its answer isn't signed; give the server the key, too")
+            raise PublishFault(f"{self._server_label}: the response isn't signed; add the key to the server")
         fix = _FIXES.get(code, "see its log")
         raise PublishFault(
-            f"{self._server_label} refuses {self._origin} with {dns.rcode.to_text(code)}: {fix}"
+            f"{self._server_label} rejects zone {self._origin} with {dns.rcode.to_text(code)}: {fix}"
         )
 
     def _sign(self, message: dns.message.Message) -> None:
@@ -171,19 +171,19 @@ class ZoneServer:
             raise PublishFault(f"{self._server_label}: {text}") from error
         except (dns.tsig.BadSignature, dns.tsig.BadTime, dns.tsig.BadKey, dns.tsig.BadAlgorithm) as error:
             raise PublishFault(
-                f"{self._server_label}: its answer isn't signed by key {name}: {error}"
+                f"{self._server_label}: the response isn't signed by key {name}: {error}"
             ) from error
         except dns.xfr.TransferError as error:
             fix = _FIXES.get(error.rcode, "see its log")
-            text = f"{self._server_label} refuses the transfer of {self._origin} with {error}: {fix}"
+            text = f"{self._server_label} rejects the transfer of {self._origin} with {error}: {fix}"
             raise PublishFault(text) from error
         except (dns.exception.Timeout, TimeoutError) as error:
             raise PublishFault(
-                f"{self._server_label}: no answer in {self._settings.timeout:g} s; is it up?"
+                f"{self._server_label}: no response in {self._settings.timeout:g} s; is it up?"
             ) from error
         except (dns.exception.DNSException, EOFError) as error:
             reason = str(error) or type(error).__name__
-            raise PublishFault(f"{self._server_label}: its answer can't be used: {reason}") from error
+            raise PublishFault(f"{self._server_label}: the response is invalid: {reason}") from error
         except OSError as error:
             reason = error.strerror or str(error)
             raise PublishFault(f"{self._server_label}: can't be reached: {reason}; is it up?") from error
