@@ -216,7 +216,7 @@ class DrillSettings(SettingsPart):
     """Limits what managers may ask this agent to do in a drill."""
 
     allow: tuple[AgentFault, ...] = ()
-    """Faults that the agent may inject in its cluster. The default is none. See docs/guides/drills.md."""
+    """Faults that the agent may inject in its cluster. See docs/guides/drill-agent-faults.md."""
 
 
 class AgentSettings(SettingsPart):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# A manager. docs/reference/config.md lists all settings. Validate with `gtm config check`.
+# A manager. docs/reference/settings/manager.md lists all settings. Validate with `gtm config check`.
 name: manager-1
 etcd:
   endpoints: [etcd-1.example.com:2379, etcd-2.example.com:2379, etcd-3.example.com:2379]

@@ -23,7 +23,8 @@ def routes(document: _Form) -> str:
         for method, operation in methods.items()
     }
     overview = "\n".join(
-        f"| [`{name}`](#{_anchor(name)}) | {operation['security'][0]['token'][0]} | {operation['summary']} |"
+        f"| [`{name}`](#{heading_anchor(name)}) "
+        f"| {operation['security'][0]['token'][0]} | {operation['summary']} |"
         for name, operation in operations.items()
     )
     sections = "\n".join(_section(name, operation) for name, operation in operations.items())
@@ -44,7 +45,8 @@ for client generators.
 {forms}"""
 
 
-def _anchor(heading: str) -> str:
+def heading_anchor(heading: str) -> str:
+    """Return the anchor that GitHub and MkDocs give a heading."""
     return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 

@@ -47,12 +47,12 @@ agent:
   sidecarsPort: 0
   # -- Secret with the CA that signs the sidecars' certificates (docs/guides/sidecars.md). Required with `sidecarsPort`.
   sidecarsCaSecret: ""
-  # -- Extra settings for agent.yaml, which override the chart's settings (docs/reference/config.md).
+  # -- Extra settings for agent.yaml, which override the chart's settings (docs/reference/settings/agent.md).
   settings: {}
   # -- Extra volumes, in pod spec format, for files that `settings` refers to.
   volumes: []
   volumeMounts: []
-  # -- Static service list in services.yaml format, used instead of Kubernetes discovery (docs/reference/config.md).
+  # -- Static service list in services.yaml format, used instead of Kubernetes discovery (docs/reference/settings/services.md).
   services: null
   # -- Size of the volume that stores the last assignment, so that gateways can start while etcd and the managers are down.
   # If empty, an emptyDir is used.
@@ -152,7 +152,7 @@ imports:
   enabled: true
 
 drills:
-  # -- Faults that the agent may inject in a drill, for example `[error, cut]` (docs/guides/drills.md).
+  # -- Faults that the agent may inject in a drill, for example `[error, cut]` (docs/guides/drill-agent-faults.md).
   # **Warning:** `kill-backend` lets the agent delete any pod in the cluster. `kill-gateway` alone covers only this namespace.
   # For gateways in another namespace, bind the ClusterRole `<namespace>-<release>-agent-drills` there.
   allow: []

@@ -93,7 +93,7 @@ identity:
 
 manager:
   replicas: 2
-  # -- Extra settings for manager.yaml, which override the chart's settings (docs/reference/config.md).
+  # -- Extra settings for manager.yaml, which override the chart's settings (docs/reference/settings/manager.md).
   settings: {}
   # -- Extra ports for listeners in `settings`, for example `[{name: bundle, port: 443, containerPort: 8443}]`.
   ports: []
@@ -154,7 +154,7 @@ documents:
   enabled: false
 
 dnsEndpoints:
-  # -- Namespaces in which managers may write DNSEndpoint objects for external-dns (docs/guides/publishing.md).
+  # -- Namespaces in which managers may write DNSEndpoint objects for external-dns (docs/guides/publish-external-dns.md).
   namespaces: []
 
 networkPolicy:
