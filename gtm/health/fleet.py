@@ -64,7 +64,7 @@ class ClusterView:
 def view_fleet(world: World) -> dict[str, ClusterView]:
     """Return the views of all clusters, declared or only named in `targets`, sorted by name."""
     declared, agentless = world.clusters(), world.agentless_clusters()
-    views = {name: _view(world, name, doc) for name, doc in declared.items()}
+    views = {name: _view(world, name, cluster) for name, cluster in declared.items()}
     for name in agentless:
         views[name] = without_agent(views[name]) if name in views else _implicit_view(name)
     return dict(sorted(views.items())) if agentless else views
@@ -114,35 +114,41 @@ def reachable(vantage: Vantage | None, names: tuple[str, ...], side: Side) -> bo
     """Return whether a witness reaches this listener on any of these gateways, or None without results."""
     if vantage is None:
         return None
-    known = [
-        seen
-        for name in names
-        if (sight := vantage.gateways.get(name)) is not None
-        and (seen := sight.ingress if side is Side.INGRESS else sight.public) is not None
-    ]
-    return any(known) if known else None
+    results = []
+    for name in names:
+        probe = vantage.gateways.get(name)
+        if probe is None:
+            continue
+        is_reachable = probe.ingress if side is Side.INGRESS else probe.public
+        if is_reachable is not None:
+            results.append(is_reachable)
+    return any(results) if results else None
 
 
-def _view(world: World, name: str, doc: Cluster) -> ClusterView:
+def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
     profile = world.profiles.get(name, ClusterProfile())
     ledger = world.cluster_ledgers.get(name, ClusterLedger())
     state = liveness(world, name)
-    own_sight = world.vantages[name].get(name) if name in world.vantages else None
-    usable = {side: _usable(profile, ledger, own_sight, side) for side in Side}
-    place = doc.spec.coordinates
+    own_vantage = world.vantages[name].get(name) if name in world.vantages else None
+    usable = {side: _usable(profile, ledger, own_vantage, side) for side in Side}
+    coordinates = cluster.spec.coordinates
     return ClusterView(
         name=name,
-        active=doc.spec.state == "active",
-        state=doc.spec.state,
-        site=doc.site,
-        region=doc.spec.locality.region,
-        locality=Locality(doc.spec.locality.region, doc.spec.locality.zone, doc.spec.locality.sub_zone),
-        labels=doc.metadata.labels,
-        coordinates=Coordinates(place.latitude, place.longitude) if place else profile.coordinates,
+        active=cluster.spec.state == "active",
+        state=cluster.spec.state,
+        site=cluster.site,
+        region=cluster.spec.locality.region,
+        locality=Locality(
+            cluster.spec.locality.region, cluster.spec.locality.zone, cluster.spec.locality.sub_zone
+        ),
+        labels=cluster.metadata.labels,
+        coordinates=Coordinates(coordinates.latitude, coordinates.longitude)
+        if coordinates
+        else profile.coordinates,
         ledger=ledger,
         verdict=ClusterVerdict(
             liveness=state,
-            active=doc.spec.state == "active",
+            active=cluster.spec.state == "active",
             silent_since=ledger.silent.at if ledger.silent else None,
             sides_out=tuple(sorted(ledger.sides)),
             links_down=tuple(sorted(ledger.links)),
@@ -155,21 +161,21 @@ def _view(world: World, name: str, doc: Cluster) -> ClusterView:
         self_probe_out=tuple(
             side.value
             for side in Side
-            if reachable(own_sight, gateways_with_listener(profile.gateways, side), side) is False
+            if reachable(own_vantage, gateways_with_listener(profile.gateways, side), side) is False
         ),
     )
 
 
 def _usable(
-    profile: ClusterProfile, ledger: ClusterLedger, own_sight: Vantage | None, side: Side
+    profile: ClusterProfile, ledger: ClusterLedger, own_vantage: Vantage | None, side: Side
 ) -> tuple[str, ...]:
     """Return the gateways that are neither withdrawn by quorum nor failing their own agent's probe.
 
     Gateway withdrawals never remove all gateways of a listener. A separate vote decides that.
     """
     names = gateways_with_listener(profile.gateways, side)
-    standing = tuple(name for name in names if f"{name}/{side.value}" not in ledger.gateways) or names
-    return tuple(name for name in standing if reachable(own_sight, (name,), side) is not False)
+    not_withdrawn = tuple(name for name in names if f"{name}/{side.value}" not in ledger.gateways) or names
+    return tuple(name for name in not_withdrawn if reachable(own_vantage, (name,), side) is not False)
 
 
 def _ramps_paused_at(world: World, ledger: ClusterLedger, state: Liveness) -> float | None:

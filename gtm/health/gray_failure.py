@@ -91,21 +91,23 @@ class GrayFailureDetector:
 
     def outliers(self, signals: Mapping[str, Signal]) -> list[str]:
         """Return the clusters that may be impaired. This cheap test spares the others a comparison."""
-        latencies = {name: each.latency_ms(QUANTILE) or 0.0 for name, each in signals.items()}
+        latencies = {name: signal.latency_ms(QUANTILE) or 0.0 for name, signal in signals.items()}
         limit = self.latency_limit_ms(min(filter(None, latencies.values()), default=None))
         floor = self.settings.error_rate
-        return [name for name, each in signals.items() if each.error_ratio > floor or latencies[name] > limit]
+        return [
+            name for name, signal in signals.items() if signal.error_ratio > floor or latencies[name] > limit
+        ]
 
     def peers_of(self, name: str, signals: Mapping[str, Signal]) -> Signal:
         """Pool the other clusters' samples, without the bad ones, unless those are the majority.
 
         Otherwise two impaired clusters would hide each other.
         """
-        others = [each for other, each in signals.items() if other != name]
-        latencies = [ms for each in others if (ms := each.latency_ms(QUANTILE)) is not None]
+        peers = [signal for cluster, signal in signals.items() if cluster != name]
+        latencies = [latency_ms for peer in peers if (latency_ms := peer.latency_ms(QUANTILE)) is not None]
         typical_ms = median_low(latencies) if latencies else None
-        good = [each for each in others if self.exceeds(each, 0.0, typical_ms, STRICT_Z) is None]
-        return pool(good if 2 * len(good) >= len(others) else others)
+        healthy_peers = [peer for peer in peers if self.exceeds(peer, 0.0, typical_ms, STRICT_Z) is None]
+        return pool(healthy_peers if 2 * len(healthy_peers) >= len(peers) else peers)
 
     def exceeds(self, own: Signal, usual: float, usual_ms: float | None, z: float) -> Symptom | None:
         """Return how a sample is, with confidence, above the limits that follow from the usual numbers."""
@@ -113,22 +115,24 @@ class GrayFailureDetector:
             return None
         if wilson_interval(own.errors, own.attempts, z)[0] > self.error_limit(usual):
             return Symptom.ERRORS
-        slow = _slow_interval(own, self.latency_limit_ms(usual_ms), z)
-        return Symptom.LATENCY if slow[0] > 1 - QUANTILE else None
+        slow_interval = _slow_interval(own, self.latency_limit_ms(usual_ms), z)
+        return Symptom.LATENCY if slow_interval[0] > 1 - QUANTILE else None
 
     def compare(self, own: Signal, peers: Signal) -> Symptom | None:
         """Return how a cluster is impaired, or None if it is not or if the samples cannot show it."""
         if own.attempts < self.settings.min_requests or not peers.attempts:
             return None
-        least = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
-        peers_at_most = wilson_interval(peers.errors, peers.attempts, STRICT_Z)[1]
-        if least > max(self.error_limit(peers.error_ratio), peers_at_most):
+        lower_bound = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
+        peers_upper_bound = wilson_interval(peers.errors, peers.attempts, STRICT_Z)[1]
+        if lower_bound > max(self.error_limit(peers.error_ratio), peers_upper_bound):
             return Symptom.ERRORS
         limit = self.latency_limit_ms(peers.latency_ms(QUANTILE))
-        least = _slow_interval(own, limit, STRICT_Z)[0]
+        lower_bound = _slow_interval(own, limit, STRICT_Z)[0]
         # The second term keeps a slow mode that all clusters have from counting when it is near a tenth.
-        usual = self.settings.factor * count_slower(peers.latency, limit) / max(1, sum(peers.latency))
-        is_slow = least > max(1 - QUANTILE, usual, _slow_interval(peers, limit, STRICT_Z)[1])
+        usual_slow_ratio = (
+            self.settings.factor * count_slower(peers.latency, limit) / max(1, sum(peers.latency))
+        )
+        is_slow = lower_bound > max(1 - QUANTILE, usual_slow_ratio, _slow_interval(peers, limit, STRICT_Z)[1])
         return Symptom.LATENCY if is_slow else None
 
     def is_marginal(self, own: Signal, peers: Signal) -> bool:
@@ -142,13 +146,15 @@ class GrayFailureDetector:
 
         Peers that get worse can make the result unsure, but never healthy.
         """
-        usual, usual_ms = before.peer_error_ratio, before.peer_latency_ms
+        usual_error_ratio, usual_ms = before.peer_error_ratio, before.peer_latency_ms
         if peers.attempts >= self.settings.min_requests:
-            usual, usual_ms = peers.error_ratio, peers.latency_ms(QUANTILE) or usual_ms
-        if self.exceeds(own, usual, usual_ms, LENIENT_Z) is not None:
+            usual_error_ratio, usual_ms = peers.error_ratio, peers.latency_ms(QUANTILE) or usual_ms
+        if self.exceeds(own, usual_error_ratio, usual_ms, LENIENT_Z) is not None:
             return TrafficHealth.BAD
         peer_errors = before.peer_error_ratio * before.peer_attempts
-        usual = min(usual, wilson_interval(peer_errors, before.peer_attempts, LENIENT_Z)[1])
+        usual_error_ratio = min(
+            usual_error_ratio, wilson_interval(peer_errors, before.peer_attempts, LENIENT_Z)[1]
+        )
         usual_ms = min(filter(None, (usual_ms, before.peer_latency_ms)), default=None)
         latency, error_ratio = own.latency_ms(QUANTILE), own.error_ratio
         if before.symptom is Symptom.LATENCY:
@@ -157,65 +163,73 @@ class GrayFailureDetector:
             error_ratio = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
         else:
             # A trickle gives small samples, and one of many will have no errors by chance.
-            at_most = wilson_interval(own.errors, own.attempts, STRICT_Z)[1]
-            was_at_least = wilson_interval(before.error_ratio * before.attempts, before.attempts, 1.0)[0]
-            is_better = at_most < max(was_at_least, self.error_limit(usual))
+            upper_bound = wilson_interval(own.errors, own.attempts, STRICT_Z)[1]
+            earlier_lower_bound = wilson_interval(before.error_ratio * before.attempts, before.attempts, 1.0)[
+                0
+            ]
+            is_better = upper_bound < max(earlier_lower_bound, self.error_limit(usual_error_ratio))
             if own.after_recovery and own.attempts < PARTIAL_RECOVERY_SAMPLE:
                 # One error can be a leftover of the failure, such as a late timeout.
-                at_least = wilson_interval(max(0, own.errors - 1), own.attempts, LENIENT_Z)[0]
-                is_better &= at_least <= wilson_interval(peers.errors, peers.attempts, LENIENT_Z)[1]
+                lower_bound = wilson_interval(max(0, own.errors - 1), own.attempts, LENIENT_Z)[0]
+                is_better &= lower_bound <= wilson_interval(peers.errors, peers.attempts, LENIENT_Z)[1]
         is_healthy = (
             is_better
             and own.attempts >= MIN_SAMPLE
-            and error_ratio <= CLEAR_BELOW * self.error_limit(usual)
+            and error_ratio <= CLEAR_BELOW * self.error_limit(usual_error_ratio)
             and (latency or 0.0) <= CLEAR_BELOW * self.latency_limit_ms(usual_ms)
         )
         return TrafficHealth.HEALTHY if is_healthy else TrafficHealth.UNSURE
 
     def other_cause(self, name: str, signals: Mapping[str, Signal], symptom: Symptom) -> ShiftBlocker | None:
         """Return whether one class of callers or one subset explains a cluster's symptom."""
-        own = signals[name]
-        if symptom is Symptom.ERRORS and len(own.callers) > 1:
-            attempts, errors = max(own.callers.values(), key=lambda counts: counts[1])
-            rest = sum(n for n, _ in own.callers.values()) - attempts
-            rest_errors = sum(n for _, n in own.callers.values()) - errors
-            if self._is_spared(rest_errors, rest, errors / max(1, attempts)):
+        signal = signals[name]
+        if symptom is Symptom.ERRORS and len(signal.callers) > 1:
+            attempts, errors = max(signal.callers.values(), key=lambda counts: counts[1])
+            rest_attempts = sum(n for n, _ in signal.callers.values()) - attempts
+            rest_errors = sum(n for _, n in signal.callers.values()) - errors
+            if self._is_spared(rest_errors, rest_attempts, errors / max(1, attempts)):
                 return ShiftBlocker.ONE_CALLER
-        others = [each for other, each in signals.items() if other != name]
-        for subset, part in own.subsets.items():
-            elsewhere = pool(each.subsets.get(subset, NO_TRAFFIC) for each in others)
+        peers = [peer for cluster, peer in signals.items() if cluster != name]
+        for subset, subset_signal in signal.subsets.items():
+            elsewhere = pool(peer.subsets.get(subset, NO_TRAFFIC) for peer in peers)
             # A canary that has replaced the old version in one cluster has no sibling to be compared with.
-            is_only_here = not elsewhere.attempts and any(other.attempts for other in others)
-            is_new = is_only_here and 2 * part.requests_per_second > own.requests_per_second
-            is_blamed = (is_new and len(own.subsets) == 1) or self._is_confined(own, part, symptom)
-            if is_blamed and self.compare(part, elsewhere) is None:
+            is_only_here = not elsewhere.attempts and any(peer.attempts for peer in peers)
+            is_new = is_only_here and 2 * subset_signal.requests_per_second > signal.requests_per_second
+            is_blamed = (is_new and len(signal.subsets) == 1) or self._is_confined(
+                signal, subset_signal, symptom
+            )
+            if is_blamed and self.compare(subset_signal, elsewhere) is None:
                 return ShiftBlocker.ONE_SUBSET
         return None
 
-    def _is_confined(self, whole: Signal, part: Signal, symptom: Symptom) -> bool:
+    def _is_confined(self, total: Signal, subset: Signal, symptom: Symptom) -> bool:
         """Return whether only one subset has the symptom. The two samples may cover different windows."""
-        rest = pool(each for each in whole.subsets.values() if each is not part)
+        rest = pool(sibling for sibling in total.subsets.values() if sibling is not subset)
         if symptom is Symptom.ERRORS and not rest.attempts:  # the other requests are routed to no subset
-            has_most = 2 * part.error_ratio * part.requests_per_second > whole.errors / whole.window_s
-            return has_most and part.error_ratio > 2 * whole.error_ratio
+            has_most = 2 * subset.error_ratio * subset.requests_per_second > total.errors / total.window_s
+            return has_most and subset.error_ratio > 2 * total.error_ratio
         if symptom is Symptom.ERRORS:
-            return self._is_spared(rest.errors, rest.attempts, part.error_ratio)
+            return self._is_spared(rest.errors, rest.attempts, subset.error_ratio)
         limit = self.latency_limit_ms(rest.latency_ms(QUANTILE))
-        return rest.attempts >= MIN_SAMPLE and (part.latency_ms(QUANTILE) or 0.0) > limit
+        return rest.attempts >= MIN_SAMPLE and (subset.latency_ms(QUANTILE) or 0.0) > limit
 
-    def _is_spared(self, errors: int, attempts: int, worst: float) -> bool:
-        """Return whether a part of the traffic clearly does not share the error ratio `worst`."""
+    def _is_spared(self, errors: int, attempts: int, worst_ratio: float) -> bool:
+        """Return whether a part of the traffic clearly does not share the error ratio `worst_ratio`."""
         return (
             attempts >= MIN_SAMPLE
-            and self.settings.factor * errors / attempts < worst
-            and wilson_interval(errors, attempts, LENIENT_Z)[1] < worst
+            and self.settings.factor * errors / attempts < worst_ratio
+            and wilson_interval(errors, attempts, LENIENT_Z)[1] < worst_ratio
         )
 
     def have_degraded(self, receivers: Collection[Signal], before: ImpairmentEvidence) -> bool:
         """Return whether the clusters that took shifted traffic became bad, weighted by their traffic."""
-        usual, usual_ms = before.peer_error_ratio, before.peer_latency_ms
-        bad = [each for each in receivers if self.exceeds(each, usual, usual_ms, LENIENT_Z) is not None]
-        return 2 * pool(bad).requests_per_second > pool(receivers).requests_per_second
+        usual_error_ratio, usual_ms = before.peer_error_ratio, before.peer_latency_ms
+        degraded = [
+            receiver
+            for receiver in receivers
+            if self.exceeds(receiver, usual_error_ratio, usual_ms, LENIENT_Z) is not None
+        ]
+        return 2 * pool(degraded).requests_per_second > pool(receivers).requests_per_second
 
 
 def errors_followed(receivers: Collection[Signal], before: ImpairmentEvidence, moved: float) -> bool:
@@ -229,11 +243,11 @@ def errors_followed(receivers: Collection[Signal], before: ImpairmentEvidence, m
 
 def added_error_rate(receivers: Collection[Signal], before: ImpairmentEvidence) -> float:
     """Return the receiving clusters' errors per second beyond their usual ones, or 0 if it may be chance."""
-    now = pool(receivers)
-    least = wilson_interval(now.errors, now.attempts, STRICT_Z)[0]
-    is_up = least > max(2 * before.peer_error_ratio, before.peer_error_ratio + 0.01)
-    return (now.error_ratio - before.peer_error_ratio) * now.requests_per_second if is_up else 0.0
+    pooled = pool(receivers)
+    lower_bound = wilson_interval(pooled.errors, pooled.attempts, STRICT_Z)[0]
+    has_risen = lower_bound > max(2 * before.peer_error_ratio, before.peer_error_ratio + 0.01)
+    return (pooled.error_ratio - before.peer_error_ratio) * pooled.requests_per_second if has_risen else 0.0
 
 
-def _slow_interval(signal: Signal, limit_ms: float, z: float) -> tuple[float, float]:
-    return wilson_interval(count_slower(signal.latency, limit_ms), sum(signal.latency), z)
+def _slow_interval(signal: Signal, limit_ms: float, z_score: float) -> tuple[float, float]:
+    return wilson_interval(count_slower(signal.latency, limit_ms), sum(signal.latency), z_score)

@@ -17,13 +17,13 @@ class Thresholds:
     fall: int = 3
 
     def __post_init__(self) -> None:
-        faults = [
+        errors = [
             f"{name}: {count} is below 1"
             for name, count in (("rise", self.rise), ("fall", self.fall))
             if count < 1
         ]
-        if faults:
-            raise ConfigError(faults)
+        if errors:
+            raise ConfigError(errors)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

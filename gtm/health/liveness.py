@@ -31,8 +31,8 @@ def liveness(world: World, cluster: str) -> Liveness:
 
 
 @dataclass(slots=True)
-class _Quiet:
-    beat: Heartbeat | None
+class _LastHeartbeat:
+    heartbeat: Heartbeat | None
     quiet_s: float = 0.0
 
 
@@ -45,49 +45,53 @@ class SilenceWatch:
 
     def __init__(self, silence_after_s: float = SILENCE_AFTER_S) -> None:
         self._silence_after_s = silence_after_s
-        self._seen: dict[str, _Quiet] = {}
+        self._last_heartbeats: dict[str, _LastHeartbeat] = {}
         self._stopwatch = _Stopwatch()
 
     def observe(self, world: World, monotonic_s: float, connected: bool = True) -> tuple[LedgerWrite, ...]:
         """Return the proposed writes. Call this on every state change, and at least every few seconds."""
         elapsed_s = self._stopwatch.lap(monotonic_s, connected)
         witnesses = world.witnesses()
-        self._seen = {name: seen for name, seen in self._seen.items() if name in witnesses}
+        self._last_heartbeats = {
+            name: last for name, last in self._last_heartbeats.items() if name in witnesses
+        }
         writes = []
         for name in witnesses:
-            seen = self._look(world, name, elapsed_s)
-            write = self._propose(world, name, seen) if connected else None
+            last = self._track_heartbeat(world, name, elapsed_s)
+            write = self._propose(world, name, last) if connected else None
             if write is not None:
                 writes.append(write)
         return tuple(writes)
 
     def quiet_s(self, witness: str) -> float:
         """Return the seconds since this watch last saw a new heartbeat from a witness."""
-        seen = self._seen.get(witness)
-        return seen.quiet_s if seen is not None else 0.0
+        last = self._last_heartbeats.get(witness)
+        return last.quiet_s if last is not None else 0.0
 
-    def _look(self, world: World, name: str, elapsed_s: float) -> _Quiet:
-        beat = world.heartbeats.get(name)
-        seen = self._seen.get(name)
-        if seen is None:
-            seen = self._seen[name] = _Quiet(beat)
-        elif beat is not None and beat != seen.beat:
-            seen.beat, seen.quiet_s = beat, 0.0
+    def _track_heartbeat(self, world: World, name: str, elapsed_s: float) -> _LastHeartbeat:
+        heartbeat = world.heartbeats.get(name)
+        last = self._last_heartbeats.get(name)
+        if last is None:
+            last = self._last_heartbeats[name] = _LastHeartbeat(heartbeat)
+        elif heartbeat is not None and heartbeat != last.heartbeat:
+            last.heartbeat, last.quiet_s = heartbeat, 0.0
         else:
-            seen.beat = beat
-            seen.quiet_s += elapsed_s
-        return seen
+            last.heartbeat = heartbeat
+            last.quiet_s += elapsed_s
+        return last
 
-    def _propose(self, world: World, name: str, seen: _Quiet) -> LedgerWrite | None:
+    def _propose(self, world: World, name: str, last: _LastHeartbeat) -> LedgerWrite | None:
         ledger = world.cluster_ledgers.get(name, ClusterLedger())
         if ledger.silent is None:
-            if seen.quiet_s < self._silence_after_s:
+            if last.quiet_s < self._silence_after_s:
                 return None
-            rounds = {witness: beat.round for witness, beat in sorted(world.heartbeats.items())}
+            rounds = {witness: heartbeat.round for witness, heartbeat in sorted(world.heartbeats.items())}
             record = replace(ledger, silent=HeartbeatLoss(at=world.clock, rounds=rounds))
             return _liveness_write(world, name, record, f"{name} stopped sending heartbeats")
-        put_at = world.revisions.get(keys.heartbeat(name), 0)
-        if seen.beat is not None and put_at > world.revisions.get(keys.cluster_ledger(name), 0):
+        heartbeat_revision = world.revisions.get(keys.heartbeat(name), 0)
+        if last.heartbeat is not None and heartbeat_revision > world.revisions.get(
+            keys.cluster_ledger(name), 0
+        ):
             return _liveness_write(
                 world, name, replace(ledger, silent=None, lost=None), f"{name} resumed sending heartbeats"
             )
@@ -95,13 +99,13 @@ class SilenceWatch:
 
 
 def _liveness_write(world: World, name: str, record: ClusterLedger, reason: str) -> LedgerWrite:
-    ledger_key, beat_key = keys.cluster_ledger(name), keys.heartbeat(name)
+    ledger_key, heartbeat_key = keys.cluster_ledger(name), keys.heartbeat(name)
     return LedgerWrite(
         key=ledger_key,
         record=record,
         compares=(
             (ledger_key, world.revisions.get(ledger_key, 0)),
-            (beat_key, world.revisions.get(beat_key, 0)),
+            (heartbeat_key, world.revisions.get(heartbeat_key, 0)),
         ),
         reason=reason,
     )
@@ -124,12 +128,12 @@ class ClockWatch:
     """
 
     def __init__(self, standing_s: float = 1.0, agreement_s: float = 10.0) -> None:
-        self._standing_s = standing_s
-        self._agreement_s = agreement_s
+        self._interval_s = standing_s
+        self._clock_tolerance_s = agreement_s
         self._stopwatch = _Stopwatch()
-        self._seen: tuple[float, int] | None = None
-        self._stood_s = 0.0
-        self._asked: tuple[float, float] | None = None
+        self._last_clock: tuple[float, int] | None = None
+        self._unchanged_s = 0.0
+        self._last_proposal: tuple[float, float] | None = None
 
     def observe(
         self, world: World, monotonic_s: float, connected: bool = True, *, later_s: float = 0.0
@@ -137,25 +141,28 @@ class ClockWatch:
         """Propose an advance at most every `standing_s`, waiting `later_s` longer to let others go first."""
         elapsed_s = self._stopwatch.lap(monotonic_s, connected)
         revision = world.revisions.get(keys.CLOCK, 0)
-        self._stood_s += elapsed_s
-        if self._seen != (world.clock, revision):
-            self._start_anew(world.clock, revision)
-        asked_at_s = self._asked[1] if self._asked is not None else 0.0
-        if not connected or self._stood_s - asked_at_s < self._standing_s + later_s:
+        self._unchanged_s += elapsed_s
+        if self._last_clock != (world.clock, revision):
+            self._restart_timer(world.clock, revision)
+        proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
+        if not connected or self._unchanged_s - proposed_at_s < self._interval_s + later_s:
             return None
-        agreed = agreed_wall_time(world, self._agreement_s)
-        later = world.clock + min(self._stood_s, LONGEST_STEP_S)
-        if agreed is not None and agreed > later + self._agreement_s:
-            later = agreed
-        advance = ClockAdvance(plan_time=round(later, 3), mod_revision=revision)
-        self._asked = (advance.plan_time, self._stood_s)
+        agreed = agreed_wall_time(world, self._clock_tolerance_s)
+        plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
+        if agreed is not None and agreed > plan_time + self._clock_tolerance_s:
+            plan_time = agreed
+        advance = ClockAdvance(plan_time=round(plan_time, 3), mod_revision=revision)
+        self._last_proposal = (advance.plan_time, self._unchanged_s)
         return advance
 
-    def _start_anew(self, clock: float, revision: int) -> None:
+    def _restart_timer(self, clock: float, revision: int) -> None:
         """Restart the timer. If this watch proposed the current value, count from that proposal."""
-        mine = self._asked is not None and self._asked[0] == clock
-        self._stood_s = self._stood_s - self._asked[1] if mine and self._asked is not None else 0.0
-        self._seen, self._asked = (clock, revision), None
+        if self._last_proposal is not None and self._last_proposal[0] == clock:
+            self._unchanged_s -= self._last_proposal[1]
+        else:
+            self._unchanged_s = 0.0
+        self._last_clock = (clock, revision)
+        self._last_proposal = None
 
 
 def caught_up_plan_time(world: World, agreement_s: float = 10.0) -> float:
@@ -174,13 +181,15 @@ def agreed_wall_time(world: World, agreement_s: float = 10.0) -> float | None:
     """
     declared = world.planners()
     times = sorted(
-        beat.wall_time_s
+        heartbeat.wall_time_s
         for name in declared
-        if (beat := world.heartbeats.get(name)) is not None
-        and beat.wall_time_s > 0
+        if (heartbeat := world.heartbeats.get(name)) is not None
+        and heartbeat.wall_time_s > 0
         and liveness(world, name) is Liveness.FRESH
     )
-    groups = [(sum(start <= other <= start + agreement_s for other in times), start) for start in times]
+    groups = [
+        (sum(start <= wall_time <= start + agreement_s for wall_time in times), start) for start in times
+    ]
     size, start = max(groups, key=lambda group: (group[0], -group[1]), default=(0, 0.0))
     return start if 2 * size > len(declared) else None
 
@@ -194,8 +203,8 @@ class _Stopwatch:
 
     def lap(self, monotonic_s: float, connected: bool) -> float:
         last_s, self._last_s = self._last_s, monotonic_s
-        counts = connected and self._was_connected
+        stayed_connected = connected and self._was_connected
         self._was_connected = connected
-        if last_s is None or not counts:
+        if last_s is None or not stayed_connected:
             return 0.0
         return min(max(0.0, monotonic_s - last_s), LONGEST_STEP_S)

@@ -12,24 +12,26 @@ class OfflineExpiry:
     """Tracks how long the store has been unreachable. Call `observe` periodically."""
 
     def __init__(self) -> None:
-        self._away_since: float | None = None
+        self._disconnected_at_s: float | None = None
 
     def observe(self, world: World, now_s: float, connected: bool) -> World | None:
         """Return the state without drill overrides that expired during the outage, or None if none did."""
         if connected:
-            self._away_since = None
+            self._disconnected_at_s = None
             return None
-        if self._away_since is None:
-            self._away_since = now_s
-        reached = world.clock + now_s - self._away_since
-        over = [
+        if self._disconnected_at_s is None:
+            self._disconnected_at_s = now_s
+        estimated_plan_time = world.clock + now_s - self._disconnected_at_s
+        expired = [
             name
-            for name, each in world.overrides.items()
-            if name.startswith(DRILL_PREFIX) and each.expires_at is not None and each.expires_at <= reached
+            for name, override in world.overrides.items()
+            if name.startswith(DRILL_PREFIX)
+            and override.expires_at is not None
+            and override.expires_at <= estimated_plan_time
         ]
-        if not over:
+        if not expired:
             return None
         overrides = world.overrides
-        for name in over:
+        for name in expired:
             overrides = overrides.delete(name)
         return world.evolve(overrides=overrides)

@@ -26,8 +26,8 @@ class ActiveOverrides:
 
     def down(self, side: Side | None) -> Override | None:
         """Return the override that forces this listener down, if any. Pass None for local callers."""
-        part = {Side.INGRESS: self.ingress_down, Side.PUBLIC: self.public_down, None: None}[side]
-        return self.force_down or part
+        listener_override = {Side.INGRESS: self.ingress_down, Side.PUBLIC: self.public_down, None: None}[side]
+        return self.force_down or listener_override
 
 
 NO_OVERRIDES = ActiveOverrides()
@@ -53,21 +53,23 @@ def resolve_overrides(
     overrides: Sequence[tuple[str, Override]], service: str, plan_time: float
 ) -> ActiveOverrides:
     """Resolve one cluster's `overrides`, given with their ids, for one service."""
-    found = [
+    active = [
         override
         for _, override in sorted(overrides, key=lambda item: (item[1].created_at, item[0]))
         if override.service in ("", service) and in_force(override, plan_time)
     ]
-    if not found:
+    if not active:
         return NO_OVERRIDES
-    latest = {override.action: override for override in found if override.side is msgspec.UNSET}
-    sides = {override.side: override for override in found if override.action is Action.FORCE_DOWN}
+    latest = {override.action: override for override in active if override.side is msgspec.UNSET}
+    down_by_listener = {
+        override.side: override for override in active if override.action is Action.FORCE_DOWN
+    }
     weight = latest.get(Action.WEIGHT)
     return ActiveOverrides(
-        drains=tuple(override for override in found if override.action is Action.DRAIN),
+        drains=tuple(override for override in active if override.action is Action.DRAIN),
         force_up=latest.get(Action.FORCE_UP),
         force_down=latest.get(Action.FORCE_DOWN),
-        ingress_down=sides.get(Side.INGRESS),
-        public_down=sides.get(Side.PUBLIC),
+        ingress_down=down_by_listener.get(Side.INGRESS),
+        public_down=down_by_listener.get(Side.PUBLIC),
         weight=weight if weight is not None and weight.weight is not None else None,
     )

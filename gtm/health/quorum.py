@@ -50,7 +50,7 @@ class Tally:
     @property
     def ends_withdrawal(self) -> bool:
         """Return whether valid votes, not just missing ones, show that the subject is reachable again."""
-        return not self.carried and 0 < len(self.reachable) >= len(self.unreachable)
+        return not self.carried and bool(self.reachable) and len(self.reachable) >= len(self.unreachable)
 
 
 def electorate(world: World) -> Electorate:
@@ -63,12 +63,12 @@ def electorate(world: World) -> Electorate:
         if (ledger := world.cluster_ledgers.get(witness.name)) is not None and ledger.silent is not None
     )
     rounds = {
-        witness.name: beat.round
+        witness.name: heartbeat.round
         for witness in registered
         if witness.name not in silent
-        and (beat := world.heartbeats.get(witness.name)) is not None
-        and beat.round > 0
-        and beat.connected_round == beat.round
+        and (heartbeat := world.heartbeats.get(witness.name)) is not None
+        and heartbeat.round > 0
+        and heartbeat.connected_round == heartbeat.round
     }
     regions: dict[str, list[str]] = {}
     for witness in registered:
@@ -88,7 +88,10 @@ def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
     for name, cluster in clusters.items():
         if cluster.spec.state == "active":
             ledger = world.cluster_ledgers.get(name)
-            (lost if ledger is not None and ledger.lost is not None else alive).add(cluster.site)
+            if ledger is not None and ledger.lost is not None:
+                lost.add(cluster.site)
+            else:
+                alive.add(cluster.site)
     return frozenset(lost - alive)
 
 
@@ -98,35 +101,35 @@ def isolated_by(world: World, lost: Collection[str]) -> frozenset[str]:
     A site can be reached at an active cluster's gateways, or at a Witness's `ready` address.
     """
     witnesses, agentless = world.witnesses().values(), world.agentless_clusters()
-    reachable = {each.site for each in witnesses if each.ready}
+    reachable = {witness.site for witness in witnesses if witness.ready}
     reachable |= {
         cluster.site
         for name, cluster in world.clusters().items()
         if cluster.spec.state == "active" and name not in agentless
     }
     reachable.difference_update(lost)
-    return frozenset(each.name for each in witnesses if reachable <= {each.site})
+    return frozenset(witness.name for witness in witnesses if reachable <= {witness.site})
 
 
 def probers(everyone: Electorate, cluster: str, site: str) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
-    known = everyone.registered
+    registered = everyone.registered
     queues = [
-        (name for name in _ranked(everyone.regions[region], cluster) if known[name].site != site)
+        (name for name in _ranked(everyone.regions[region], cluster) if registered[name].site != site)
         for region in _ranked(frozenset(everyone.regions), cluster)
     ]
-    in_turn = filter(None, chain.from_iterable(zip_longest(*queues)))
-    return tuple(known[name] for name in sorted(islice(in_turn, MAX_COUNTED_WITNESSES)))
+    interleaved = filter(None, chain.from_iterable(zip_longest(*queues)))
+    return tuple(registered[name] for name in sorted(islice(interleaved, MAX_COUNTED_WITNESSES)))
 
 
 def probed_by(world: World, witness: str) -> tuple[str, ...]:
     """Return the active clusters that a witness must probe, sorted. It has no vote on its own site."""
-    everyone = electorate(world)
+    witnesses = electorate(world)
     return tuple(
         name
         for name, cluster in world.clusters().items()
         if cluster.spec.state == "active"
-        and any(prober.name == witness for prober in probers(everyone, name, cluster.site))
+        and any(prober.name == witness for prober in probers(witnesses, name, cluster.site))
     )
 
 
@@ -137,7 +140,9 @@ def counted_witnesses(
     chosen = probers(everyone, cluster, site)
     if len(everyone.regions) < 3:
         return chosen
-    return tuple(w for w in chosen if not (w.region == region and w.name in everyone.silent))
+    return tuple(
+        witness for witness in chosen if not (witness.region == region and witness.name in everyone.silent)
+    )
 
 
 def tally(
@@ -152,38 +157,38 @@ def tally(
 
     For a silent cluster, only probe rounds that began after the silence was recorded count.
     """
-    against: list[RegisteredWitness] = []
-    pro: list[str] = []
+    unreachable: list[RegisteredWitness] = []
+    reachable: list[str] = []
     for witness in jury:
-        completed = everyone.rounds.get(witness.name)
-        if completed is None or (stale and not _begun_after(silence, witness.name, completed)):
+        completed_round = everyone.rounds.get(witness.name)
+        if completed_round is None or (stale and not _begun_after(silence, witness.name, completed_round)):
             continue
-        seen = sight(witness.name)
-        if seen is False:
-            against.append(witness)
-        elif seen:
-            pro.append(witness.name)
+        is_reachable = sight(witness.name)
+        if is_reachable is False:
+            unreachable.append(witness)
+        elif is_reachable:
+            reachable.append(witness.name)
     return Tally(
-        unreachable=tuple(witness.name for witness in against),
-        reachable=tuple(pro),
+        unreachable=tuple(witness.name for witness in unreachable),
+        reachable=tuple(reachable),
         counted=len(jury),
-        carried=2 * len(against) > len(jury) and _spans_failure_domains(everyone, against),
+        carried=2 * len(unreachable) > len(jury) and _spans_failure_domains(everyone, unreachable),
     )
 
 
-def _spans_failure_domains(everyone: Electorate, voters: Sequence[RegisteredWitness]) -> bool:
-    if len(everyone.regions) > 1:
+def _spans_failure_domains(electorate: Electorate, voters: Sequence[RegisteredWitness]) -> bool:
+    if len(electorate.regions) > 1:
         return len({witness.region for witness in voters}) > 1
     return len({witness.site for witness in voters}) > 1
 
 
-def _begun_after(silence: HeartbeatLoss | None, witness: str, completed: int) -> bool:
+def _begun_after(silence: HeartbeatLoss | None, witness: str, completed_round: int) -> bool:
     if silence is None:
         return False
     base = silence.rounds.get(witness, 0)
-    if completed < base:  # the witness restarted, which reset its round counter
+    if completed_round < base:  # the witness restarted, which reset its round counter
         base = 0
-    return completed >= base + ROUNDS_AFTER_SILENCE
+    return completed_round >= base + ROUNDS_AFTER_SILENCE
 
 
 @lru_cache(maxsize=1 << 15)

@@ -73,21 +73,23 @@ def evaluate_rotation(
 ) -> RotationStatus:
     """Apply the first matching row, then overrides. `source` is the calling cluster for `ingress` access."""
     side = SIDES.get(access)
-    out = _nothing_to_address(view, report, side)
-    if out is None and side is not None and report is not None:
-        out = _by_votes(view, side, source) or _unserved(view, report, side)
-    if out is None and (down := intent.down(side)) is not None:
-        out = _forced(Reason.FORCED_DOWN, view, down)
-    if out is not None or report is None:
+    out_reason = _nothing_to_address(view, report, side)
+    if out_reason is None and side is not None and report is not None:
+        out_reason = _by_votes(view, side, source) or _unserved(view, report, side)
+    if out_reason is None and (down := intent.down(side)) is not None:
+        out_reason = _forced(Reason.FORCED_DOWN, view, down)
+    if out_reason is not None or report is None:
         is_last_resort = side is Side.PUBLIC and _is_only_unreachable(view, report, intent)
-        return RotationStatus(is_in=False, addressable=False, because=out, only_unreachable=is_last_resort)
+        return RotationStatus(
+            is_in=False, addressable=False, because=out_reason, only_unreachable=is_last_resort
+        )
     if intent.force_up is not None:
         return RotationStatus(
             is_in=True, addressable=True, because=_forced(Reason.FORCED_UP, view, intent.force_up)
         )
     if report.healthy <= 0 and report.degraded <= 0:
-        out = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(report.total)})
-        return RotationStatus(is_in=False, addressable=True, because=out)
+        out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(report.total)})
+        return RotationStatus(is_in=False, addressable=True, because=out_reason)
     if view.verdict.liveness is Liveness.FRESH:
         return IN
     return RotationStatus(is_in=True, addressable=True, because=Because(Reason.STALE, {"cluster": view.name}))
@@ -97,26 +99,28 @@ def evaluate_targets(
     view: ClusterView, found: ClusterDestinations, intent: ActiveOverrides
 ) -> RotationStatus:
     """Decide whether DNS may return a cluster's targets. `view` is the cluster without its agent."""
-    named = {"cluster": view.name}
-    addressable = any(each.value for each in found.all)
+    details = {"cluster": view.name}
+    addressable = any(address.value for address in found.all)
     if not view.active:
-        out = Because(Reason.NOT_ACTIVE, named | {"state": view.state})
+        out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.state})
     elif (down := intent.down(Side.PUBLIC)) is not None:
-        out = _forced(Reason.FORCED_DOWN, view, down)
-    elif not addressable and not any(each.sites for each in found.all):
-        out = Because(Reason.UNRESOLVED, named)
+        out_reason = _forced(Reason.FORCED_DOWN, view, down)
+    elif not addressable and not any(address.sites for address in found.all):
+        out_reason = Because(Reason.UNRESOLVED, details)
     elif addressable and intent.force_up is not None:
         forced = _forced(Reason.FORCED_UP, view, intent.force_up)
         return RotationStatus(is_in=True, addressable=True, because=forced)
     else:
         return IN if found.healthy else all_failing(view, found)
-    return RotationStatus(is_in=False, addressable=False, because=out)
+    return RotationStatus(is_in=False, addressable=False, because=out_reason)
 
 
 def all_failing(view: ClusterView, found: ClusterDestinations) -> RotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
-    out = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(found.all))})
-    return RotationStatus(is_in=False, addressable=any(each.value for each in found.all), because=out)
+    out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(found.all))})
+    return RotationStatus(
+        is_in=False, addressable=any(address.value for address in found.all), because=out_reason
+    )
 
 
 def _nothing_to_address(view: ClusterView, report: ServiceReport | None, side: Side | None) -> Because | None:
@@ -135,10 +139,10 @@ def _nothing_to_address(view: ClusterView, report: ServiceReport | None, side: S
     return None
 
 
-def _is_only_unreachable(view: ClusterView, report: ServiceReport | None, intent: ActiveOverrides) -> bool:
+def _is_only_unreachable(view: ClusterView, report: ServiceReport | None, overrides: ActiveOverrides) -> bool:
     side = Side.PUBLIC
     has_addresses = _nothing_to_address(view, report, None) is None and view.offers(side)
-    return has_addresses and intent.down(side) is None and _by_votes(view, side, None) is not None
+    return has_addresses and overrides.down(side) is None and _by_votes(view, side, None) is not None
 
 
 def usable_gateways(view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:
@@ -155,16 +159,16 @@ def _by_votes(view: ClusterView, side: Side, source: str | None) -> Because | No
     ledger, self_probe = view.ledger, view.self_probe_out
     if ledger.lost is None and not (ledger.sides or ledger.links or self_probe):
         return None
-    named = {"cluster": view.name}
+    details = {"cluster": view.name}
     if view.verdict.liveness is Liveness.LOST:
-        return Because(Reason.LOST, named)
+        return Because(Reason.LOST, details)
     if side.value in view.ledger.sides:
         voters = ", ".join(view.ledger.sides[side.value].voters) or "nobody"
-        return Because(Reason.UNREACHABLE, named | {"voters": voters})
+        return Because(Reason.UNREACHABLE, details | {"voters": voters})
     if side is Side.INGRESS and source is not None and source in view.ledger.links:
-        return Because(Reason.LINK_DOWN, named | {"source": source})
+        return Because(Reason.LINK_DOWN, details | {"source": source})
     if side.value in view.self_probe_out:
-        return Because(Reason.UNREACHABLE, named | {"voters": "its own agent"})
+        return Because(Reason.UNREACHABLE, details | {"voters": "its own agent"})
     return None
 
 

@@ -40,7 +40,7 @@ def client_error_outliers(
     for name, own in signals.items():
         if own.client_error_ratio <= FAR_MORE:
             continue
-        peers = pool(signal for other, signal in signals.items() if other != name and signal.by_outcome)
+        peers = pool(signal for cluster, signal in signals.items() if cluster != name and signal.by_outcome)
         if name in known:
             is_outlier = own.client_error_ratio > peers.client_error_ratio + FAR_MORE / 2
         else:
@@ -64,7 +64,7 @@ def fails_more(detector: GrayFailureDetector, receiver: Signal, source: Signal) 
     """Return whether a request is clearly more likely to fail in `receiver` than in `source`."""
     source_failures = with_all_failures(detector, source, receiver).errors
     source_at_most = wilson_interval(source_failures, source.attempts, LENIENT_Z)[1]
-    return _least_failure_ratio(detector, receiver, source) > max(
+    return _failure_ratio_lower_bound(detector, receiver, source) > max(
         detector.settings.error_rate, source_at_most
     )
 
@@ -73,7 +73,7 @@ def fails_as_often(detector: GrayFailureDetector, receiver: Signal, source: Sign
     """Return whether `receiver` fails too many requests to be clearly better than `source`."""
     source_ratio = with_all_failures(detector, source, receiver).error_ratio
     limit = max(detector.settings.error_rate, CLEAR_BELOW * source_ratio)
-    return _least_failure_ratio(detector, receiver, source) > limit
+    return _failure_ratio_lower_bound(detector, receiver, source) > limit
 
 
 def fails_more_than_slow_source(
@@ -95,7 +95,7 @@ def fails_more_than_slow_source(
     return source.by_outcome and receiver.client_error_ratio > usual_at_most + detector.settings.error_rate
 
 
-def _least_failure_ratio(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> float:
+def _failure_ratio_lower_bound(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> float:
     if receiver.attempts < MIN_SAMPLE:
         return 0.0
     if receiver.window_s < HANG_WINDOW_S:
@@ -139,24 +139,27 @@ def _remote_counts(signals: Collection[Signal]) -> tuple[int, int]:
     return sum(attempts for attempts, _ in remote), sum(errors for _, errors in remote)
 
 
-def _has_far_more_client_errors(detector: GrayFailureDetector, own: Signal, other: Signal) -> bool:
+def _has_far_more_client_errors(detector: GrayFailureDetector, sample: Signal, reference: Signal) -> bool:
     """Compare shares of the responses, because a request that fails or hangs cannot get a 4xx.
 
-    If `other` has too few responses to show what is usual, only a majority of 4xx counts.
+    If `reference` has too few responses to show what is usual, only a majority of 4xx counts.
     """
-    responses, other_responses = (
-        signal.attempts - max(signal.errors, signal.hung) for signal in (own, other)
+    responses, reference_responses = (
+        signal.attempts - max(signal.errors, signal.hung) for signal in (sample, reference)
     )
-    if other_responses < MIN_SAMPLE <= other.attempts:
-        return wilson_interval(own.client_errors, responses, STRICT_Z)[0] > 0.5
-    counts, other_counts = (own.client_errors, responses), (other.client_errors, other_responses)
-    return other.by_outcome and _is_far_more(detector, counts, other_counts)
+    if reference_responses < MIN_SAMPLE <= reference.attempts:
+        return wilson_interval(sample.client_errors, responses, STRICT_Z)[0] > 0.5
+    counts, reference_counts = (
+        (sample.client_errors, responses),
+        (reference.client_errors, reference_responses),
+    )
+    return reference.by_outcome and _is_far_more(detector, counts, reference_counts)
 
 
-def _is_far_more(detector: GrayFailureDetector, own: tuple[int, int], other: tuple[int, int]) -> bool:
+def _is_far_more(detector: GrayFailureDetector, counts: tuple[int, int], reference: tuple[int, int]) -> bool:
     """Compare two pairs of a count and its sample size."""
-    if min(own[1], other[1]) < MIN_SAMPLE:
+    if min(counts[1], reference[1]) < MIN_SAMPLE:
         return False
-    ratio, other_ratio = own[0] / own[1], other[0] / other[1]
-    is_certain = wilson_interval(*own, STRICT_Z)[0] > wilson_interval(*other, STRICT_Z)[1]
-    return is_certain and ratio > max(other_ratio + FAR_MORE, detector.error_limit(other_ratio))
+    ratio, reference_ratio = counts[0] / counts[1], reference[0] / reference[1]
+    is_certain = wilson_interval(*counts, STRICT_Z)[0] > wilson_interval(*reference, STRICT_Z)[1]
+    return is_certain and ratio > max(reference_ratio + FAR_MORE, detector.error_limit(reference_ratio))

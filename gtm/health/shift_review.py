@@ -53,18 +53,18 @@ class ShiftReview:
     def __init__(
         self, context: ShiftContext, name: str, record: Impairment, others: Mapping[str, Impairment]
     ) -> None:
-        self._context, self._name, self._record, self._others = context, name, record, others
+        self._context, self._cluster, self._record, self._peer_records = context, name, record, others
         self._detector, self._settings = context.detector, context.detector.settings
-        self._own = context.signals.get(name, NO_TRAFFIC)
+        self._signal = context.signals.get(name, NO_TRAFFIC)
 
     def reason_to_stop(self, headroom: float = 1.0) -> ShiftBlocker | None:
         """Return a reason that both prevents a shift and ends one."""
         if self._settings.action != "shift":
             return ShiftBlocker.ALERT_ONLY
-        if self._name in self._context.forced_up:
+        if self._cluster in self._context.forced_up:
             return ShiftBlocker.FORCED_UP
-        shifted = [name for name, rival in self._rivals.items() if rival.percent < 100]
-        is_full = self._context.utilisation_without(self._name, shifted) > headroom
+        shifted = [name for name, record in self._competing_records.items() if record.percent < 100]
+        is_full = self._context.utilisation_without(self._cluster, shifted) > headroom
         return ShiftBlocker.NO_CAPACITY if is_full else None
 
     def reason_not_to_start(self) -> ShiftBlocker | None:
@@ -74,20 +74,21 @@ class ShiftReview:
             return ShiftBlocker.TOO_MANY
         if self._may_hold_moved_errors() or self._are_receivers_worse() or self._are_receivers_as_bad():
             return ShiftBlocker.PEERS_DEGRADED
-        return self._detector.other_cause(self._name, self._context.signals, self._record.evidence.symptom)
+        return self._detector.other_cause(self._cluster, self._context.signals, self._record.evidence.symptom)
 
     def reason_to_undo(self) -> ShiftBlocker | None:
-        """Return what the signals of the receiving clusters say against a shift that is in effect."""
+        """Return a reason to undo the current shift, based on the receiving clusters' signals."""
         record = self._record
-        age_s, moved = self._context.now - record.stepped_at, 1 - record.percent / 100
+        age_s = self._context.now - record.stepped_at
+        moved_fraction = 1 - record.percent / 100
         if record.state is ImpairmentState.IMPAIRED and age_s < FOLLOW_S:
             receivers = self._receivers_that_were_healthy
-            adds_errors = age_s < OVERLOAD_S and self._adds_errors(moved)
+            adds_errors = age_s < OVERLOAD_S and self._adds_errors(moved_fraction)
             has_new_errors = age_s < OVERLOAD_S and added_error_rate(receivers, record.evidence) > 0
             if (adds_errors or (has_new_errors and self._are_receivers_worse())) and self._have_queues():
                 return ShiftBlocker.NO_CAPACITY
             may_follow = age_s < follow_s(record) and not local_callers_fail_too(receivers)
-            if may_follow and errors_followed(receivers, record.evidence, moved):
+            if may_follow and errors_followed(receivers, record.evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
             if adds_errors:
                 return ShiftBlocker.PEERS_DEGRADED
@@ -95,17 +96,17 @@ class ShiftReview:
 
     def are_too_many(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
-        bad = 1 + sum(rival.state in states for rival in self._rivals.values())
-        return bad > max(1, self._settings.max_impaired * len(self._context.clusters))
+        impaired_count = 1 + sum(record.state in states for record in self._competing_records.values())
+        return impaired_count > max(1, self._settings.max_impaired * len(self._context.clusters))
 
     @cached_property
-    def _rivals(self) -> dict[str, Impairment]:
+    def _competing_records(self) -> dict[str, Impairment]:
         """The other records that limit this shift. A slow cluster never holds back a failing one."""
-        loses_requests = self._loses_requests(self._name, self._record)
+        loses_requests = self._loses_requests(self._cluster, self._record)
         return {
-            name: other
-            for name, other in self._others.items()
-            if name in self._context.clusters and (not loses_requests or self._loses_requests(name, other))
+            name: record
+            for name, record in self._peer_records.items()
+            if name in self._context.clusters and (not loses_requests or self._loses_requests(name, record))
         }
 
     def _loses_requests(self, name: str, record: Impairment) -> bool:
@@ -116,54 +117,54 @@ class ShiftReview:
     @cached_property
     def _receivers(self) -> dict[str, Signal]:
         signals = self._context.signals
-        return {name: signals[name] for name in self._context.receivers(self._name) if name in signals}
+        return {name: signals[name] for name in self._context.receivers(self._cluster) if name in signals}
 
     @cached_property
     def _receivers_that_were_healthy(self) -> list[Signal]:
         """Receivers that were bad by themselves say nothing about this shift, and may be shifted too."""
         earlier = {
             name
-            for name, other in self._others.items()
-            if other.state is ImpairmentState.IMPAIRED
-            or (other.state is ImpairmentState.SUSPECT and other.since <= self._record.since)
+            for name, record in self._peer_records.items()
+            if record.state is ImpairmentState.IMPAIRED
+            or (record.state is ImpairmentState.SUSPECT and record.since <= self._record.since)
         }
         return [signal for name, signal in self._receivers.items() if name not in earlier]
 
     def _may_hold_moved_errors(self) -> bool:
         """Return whether this cluster's sample may still have the errors of another's undone shift."""
         return any(
-            other.blocker is ShiftBlocker.FOLLOWED
-            and self._context.now - other.stepped_at < follow_s(other) + MIN_FOLLOW_S
-            for other in self._others.values()
+            record.blocker is ShiftBlocker.FOLLOWED
+            and self._context.now - record.stepped_at < follow_s(record) + MIN_FOLLOW_S
+            for record in self._peer_records.values()
         )
 
     def _are_receivers_as_bad(self) -> bool:
         receivers = pool(map(for_moved_traffic, self._receivers_that_were_healthy))
-        return fails_as_often(self._detector, receivers, self._own)
+        return fails_as_often(self._detector, receivers, self._signal)
 
     def _are_receivers_worse(self) -> bool:
         """Return whether the receivers fail more than this cluster, or have become as slow as it is."""
-        if self._own.attempts < MIN_SAMPLE:
+        if self._signal.attempts < MIN_SAMPLE:
             return False
         moved = pool(map(for_moved_traffic, self._receivers.values()))
-        if fails_more(self._detector, moved, self._own):
+        if fails_more(self._detector, moved, self._signal):
             return True
-        if self._loses_requests(self._name, self._record):
+        if self._loses_requests(self._cluster, self._record):
             return False
-        if fails_more_than_slow_source(self._detector, moved, self._own, self._record.evidence):
+        if fails_more_than_slow_source(self._detector, moved, self._signal, self._record.evidence):
             return True
         detector = dataclasses.replace(self._detector, past_latency_ms=self._receivers_usual_ms)
         receivers = [replace(signal, errors=0) for signal in self._receivers_that_were_healthy]
         have_slowed = detector.have_degraded(receivers, self._record.evidence)
-        return have_slowed and is_no_faster(detector, pool(receivers), self._own)
+        return have_slowed and is_no_faster(detector, pool(receivers), self._signal)
 
     @cached_property
     def _receivers_usual_ms(self) -> float:
-        records = [self._others[name] for name in self._receivers if name in self._others]
+        records = [self._peer_records[name] for name in self._receivers if name in self._peer_records]
         usual_ms = [record.usual_latency_ms or 0.0 for record in records]
         return max([self._record.evidence.peer_latency_ms or 0.0, *usual_ms])
 
-    def _adds_errors(self, moved: float) -> bool:
+    def _adds_errors(self, moved_fraction: float) -> bool:
         """Return whether the receivers have more new errors than the shift avoids."""
         evidence = self._record.evidence
         # If moved requests fail less often than the receivers' own, the shift is not the cause.
@@ -171,8 +172,10 @@ class ShiftReview:
             min(signal, for_moved_traffic(signal), key=lambda sample: sample.errors)
             for signal in self._receivers_that_were_healthy
         ]
-        own = with_all_failures(self._detector, self._own, pool(receivers))
-        avoided = moved * max(evidence.error_ratio, own.error_ratio) * evidence.requests_per_second
+        source = with_all_failures(self._detector, self._signal, pool(receivers))
+        avoided = (
+            moved_fraction * max(evidence.error_ratio, source.error_ratio) * evidence.requests_per_second
+        )
         is_above_floor = pool(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided
 

@@ -123,22 +123,23 @@ class _ClusterSteps:
     """The transitions of one cluster's record."""
 
     def __init__(self, context: ShiftContext, name: str, records: Mapping[str, Impairment]) -> None:
-        self._context, self._name, self._now = context, name, context.now
-        self._record, self._settings = records.get(name), context.detector.settings
-        self._own = context.signals.get(name)
+        self._context, self._cluster, self._now = context, name, context.now
+        self._record = records.get(name)
+        self._settings = context.detector.settings
+        self._signal = context.signals.get(name)
         self._keeps_baseline = self._settings.action == "shift"
         is_healthy = self._record is None or self._record.state in (_State.BASELINE, _State.RECOVERED)
-        if self._keeps_baseline and is_healthy and self._own is not None:
-            self._record = next_baseline(context.detector, self._record, self._own, self._now)
+        if self._keeps_baseline and is_healthy and self._signal is not None:
+            self._record = next_baseline(context.detector, self._record, self._signal, self._now)
         past_ms = self._record.usual_latency_ms if self._record else None
-        if past_ms is None and self._own is not None:
-            past_ms = self._own.usual_latency_ms
+        if past_ms is None and self._signal is not None:
+            past_ms = self._signal.usual_latency_ms
         self._detector = dataclasses.replace(context.detector, past_latency_ms=past_ms)
-        self._others = {other: record for other, record in records.items() if other != name}
+        self._peer_records = {cluster: record for cluster, record in records.items() if cluster != name}
 
     @cached_property
     def _peers(self) -> Signal:
-        return self._context.detector.peers_of(self._name, self._context.signals)
+        return self._context.detector.peers_of(self._cluster, self._context.signals)
 
     def advance(self) -> Impairment | None:
         record = self._record
@@ -148,13 +149,13 @@ class _ClusterSteps:
             return self._compare(record)
         if record.percent < 100 and (undone := self._undo(record)) is not None:
             return undone
-        if self._own is None and record.percent < 100 and not self._context.is_idle(self._name):
+        if self._signal is None and record.percent < 100 and not self._context.is_idle(self._cluster):
             return record if record.unsure_since is not None else replace(record, unsure_since=self._now)
-        own = self._own or NO_TRAFFIC
+        signal = self._signal or NO_TRAFFIC
         if record.percent < 100:
-            own = with_all_failures(self._detector, own, self._peers)
-        health = self._detector.recheck(own, self._peers, record.evidence)
-        if health is TrafficHealth.UNSURE and self._context.is_idle(self._name):
+            signal = with_all_failures(self._detector, signal, self._peers)
+        health = self._detector.recheck(signal, self._peers, record.evidence)
+        if health is TrafficHealth.UNSURE and self._context.is_idle(self._cluster):
             health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
         if health is TrafficHealth.UNSURE:
             return self._widen(record)
@@ -167,7 +168,7 @@ class _ClusterSteps:
         return self._shift(record) if health is TrafficHealth.BAD else self._recover(record)
 
     def _review(self, record: Impairment) -> ShiftReview:
-        return ShiftReview(self._context, self._name, record, self._others)
+        return ShiftReview(self._context, self._cluster, record, self._peer_records)
 
     def _undo(self, record: Impairment) -> Impairment | None:
         """Return the record with the cluster's whole share, or None if the shift stays."""
@@ -190,23 +191,29 @@ class _ClusterSteps:
 
     def _watch(self, record: Impairment | None) -> Impairment | None:
         """Handle a cluster that has its whole share and is not confirmed to be impaired."""
-        own = self._own
-        is_outlier = own is not None and self._name in self._context.outliers
-        symptom = self._detector.compare(own, self._peers) if own is not None and is_outlier else None
-        if own is not None and symptom is not None:
+        signal = self._signal
+        is_outlier = signal is not None and self._cluster in self._context.outliers
+        symptom = self._detector.compare(signal, self._peers) if signal is not None and is_outlier else None
+        if signal is not None and symptom is not None:
             usual_ms = self._detector.past_latency_ms
             record = record or Impairment(state=_State.BASELINE, usual_latency_ms=usual_ms)
-            evidence = evidence_of(own, self._peers, symptom)
+            evidence = evidence_of(signal, self._peers, symptom)
             if record.state is not _State.SUSPECT:
                 return replace(self._enter(record, _State.SUSPECT), evidence=evidence)
-            waited = self._now - record.since
-            is_confirmed = waited >= self._confirm_s(own) and self._is_convincing(own, symptom, waited)
+            waited_s = self._now - record.since
+            is_confirmed = waited_s >= self._confirm_s(signal) and self._is_convincing(
+                signal, symptom, waited_s
+            )
             return self._confirm(replace(record, evidence=evidence)) if is_confirmed else record
         if record is not None and record.state is _State.SUSPECT:
             awaits_comparison = record.retry_at is not None and self._now < record.retry_at
             return self._enter(record, _State.BASELINE) if awaits_comparison else self._finish(record)
-        if own is not None and self._is_alone(own) and (trial := self._start_comparison(record, own)):
-            return trial
+        if (
+            signal is not None
+            and self._is_alone(signal)
+            and (comparison := self._start_comparison(record, signal))
+        ):
+            return comparison
         if record is None or record.state is _State.BASELINE:
             return record if self._keeps_baseline else None
         return record if self._now - record.since < REMEMBER_S else self._forget(record)
@@ -222,17 +229,19 @@ class _ClusterSteps:
         return baseline(usual_ms, self._now) if self._keeps_baseline and usual_ms is not None else None
 
     def _confirm_s(self, own: Signal) -> float:
-        peers = {name: signal for name, signal in self._context.signals.items() if name != self._name}
-        shifted = {name for name, record in self._others.items() if record.percent < 100}
+        peers = {name: signal for name, signal in self._context.signals.items() if name != self._cluster}
+        shifted = {name for name, record in self._peer_records.items() if record.percent < 100}
         rates = [peers[name].requests_per_second for name in peers.keys() - shifted or peers]
         slowest = max(1e-9, min(own.requests_per_second, median_low(rates)))
         return max(CONFIRM_S, min(MAX_CONFIRM_S, CONFIRM_REQUESTS / slowest))
 
-    def _is_convincing(self, own: Signal, symptom: Symptom, waited: float) -> bool:
+    def _is_convincing(self, signal: Signal, symptom: Symptom, waited_s: float) -> bool:
         """Return whether a bad sample may move traffic: its failure continues, and is no outlier."""
-        if symptom is Symptom.ERRORS and own.errors_subsided:
+        if symptom is Symptom.ERRORS and signal.errors_subsided:
             return False
-        return waited >= (MARGINAL_CONFIRM_S if self._detector.is_marginal(own, self._peers) else CONFIRM_S)
+        return waited_s >= (
+            MARGINAL_CONFIRM_S if self._detector.is_marginal(signal, self._peers) else CONFIRM_S
+        )
 
     def _confirm(self, record: Impairment) -> Impairment:
         # The retry of an undone shift is no relapse, because the cluster has not been healthy since.
@@ -255,66 +264,71 @@ class _ClusterSteps:
         needed = max(MIN_TRICKLE_RATE / rate, min(self._settings.trickle, USEFUL_TRICKLE_RATE / rate))
         if evidence.symptom is Symptom.ERRORS and evidence.error_ratio:
             needed = max(needed, min(MAX_MILD_TRICKLE, TRICKLE_ERROR_RATE / (evidence.error_ratio * rate)))
-        percent = self._context.percent_for(self._name, needed)
+        percent = self._context.percent_for(self._cluster, needed)
         return max(round(100 * self._settings.trickle), min(MAX_TRICKLE, percent))
 
-    def _is_alone(self, own: Signal) -> bool:
+    def _is_alone(self, signal: Signal) -> bool:
         """Return whether the other clusters get too little traffic for a comparison, as standbys do."""
         context = self._context
-        if self._settings.action != "shift" or self._name != context.busiest:
+        if self._settings.action != "shift" or self._cluster != context.busiest:
             return False
-        others = [name for name in context.clusters if name != self._name]
+        others = [name for name in context.clusters if name != self._cluster]
         return (
             bool(others)
-            and own.requests_per_second >= max(MIN_COMPARE_RATE, 100 * self._peers.requests_per_second)
+            and signal.requests_per_second >= max(MIN_COMPARE_RATE, 100 * self._peers.requests_per_second)
             and self._peers.attempts < self._settings.min_requests
             and all(name in context.signals or context.is_idle(name) for name in others)
         )
 
-    def _start_comparison(self, record: Impairment | None, own: Signal) -> Impairment | None:
+    def _start_comparison(self, record: Impairment | None, signal: Signal) -> Impairment | None:
         """Return a record that sends some traffic to idle clusters, if this one is far worse than usual."""
         record = record or Impairment(state=_State.BASELINE)
-        usual, usual_ms = record.evidence.peer_error_ratio, record.usual_latency_ms
+        usual_error_ratio, usual_ms = record.evidence.peer_error_ratio, record.usual_latency_ms
         if record.state is _State.BASELINE and (record.retry_at is None or self._now < record.retry_at):
             # After a comparison without a result, the evidence holds the numbers that led to it.
-            usual, usual_ms = record.evidence.error_ratio, record.evidence.latency_ms or usual_ms
-        symptom = self._detector.exceeds(own, usual, usual_ms, STRICT_Z)
-        if symptom is None or own.attempts < self._settings.min_requests:
+            usual_error_ratio, usual_ms = record.evidence.error_ratio, record.evidence.latency_ms or usual_ms
+        symptom = self._detector.exceeds(signal, usual_error_ratio, usual_ms, STRICT_Z)
+        if symptom is None or signal.attempts < self._settings.min_requests:
             return None
-        if symptom is Symptom.ERRORS and own.errors_subsided:
+        if symptom is Symptom.ERRORS and signal.errors_subsided:
             return None
-        evidence = evidence_of(own, NO_TRAFFIC, symptom)
-        trial = replace(self._enter(record, _State.COMPARING), evidence=evidence, percent=COMPARE_PERCENT)
-        return trial if self._review(trial).reason_not_to_start() is None else None
+        evidence = evidence_of(signal, NO_TRAFFIC, symptom)
+        comparison = replace(
+            self._enter(record, _State.COMPARING), evidence=evidence, percent=COMPARE_PERCENT
+        )
+        return comparison if self._review(comparison).reason_not_to_start() is None else None
 
     def _compare(self, record: Impairment) -> Impairment:
-        own, waited = self._own or NO_TRAFFIC, self._now - record.since
-        symptom = self._detector.compare(own, self._peers)
-        if symptom is not None and self._is_convincing(own, symptom, waited):
-            confirmed = self._confirm(replace(record, evidence=evidence_of(own, self._peers, symptom)))
+        signal = self._signal or NO_TRAFFIC
+        waited_s = self._now - record.since
+        symptom = self._detector.compare(signal, self._peers)
+        if symptom is not None and self._is_convincing(signal, symptom, waited_s):
+            confirmed = self._confirm(replace(record, evidence=evidence_of(signal, self._peers, symptom)))
             if confirmed.blocker is not ShiftBlocker.PEERS_DEGRADED:
                 return confirmed
             # An idle standby soon has no signal, so only a wait prevents the next comparison.
             undos = record.undos + 1
             return replace(confirmed, undos=undos, retry_at=self._now + _retry_wait_s(undos))
-        peers = with_all_failures(self._detector, self._peers, own)
+        peers = with_all_failures(self._detector, self._peers, signal)
         peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
-        is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peers, own))
-        is_needed = not is_useless and not self._has_ended(own, record.evidence)
-        if waited < COMPARE_S and is_needed and self._review(record).reason_to_stop() is None:
+        is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peers, signal))
+        is_needed = not is_useless and not self._has_ended(signal, record.evidence)
+        if waited_s < COMPARE_S and is_needed and self._review(record).reason_to_stop() is None:
             return record
         ended = replace(self._enter(record, _State.BASELINE), percent=100)
         is_severe = record.evidence.error_ratio >= SEVERE_ERROR_RATIO
-        if is_severe and not fails_more(self._detector, self._peers, own):
+        if is_severe and not fails_more(self._detector, self._peers, signal):
             return replace(ended, retry_at=self._now + COMPARE_RETRY_S[0])
         has_retry = 0 <= record.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[record.undos] if has_retry else None
         return replace(ended, undos=record.undos + 1, retry_at=retry_at)
 
-    def _has_ended(self, own: Signal, before: ImpairmentEvidence) -> bool:
+    def _has_ended(self, signal: Signal, evidence: ImpairmentEvidence) -> bool:
         """Return whether more errors have gone than the comparison's own relief of an overload explains."""
-        is_clean = own.attempts >= self._settings.min_requests and own.error_ratio < self._settings.error_rate
-        return is_clean and before.error_ratio > 1 - COMPARE_PERCENT / 100
+        is_clean = (
+            signal.attempts >= self._settings.min_requests and signal.error_ratio < self._settings.error_rate
+        )
+        return is_clean and evidence.error_ratio > 1 - COMPARE_PERCENT / 100
 
     def _shift(self, record: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""
@@ -333,13 +347,13 @@ class _ClusterSteps:
             return replace(record, blocker=blocker, stepped_at=self._now) if is_new else record
         if record.blocker is not None:
             return replace(record, blocker=None, stepped_at=self._now)
-        own = self._own or NO_TRAFFIC
-        symptom = self._detector.compare(own, self._peers)
+        signal = self._signal or NO_TRAFFIC
+        symptom = self._detector.compare(signal, self._peers)
         if self._now - record.stepped_at < UNBLOCK_S:
             return record
-        if symptom is not None and self._is_convincing(own, symptom, self._now - record.stepped_at):
-            return self._step_down(replace(record, evidence=evidence_of(own, self._peers, symptom)))
-        if self._is_alone(own) and not own.errors_subsided:
+        if symptom is not None and self._is_convincing(signal, symptom, self._now - record.stepped_at):
+            return self._step_down(replace(record, evidence=evidence_of(signal, self._peers, symptom)))
+        if self._is_alone(signal) and not signal.errors_subsided:
             return replace(self._enter(record, _State.COMPARING), percent=COMPARE_PERCENT)
         return record
 
@@ -368,14 +382,16 @@ class _ClusterSteps:
         """Return whether a cluster that waits for a retry looks normal only because its peers got worse."""
         if record.retry_at is None or self._now >= record.retry_at:
             return False
-        own, before = self._own or NO_TRAFFIC, record.evidence
+        signal = self._signal or NO_TRAFFIC
+        evidence = record.evidence
         return (
-            self._detector.exceeds(own, before.peer_error_ratio, before.peer_latency_ms, STRICT_Z) is not None
+            self._detector.exceeds(signal, evidence.peer_error_ratio, evidence.peer_latency_ms, STRICT_Z)
+            is not None
         )
 
     def _healthy_since(self) -> float:
         """Return when the wait for the ramp begins. A trickle can take long to give a clear sample."""
-        covered_s = (self._own or NO_TRAFFIC).window_s - SETTLE_S
+        covered_s = (self._signal or NO_TRAFFIC).window_s - SETTLE_S
         return self._now - max(0.0, min(HEALTHY_S, covered_s))
 
     def _recover(self, record: Impairment) -> Impairment | None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lists the targets and external gateways that a witness must check, and the losses that nobody would see."""
+"""Lists the targets and external gateways that a witness must check, and finds undetectable losses."""
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -33,18 +33,18 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
 
     Managers and DNS nodes check everything. At most 15 agents, spread over regions, check each service.
     """
-    everyone = electorate(world) if DocumentKey("Cluster", "", witness) in world.documents else None
+    witnesses = electorate(world) if DocumentKey("Cluster", "", witness) in world.documents else None
     checks_all = witness in world.planners()
-    found = {}
+    checks_by_service = {}
     for key, document in world.global_services().items():
-        wanted = {each.key: each for each in service_checks(world, document)}
+        wanted = {check.key: check for check in service_checks(world, document)}
         if wanted and (
             checks_all
-            or everyone is None
-            or any(each.name == witness for each in probers(everyone, str(key), site=""))
+            or witnesses is None
+            or any(prober.name == witness for prober in probers(witnesses, str(key), site=""))
         ):
-            found[key] = tuple(wanted.values())
-    return found
+            checks_by_service[key] = tuple(wanted.values())
+    return checks_by_service
 
 
 def service_checks(world: World, document: GlobalService) -> Iterator[WantedCheck]:
@@ -56,12 +56,15 @@ def service_checks(world: World, document: GlobalService) -> Iterator[WantedChec
     hosts = spec.hosts or sorted(host for report in reports.values() for host in report.hosts)
     check = _with_default_host(spec.health_check, hosts[0] if hosts else None)
     with_targets = {target.cluster for target in spec.targets or ()}
-    for cluster in sorted(set(reports) - with_targets) if check is not None else ():
-        for gateway in world.profiles[cluster].gateways if cluster in world.profiles else ():
-            if check is not None and gateway.is_foreign and gateway.ports.public:
-                port = check.port or gateway.ports.public
-                for address in filter(is_address, gateway.addresses):
-                    yield WantedCheck(key=address, cluster=cluster, host=address, port=port, check=check)
+    if check is not None:
+        for cluster in sorted(set(reports) - with_targets):
+            if cluster not in world.profiles:
+                continue
+            for gateway in world.profiles[cluster].gateways:
+                if gateway.is_foreign and gateway.ports.public:
+                    port = check.port or gateway.ports.public
+                    for address in filter(is_address, gateway.addresses):
+                        yield WantedCheck(key=address, cluster=cluster, host=address, port=port, check=check)
     for target in spec.targets or ():
         key, cluster = target.key, target.cluster
         if check is not None and target.check:
@@ -75,7 +78,7 @@ def service_checks(world: World, document: GlobalService) -> Iterator[WantedChec
 def _is_checked(spec: GlobalServiceSpec, key: str) -> bool:
     """Return whether another cluster has a checked target with this key, which resolves the name too."""
     return spec.health_check is not None and any(
-        each.check and each.key == key for each in spec.targets or ()
+        target.check and target.key == key for target in spec.targets or ()
     )
 
 
@@ -93,7 +96,9 @@ def undetected_loss(spec: GlobalServiceSpec, cluster: str, sites_left: int, site
     """
     if spec.health_check is None:
         return "the service has no healthCheck"
-    unchecked = [each.name for each in spec.targets or () if each.cluster == cluster and not each.check]
+    unchecked = [
+        target.name for target in spec.targets or () if target.cluster == cluster and not target.check
+    ]
     if unchecked:
         return f"{unchecked[0]} has check: false"
     if sites == 0:
@@ -113,17 +118,22 @@ def undetected_live_loss(
 ) -> str | None:
     """Like `undetected_loss`, for a running fleet. A witness that cannot run a check detects nothing."""
     spec, votes = document.spec, world.target_votes.get(document.service)
-    checked = [each.key for each in spec.targets or () if each.cluster == cluster and each.check]
+    checked = [target.key for target in spec.targets or () if target.cluster == cluster and target.check]
 
     def cannot_check(witness: str) -> bool:
-        beat, vote = world.heartbeats.get(witness), votes.get(witness) if votes else None
-        return bool(beat and beat.check_error) and not all(vote and key in vote.targets for key in checked)
+        heartbeat = world.heartbeats.get(witness)
+        vote = votes.get(witness) if votes else None
+        return bool(heartbeat and heartbeat.check_error) and not all(
+            vote and key in vote.targets for key in checked
+        )
 
-    left = {name for name in voters.voting if voters.sites[name] not in lost_sites}
-    unable = sorted(filter(cannot_check, left)) if spec.health_check is not None else []
-    sites_left = {voters.sites[name] for name in left.difference(unable)}
-    why = undetected_loss(spec, cluster, len(sites_left), len({voters.sites[n] for n in voters.voting}))
-    if unable and (why or not sites_left):
+    surviving_voters = {name for name in voters.voting if voters.sites[name] not in lost_sites}
+    unable = sorted(filter(cannot_check, surviving_voters)) if spec.health_check is not None else []
+    surviving_sites = {voters.sites[name] for name in surviving_voters.difference(unable)}
+    reason = undetected_loss(
+        spec, cluster, len(surviving_sites), len({voters.sites[name] for name in voters.voting})
+    )
+    if unable and (reason or not surviving_sites):
         cause = f"{', '.join(unable)} cannot check its targets (see `gtm status`)"
-        return f"{why}; {cause}" if why else cause
-    return why
+        return f"{reason}; {cause}" if reason else cause
+    return reason

@@ -103,7 +103,7 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
     @property
     def healthy(self) -> int:
         """The number of healthy destinations."""
-        return sum(each.healthy for each in self.all)
+        return sum(address.healthy for address in self.all)
 
     @property
     def is_provisional(self) -> bool:
@@ -190,28 +190,28 @@ class ServiceVotes:
     drains: Mapping[str, Override] = field(default_factory=dict)
 
     def of_targets(self) -> dict[str, ClusterDestinations]:
-        found: dict[str, list[TargetAddress]] = {}
+        by_cluster: dict[str, list[TargetAddress]] = {}
         weighted = {target.cluster for target in self.spec.targets or () if target.weight is not None}
         for target in self.spec.targets or ():
             default_weight = 1 if target.cluster in weighted else None
             weight = default_weight if target.weight is None else target.weight
             for address in self._destinations(target):
                 drain = self.drains.get(address.value) or self.drains.get(target.name)
-                found.setdefault(target.cluster, []).append(
+                by_cluster.setdefault(target.cluster, []).append(
                     msgspec.structs.replace(address, weight=weight, drain=drain)
                 )
-        return {cluster: ClusterDestinations(tuple(own)) for cluster, own in found.items()}
+        return {cluster: ClusterDestinations(tuple(addresses)) for cluster, addresses in by_cluster.items()}
 
     def of_gateways(self, gateways: Iterable[Gateway]) -> ClusterDestinations:
         """Return the addresses of these gateways. `healthCheck` applies to the external ones."""
-        checks = self.spec.health_check is not None
-        found = [
-            TargetAddress(target=address, value=address, checked=checks and gateway.is_foreign)
+        has_check = self.spec.health_check is not None
+        addresses = [
+            TargetAddress(target=address, value=address, checked=has_check and gateway.is_foreign)
             for gateway in sorted(gateways, key=lambda gateway: gateway.name)
             for address in gateway.addresses
             if is_address(address)
         ]
-        return ClusterDestinations(tuple(map(self._decide, found)), are_targets=False)
+        return ClusterDestinations(tuple(map(self._decide, addresses)), are_targets=False)
 
     def _destinations(self, target: ServiceTargetPart) -> Iterator[TargetAddress]:
         key, checked = target.key, target.check and self.spec.health_check is not None
@@ -221,24 +221,32 @@ class ServiceVotes:
                 TargetAddress(target=key, value=target.name, is_cname=is_cname, checked=checked)
             )
             return
-        seen = self._results(key, self.voters.voting)
-        addresses = _addresses(seen) or _addresses(self._results(key, self.voters.sites))
+        witness_results = self._results(key, self.voters.voting)
+        addresses = _addresses(witness_results) or _addresses(self._results(key, self.voters.sites))
         if not addresses:
             unresolved = TargetAddress(
-                target=key, value=UNRESOLVED, checked=checked, healthy=False, sites=len(seen)
+                target=key, value=UNRESOLVED, checked=checked, healthy=False, sites=len(witness_results)
             )
-            yield msgspec.structs.replace(unresolved, provisional=bool(self.voters.sites) and not seen)
-        passing = {address for results in seen for address, result in results.items() if result.healthy}
+            yield msgspec.structs.replace(
+                unresolved, provisional=bool(self.voters.sites) and not witness_results
+            )
+        passing = {
+            address for results in witness_results for address, result in results.items() if result.healthy
+        }
         for address in addresses:
             # No quorum can form on an address that only some witnesses know, so their own results decide.
-            if passing and address not in passing and not all(address in results for results in seen):
+            if (
+                passing
+                and address not in passing
+                and not all(address in results for results in witness_results)
+            ):
                 yield TargetAddress(target=key, value=address, checked=checked, healthy=not checked)
             else:
                 yield self._decide(TargetAddress(target=key, value=address, checked=checked))
 
     def _results(self, key: str, witnesses: Collection[str]) -> list[Mapping[str, AddressVote]]:
-        found = (vote.targets.get(key) for name, vote in self.votes.items() if name in witnesses)
-        return [results for results in found if results]
+        witness_results = (vote.targets.get(key) for name, vote in self.votes.items() if name in witnesses)
+        return [results for results in witness_results if results]
 
     def _decide(self, destination: TargetAddress) -> TargetAddress:
         if not destination.checked:
@@ -262,11 +270,12 @@ class ServiceVotes:
         balance: dict[str, int] = {}
         for site, passes in results:
             balance[site] = balance.get(site, 0) + (1 if passes else -1)
-        failing = sum(each < 0 for each in balance.values())
+        failing = sum(net_votes < 0 for net_votes in balance.values())
         passing = len(balance) - failing
         decides_alone = self.voters.is_single_site and self.spec.without_quorum != "hold"
         fails = failing > passing and (failing >= QUORUM_SITES or decides_alone)
-        stays_failed = destination.id in self.recorded and not 0 < passing >= failing
+        has_recovered = passing > 0 and passing >= failing
+        stays_failed = destination.id in self.recorded and not has_recovered
         return not (fails or stays_failed)
 
 
@@ -283,7 +292,7 @@ def after_restart(votes: TargetVotes) -> TargetVotes:
     )
 
 
-def _addresses(seen: Iterable[Mapping[str, AddressVote]]) -> list[str]:
+def _addresses(witness_results: Iterable[Mapping[str, AddressVote]]) -> list[str]:
     """Return the IP addresses that any witness resolved, in numeric order."""
-    found = {address for results in seen for address in results if is_address(address)}
-    return sorted(found, key=lambda address: (":" in address, int(ip_address(address)), address))
+    addresses = {address for results in witness_results for address in results if is_address(address)}
+    return sorted(addresses, key=lambda address: (":" in address, int(ip_address(address)), address))

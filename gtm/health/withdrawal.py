@@ -32,12 +32,13 @@ UnreachableReports = Mapping[str, tuple[Map[str, Vantage], frozenset[str]]]
 def unreachable_reports(world: World, previous: UnreachableReports | None = None) -> UnreachableReports:
     """Return the clusters that each witness reports unreachable, reusing unchanged entries of `previous`."""
     known = previous or {}
-    return {
-        witness: old
-        if (old := known.get(witness)) is not None and old[0] is vantages
-        else (vantages, _unreachable_clusters(vantages))
-        for witness, vantages in world.vantages.items()
-    }
+    reports = {}
+    for witness, vantages in world.vantages.items():
+        report = known.get(witness)
+        if report is None or report[0] is not vantages:
+            report = (vantages, _unreachable_clusters(vantages))
+        reports[witness] = report
+    return reports
 
 
 def cluster_writes(
@@ -48,19 +49,21 @@ def cluster_writes(
     Only reports from witnesses that may vote trigger a count, because an isolated witness reports every
     cluster as unreachable.
     """
-    found = accused_by if accused_by is not None else unreachable_reports(world)
-    accusing = {witness: clusters for witness, (_, clusters) in found.items() if clusters}
-    if not accusing and not any(map(_has_record, fleet.values())):
+    current_reports = accused_by if accused_by is not None else unreachable_reports(world)
+    unreachable_by_witness = {
+        witness: clusters for witness, (_, clusters) in current_reports.items() if clusters
+    }
+    if not unreachable_by_witness and not any(map(_has_record, fleet.values())):
         return ()
-    everyone = electorate(world)
-    accusers: dict[str, set[str]] = {}
-    for witness in accusing.keys() & everyone.rounds.keys():
-        for cluster in accusing[witness]:
-            accusers.setdefault(cluster, set()).add(witness)
+    witnesses = electorate(world)
+    reporters: dict[str, set[str]] = {}
+    for witness in unreachable_by_witness.keys() & witnesses.rounds.keys():
+        for cluster in unreachable_by_witness[witness]:
+            reporters.setdefault(cluster, set()).add(witness)
     writes = [
-        _cluster_write(world, fleet, view, everyone, accusers.get(view.name, ()))
+        _cluster_write(world, fleet, view, witnesses, reporters.get(view.name, ()))
         for view in fleet.values()
-        if view.active and (view.name in accusers or _has_record(view))
+        if view.active and (view.name in reporters or _has_record(view))
     ]
     return tuple(write for write in writes if write is not None)
 
@@ -68,8 +71,8 @@ def cluster_writes(
 def _unreachable_clusters(vantages: Map[str, Vantage]) -> frozenset[str]:
     return frozenset(
         cluster
-        for cluster, seen in vantages.items()
-        if any(sight.ingress is False or sight.public is False for sight in seen.gateways.values())
+        for cluster, vantage in vantages.items()
+        if any(probe.ingress is False or probe.public is False for probe in vantage.gateways.values())
     )
 
 
@@ -84,26 +87,26 @@ class _ClusterVote:
 
     world: World
     view: ClusterView
-    everyone: Electorate
-    jury: tuple[RegisteredWitness, ...]
+    electorate: Electorate
+    counted_witnesses: tuple[RegisteredWitness, ...]
     profile: ClusterProfile
     reasons: list[str] = field(default_factory=list)
     voters: set[str] = field(default_factory=set)
 
     @property
-    def stale(self) -> bool:
+    def is_stale(self) -> bool:
         return self.view.verdict.liveness is not Liveness.FRESH
 
-    def sight(self, witness: str, names: tuple[str, ...], side: Side) -> bool | None:
-        seen = self.world.vantages.get(witness)
-        return reachable(seen.get(self.view.name), names, side) if seen is not None else None
+    def probe_result(self, witness: str, names: tuple[str, ...], side: Side) -> bool | None:
+        vantages = self.world.vantages.get(witness)
+        return reachable(vantages.get(self.view.name), names, side) if vantages is not None else None
 
     def count(self, names: tuple[str, ...], side: Side) -> Tally:
         return tally(
-            self.everyone,
-            self.jury,
-            lambda witness: self.sight(witness, names, side),
-            stale=self.stale,
+            self.electorate,
+            self.counted_witnesses,
+            lambda witness: self.probe_result(witness, names, side),
+            stale=self.is_stale,
             silence=self.view.ledger.silent,
         )
 
@@ -112,8 +115,8 @@ class _ClusterVote:
         self.voters.update(voters)
         return Withdrawal(at=self.world.clock, voters=voters)
 
-    def end(self, subject: str, voters: tuple[str, ...], why: str = "reachable again") -> None:
-        self.reasons.append(f"{self.view.name} {subject}: {why}")
+    def end(self, subject: str, voters: tuple[str, ...], reason: str = "reachable again") -> None:
+        self.reasons.append(f"{self.view.name} {subject}: {reason}")
         self.voters.update(voters)
 
 
@@ -121,88 +124,90 @@ def _cluster_write(
     world: World,
     fleet: Mapping[str, ClusterView],
     view: ClusterView,
-    everyone: Electorate,
-    accusers: Collection[str],
+    witnesses: Electorate,
+    reporters: Collection[str],
 ) -> LedgerWrite | None:
-    inquiry = _ClusterVote(
+    vote = _ClusterVote(
         world=world,
         view=view,
-        everyone=everyone,
-        jury=counted_witnesses(everyone, view.name, view.site, view.region),
+        electorate=witnesses,
+        counted_witnesses=counted_witnesses(witnesses, view.name, view.site, view.region),
         profile=world.profiles.get(view.name, ClusterProfile()),
     )
     tallies = {
-        side: inquiry.count(names, side)
+        side: vote.count(names, side)
         for side in Side
-        if (names := gateways_with_listener(inquiry.profile.gateways, side))
+        if (names := gateways_with_listener(vote.profile.gateways, side))
     }
     record = replace(
         view.ledger,
-        sides=_sides(inquiry, tallies),
-        gateways=_gateways(inquiry),
-        links=_links(inquiry, fleet, accusers),
-        lost=_lost(inquiry, tallies),
+        sides=_listener_withdrawals(vote, tallies),
+        gateways=_gateway_withdrawals(vote),
+        links=_link_withdrawals(vote, fleet, reporters),
+        lost=_lost(vote, tallies),
     )
     if record == view.ledger:
         return None
     return LedgerWrite(
         key=keys.cluster_ledger(view.name),
         record=record,
-        compares=_compares(inquiry),
-        reason="; ".join(inquiry.reasons),
+        compares=_compares(vote),
+        reason="; ".join(vote.reasons),
     )
 
 
-def _sides(inquiry: _ClusterVote, tallies: Mapping[Side, Tally]) -> dict[str, Withdrawal]:
+def _listener_withdrawals(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> dict[str, Withdrawal]:
     return _update_withdrawals(
-        inquiry, inquiry.view.ledger.sides, {side.value: count for side, count in tallies.items()}
+        vote, vote.view.ledger.sides, {side.value: count for side, count in tallies.items()}
     )
 
 
-def _gateways(inquiry: _ClusterVote) -> dict[str, Withdrawal]:
-    before = inquiry.view.ledger.gateways
+def _gateway_withdrawals(vote: _ClusterVote) -> dict[str, Withdrawal]:
+    before = vote.view.ledger.gateways
     tallies = {
-        f"{name}/{side.value}": inquiry.count((name,), side)
+        f"{name}/{side.value}": vote.count((name,), side)
         for side in Side
-        for name in gateways_with_listener(inquiry.profile.gateways, side)
+        for name in gateways_with_listener(vote.profile.gateways, side)
     }
-    return _update_withdrawals(inquiry, before, tallies)
+    return _update_withdrawals(vote, before, tallies)
 
 
 def _update_withdrawals(
-    inquiry: _ClusterVote, before: dict[str, Withdrawal], tallies: Mapping[str, Tally]
+    vote: _ClusterVote, before: dict[str, Withdrawal], tallies: Mapping[str, Tally]
 ) -> dict[str, Withdrawal]:
     """Return the withdrawals after the vote, dropping those whose subject does not exist any more."""
     after = {}
     for subject, count in tallies.items():
-        standing = before.get(subject)
-        if standing is None and count.carried:
-            after[subject] = inquiry.withdraw(subject, count.unreachable)
-        elif standing is not None and count.ends_withdrawal:
-            inquiry.end(subject, count.reachable)
-        elif standing is not None:
-            after[subject] = standing
+        withdrawal = before.get(subject)
+        if withdrawal is None and count.carried:
+            after[subject] = vote.withdraw(subject, count.unreachable)
+        elif withdrawal is not None and count.ends_withdrawal:
+            vote.end(subject, count.reachable)
+        elif withdrawal is not None:
+            after[subject] = withdrawal
     for subject in sorted(before.keys() - tallies.keys()):
-        inquiry.end(subject, (), "no longer offered")
+        vote.end(subject, (), "no longer offered")
     return after
 
 
-def _links(
-    inquiry: _ClusterVote, fleet: Mapping[str, ClusterView], accusers: Collection[str]
+def _link_withdrawals(
+    vote: _ClusterVote, fleet: Mapping[str, ClusterView], reporters: Collection[str]
 ) -> dict[str, Withdrawal]:
     """Return the sources that cannot reach any ingress gateway, by a valid vote of their own agent."""
-    view = inquiry.view
-    names = gateways_with_listener(inquiry.profile.gateways, Side.INGRESS)
+    view = vote.view
+    names = gateways_with_listener(vote.profile.gateways, Side.INGRESS)
     after = dict(view.ledger.links)
     changed = 0
-    for source in sorted({*after, *accusers}):
-        sees = inquiry.sight(source, names, Side.INGRESS) if source in inquiry.everyone.rounds else None
-        declared = source in fleet and fleet[source].active and source != view.name
-        if source in after and (sees or not declared or not names):
+    for source in sorted({*after, *reporters}):
+        is_reachable = (
+            vote.probe_result(source, names, Side.INGRESS) if source in vote.electorate.rounds else None
+        )
+        is_active_peer = source in fleet and fleet[source].active and source != view.name
+        if source in after and (is_reachable or not is_active_peer or not names):
             del after[source]
-            inquiry.end(f"link from {source}", (source,) if sees else ())
-        elif source not in after and sees is False and declared:
-            after[source] = inquiry.withdraw(f"link from {source}", (source,))
+            vote.end(f"link from {source}", (source,) if is_reachable else ())
+        elif source not in after and is_reachable is False and is_active_peer:
+            after[source] = vote.withdraw(f"link from {source}", (source,))
         else:
             continue
         changed += 1
@@ -211,24 +216,24 @@ def _links(
     return after
 
 
-def _lost(inquiry: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
-    view = inquiry.view
+def _lost(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | None:
+    view = vote.view
     if view.ledger.lost is not None:
-        if view.ledger.silent is None and view.name in inquiry.world.heartbeats:
-            inquiry.end("LOST", (), "heartbeat resumed")
+        if view.ledger.silent is None and view.name in vote.world.heartbeats:
+            vote.end("LOST", (), "heartbeat resumed")
             return None
         return view.ledger.lost
     if view.ledger.silent is None or not tallies or not all(count.carried for count in tallies.values()):
         return None
     voters = tuple(sorted({name for count in tallies.values() for name in count.unreachable}))
-    return inquiry.withdraw("LOST", voters)
+    return vote.withdraw("LOST", voters)
 
 
-def _compares(inquiry: _ClusterVote) -> tuple[tuple[str, int], ...]:
+def _compares(vote: _ClusterVote) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: the ledger, the votes and, if the cluster is silent, its heartbeat."""
-    name, revisions = inquiry.view.name, inquiry.world.revisions
-    rests_on = [keys.cluster_ledger(name)]
-    if inquiry.stale:
-        rests_on.append(keys.heartbeat(name))
-    rests_on += [keys.vantage(voter, name) for voter in sorted(inquiry.voters)]
-    return tuple((key, revisions.get(key, 0)) for key in rests_on)
+    name, revisions = vote.view.name, vote.world.revisions
+    input_keys = [keys.cluster_ledger(name)]
+    if vote.is_stale:
+        input_keys.append(keys.heartbeat(name))
+    input_keys += [keys.vantage(voter, name) for voter in sorted(vote.voters)]
+    return tuple((key, revisions.get(key, 0)) for key in input_keys)

@@ -23,7 +23,7 @@ def is_first_writer(name: str, key: str, there: frozenset[str]) -> bool:
 
 def rank_by_affinity(names: Iterable[str], key: str) -> tuple[str, ...]:
     """Order the names for a key. Adding or removing one name leaves the order of the others unchanged."""
-    return tuple(sorted(names, key=lambda each: (_affinity(each, key), each)))
+    return tuple(sorted(names, key=lambda name: (_affinity(name, key), name)))
 
 
 def _affinity(name: str, key: str) -> bytes:

@@ -51,6 +51,6 @@ def _state(override: Override, now: float) -> str:
         return f"is set to weight {override.weight}"
     if override.action is not Action.DRAIN:
         return "is forced up" if override.action is Action.FORCE_UP else "is forced down"
-    left = 100 - StepRamp(override.created_at, override.step, override.every_s).percent(now)
-    is_done = left <= 0 or names_address(override.cluster)
-    return "is drained" if is_done else f"is being drained ({left} % left)"
+    remaining_percent = 100 - StepRamp(override.created_at, override.step, override.every_s).percent(now)
+    is_done = remaining_percent <= 0 or names_address(override.cluster)
+    return "is drained" if is_done else f"is being drained ({remaining_percent} % left)"

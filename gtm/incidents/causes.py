@@ -15,17 +15,21 @@ _CLUSTER_FAILURES = ("cluster-lost", "cluster-out", "listener-out")
 def merge_by_cause(incidents: Sequence[Incident]) -> list[Incident]:
     """Merge each service that is down with the failure of its only cluster, and grouped services likewise.
 
-    A cluster's own incident goes if all its services are down in several clusters: the cause is the service.
+    A cluster's own incident is dropped if all its services are down in several clusters, because the
+    services are then the cause.
     """
     down = {incident.services[0]: incident for incident in incidents if incident.kind == "service-down"}
     grouped = {
         incident.clusters[0]: incident.services for incident in incidents if incident.kind == "grouped"
     }
-    out_in = Counter(
+    failed_cluster_counts = Counter(
         name for incident in incidents if incident.kind in _CLUSTER_FAILURES for name in incident.services
     )
-    shared = {name for name, incident in down.items() if 1 < len(incident.clusters) <= out_in[name]}
-    merged, absorbed = [], set[str]()
+    shared = {
+        name for name, incident in down.items() if 1 < len(incident.clusters) <= failed_cluster_counts[name]
+    }
+    merged = []
+    absorbed: set[str] = set()
     for incident in incidents:
         if incident.kind == "grouped" or (incident.kind == "cluster-out" and shared >= {*incident.services}):
             continue
@@ -33,22 +37,24 @@ def merge_by_cause(incidents: Sequence[Incident]) -> list[Incident]:
             followers = grouped.get(incident.clusters[0], ())
             incident = replace(incident, services=tuple(sorted({*incident.services, *followers})))
         if incident.kind in _CLUSTER_FAILURES:
-            alone = [
+            single_cluster_outages = [
                 down[name] for name in incident.services if name in down and len(down[name].clusters) == 1
             ]
-            absorbed.update(service.id for service in alone)
-            incident = _without_failover(incident, alone) if alone else incident
+            absorbed.update(service.id for service in single_cluster_outages)
+            incident = (
+                _without_failover(incident, single_cluster_outages) if single_cluster_outages else incident
+            )
         merged.append(incident)
     return [incident for incident in merged if incident.id not in absorbed]
 
 
 def _without_failover(failure: Incident, down: Sequence[Incident]) -> Incident:
     names = name_some([incident.services[0] for incident in down])
-    others = "" if len(down) == len(failure.services) else f" {failure.reaction}"
+    other_reactions = "" if len(down) == len(failure.services) else f" {failure.reaction}"
     return replace(
         failure,
         severity=IncidentSeverity.CRITICAL,
         may_be_intended=False,
         effect=f"Requests for {names} probably fail, because there is no other cluster.",
-        reaction=f"{down[0].summary}.{others}",
+        reaction=f"{down[0].summary}.{other_reactions}",
     )

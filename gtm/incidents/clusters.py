@@ -127,7 +127,9 @@ def _partly_unreachable(
 def _empty_signals(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each cluster whose probes or signal queries give no result."""
     by_cluster = {
-        name: dict(beat.empty_signals) for name, beat in world.heartbeats.items() if beat.empty_signals
+        name: dict(heartbeat.empty_signals)
+        for name, heartbeat in world.heartbeats.items()
+        if heartbeat.empty_signals
     }
     for key, reports in world.services.items():
         for cluster, report in reports.items():
@@ -159,7 +161,8 @@ def _rejections(world: World, cluster: str) -> Iterator[Incident]:
                 cause = ",".join(nack.documents) or resource_type
                 by_cause.setdefault(f"{cause}/{fingerprint(nack.message)}", []).append((gateway, nack))
     for cause, rejections in by_cause.items():
-        gateways, nack = list(dict.fromkeys(gateway for gateway, _ in rejections)), rejections[0][1]
+        gateways = list(dict.fromkeys(gateway for gateway, _ in rejections))
+        nack = rejections[0][1]
         source = f" from {' and '.join(nack.documents)} and keeps the previous version"
         yield Incident(
             id=f"config-rejected/{cluster}/{cause}",

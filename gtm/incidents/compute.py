@@ -77,8 +77,8 @@ def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS
     offset_s = _unix_offset_s(world, process_facts)
     returns = return_activity(world, process_facts.previous)
     activity = [
-        replace(item, started_s=(item.started_s or 0.0) + offset_s)
-        for item in (*rollout_activity(world), *override_activity(world), *returns)
+        replace(entry, started_s=(entry.started_s or 0.0) + offset_s)
+        for entry in (*rollout_activity(world), *override_activity(world), *returns)
     ]
     return sorted(activity, key=lambda item: item.started_s or 0.0)
 

@@ -60,21 +60,22 @@ def etcd_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
             next_step="Restore them with `gtm apply`, or accept the deletion with `gtm confirm`.",
         )
     for key, reason in sorted(world.rejected.items()):
-        how = " with `gtm apply`" if key.startswith("config/") else f": see {RUNBOOK}"
+        hint = " with `gtm apply`" if key.startswith("config/") else f": see {RUNBOOK}"
         yield Incident(
             id=f"record-rejected/{key}",
             kind="record-rejected",
             severity=IncidentSeverity.WARNING,
             summary=f"record rejected, the last good value stays in effect: {reason}",
-            next_step=f"Write it again{how}.",
+            next_step=f"Write it again{hint}.",
         )
 
 
 def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
-    """Yield this process's faults and, while etcd is reachable, those that heartbeats report."""
-    for name, beat in sorted(world.heartbeats.items()) if facts.connected else ():
-        clusters = () if beat.roles else (name,)
-        for kind, subject, summary, effect, next_step in _heartbeat_problems(name, beat, facts):
+    """Yield this process's errors and, while etcd is reachable, those that heartbeats report."""
+    heartbeats = sorted(world.heartbeats.items()) if facts.connected else []
+    for name, heartbeat in heartbeats:
+        clusters = () if heartbeat.roles else (name,)
+        for kind, subject, summary, effect, next_step in _heartbeat_problems(name, heartbeat, facts):
             yield Incident(
                 id=f"{kind}/{subject}",
                 kind=kind,
@@ -84,12 +85,12 @@ def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
                 effect=effect,
                 next_step=next_step,
             )
-    for fault in facts.faults:
-        path, is_file, _ = fault.partition(FILE_REJECTED)
+    for error in facts.faults:
+        path, is_file, _ = error.partition(FILE_REJECTED)
         fix = (
             f"Correct {path}. gtm loads it when you save it." if is_file else f"See the log of {facts.name}."
         )
-        yield incident_from_text("process-fault", facts.name, fault, fix)
+        yield incident_from_text("process-fault", facts.name, error, fix)
     for alert in facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
 
@@ -135,30 +136,34 @@ def incident_from_text(kind: str, subject: str, text: str, next_step: str = "") 
 
 
 def _heartbeat_problems(
-    name: str, beat: Heartbeat, facts: ProcessFacts
+    name: str, heartbeat: Heartbeat, facts: ProcessFacts
 ) -> Iterator[tuple[str, str, str, str, str]]:
     """Yield (kind, subject, summary, effect, next step)."""
-    ahead_s = beat.wall_time_s - facts.now_s if beat.wall_time_s and facts.now_s is not None else 0.0
+    ahead_s = (
+        heartbeat.wall_time_s - facts.now_s if heartbeat.wall_time_s and facts.now_s is not None else 0.0
+    )
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:
-        way = "ahead of" if ahead_s > 0 else "behind"
-        summary = f"{name}: its clock is {abs(ahead_s):.0f} s {way} this process's"
+        direction = "ahead of" if ahead_s > 0 else "behind"
+        summary = f"{name}: its clock is {abs(ahead_s):.0f} s {direction} this process's"
         yield "clock-skew", name, summary, "Certificates may be rejected.", "Run NTP on both."
-    if unserved_s(beat) > UNSERVED_S:
-        summary = f"{name}: its agent has had no manager for {unserved_s(beat):.0f} s"
+    if unserved_s(heartbeat) > UNSERVED_S:
+        summary = f"{name}: its agent has had no manager for {unserved_s(heartbeat):.0f} s"
         next_step = "Check the managers' xds port and the network path to it."
         yield "agent-unserved", name, summary, "Its gateways keep their last configuration.", next_step
-    if beat.identity_fault:
-        summary = f"{name}: its new identity is invalid, so it uses the previous one: {beat.identity_fault}"
+    if heartbeat.identity_fault:
+        summary = (
+            f"{name}: its new identity is invalid, so it uses the previous one: {heartbeat.identity_fault}"
+        )
         yield "identity-invalid", name, summary, "", "Replace its identity files, then run `gtm doctor`."
-    if beat.check_error:
-        summary = f"witness {name} cannot check {beat.check_error}"
+    if heartbeat.check_error:
+        summary = f"witness {name} cannot check {heartbeat.check_error}"
         next_step = "Check its `checks` settings and its resolver."
         yield "check-error", name, summary, "It would not see that target fail.", next_step
     if name == facts.name:
-        return  # The rest is among this process's own faults.
-    for alert in (beat.secondary_alerts or {}).values():
+        return  # This process reports the remaining problems as its own errors.
+    for alert in (heartbeat.secondary_alerts or {}).values():
         subject = f"{name}/{fingerprint(alert)}"
         yield "process-fault", subject, f"DNS node {name}: {alert}", "", f"See the log of {name}."
-    for alert in beat.task_alerts or ():
-        summary = f"{name if beat.roles else f'the agent of {name}'}: {alert}"
+    for alert in heartbeat.task_alerts or ():
+        summary = f"{name if heartbeat.roles else f'the agent of {name}'}: {alert}"
         yield "process-fault", f"{name}/{fingerprint(alert)}", summary, "", "Its log has the details."

@@ -17,9 +17,9 @@ _MAX_TYPO_LENGTH = 2
 def local_answers_by_node(world: World, facts: ProcessFacts) -> dict[str, tuple[Sequence[LocalAnswer], int]]:
     """Return each node's known deviations and their total number. Other nodes' count only with etcd."""
     nodes: dict[str, tuple[Sequence[LocalAnswer], int]] = {
-        name: (beat.local_answers, beat.local_answer_count or 0)
-        for name, beat in world.heartbeats.items()
-        if facts.connected and beat.local_answers
+        name: (heartbeat.local_answers, heartbeat.local_answer_count or 0)
+        for name, heartbeat in world.heartbeats.items()
+        if facts.connected and heartbeat.local_answers
     }
     if facts.local_answers is not None:
         nodes[facts.name] = facts.local_answers, len(facts.local_answers)
@@ -53,8 +53,8 @@ def dns_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
 def removed_name_incidents(world: World) -> Iterator[Incident]:
     """Yield one incident for all the names that a change removed and that DNS nodes still get queries for."""
     queries = Counter[str]()
-    for beat in world.heartbeats.values():
-        queries.update(beat.removed_names or {})
+    for heartbeat in world.heartbeats.values():
+        queries.update(heartbeat.removed_names or {})
     if queries:
         yield Incident(
             id="name-removed",

@@ -46,8 +46,10 @@ def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incid
     services, overrides = world.global_services(), overrides_by_cluster(world)
     failed_before: dict[str, list[frozenset[str]]] = {}
     for incident in previous:
+        if incident.kind not in _FAILURE_KINDS:
+            continue
         affected = frozenset(incident.services)
-        for cluster in incident.clusters if incident.kind in _FAILURE_KINDS else ():
+        for cluster in incident.clusters:
             failed_before.setdefault(cluster, []).append(affected)
     groups: dict[tuple[str, str], dict[str, _Absence]] = {}
     for key, ledger in world.service_ledgers.items():
@@ -56,15 +58,15 @@ def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incid
             continue
         spec, service = services[key].spec, plan.services[name]
         for cluster in _clusters_to_check(world, plan, spec, service, ledger):
-            wanted = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
-            if wanted.drains or wanted.force_down:
+            active = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
+            if active.drains or active.force_down:
                 continue
             counts = service.clusters[cluster]
-            if wanted.force_up and counts.total and not (counts.healthy or counts.degraded):
+            if active.force_up and counts.total and not (counts.healthy or counts.degraded):
                 continue  # `gtm.incidents.forced_up` reports it.
             paths = [f"{cluster}/{access}" for access in ACCESSES]
-            paths = [path for path in paths if not (wanted.ingress_down and path.endswith(Side.INGRESS))]
-            paths = [path for path in paths if not (wanted.public_down and path.endswith(Side.PUBLIC))]
+            paths = [path for path in paths if not (active.ingress_down and path.endswith(Side.INGRESS))]
+            paths = [path for path in paths if not (active.public_down and path.endswith(Side.PUBLIC))]
             absence = _out_of_rotation(spec, service, ledger, cluster, paths)
             if absence is None and (
                 _failed_recently(world, key, ledger, cluster, paths)
@@ -105,7 +107,8 @@ def return_activity(world: World, incidents: Sequence[Incident]) -> Iterator[Act
                 ramps.setdefault(cluster, {})[str(key)] = ramp
     for cluster, by_service in sorted(ramps.items()):
         names = sorted(by_service)
-        ramp, scope = by_service[names[0]], "" if len(names) == 1 else f" for {names[0]}"
+        ramp = by_service[names[0]]
+        scope = "" if len(names) == 1 else f" for {names[0]}"
         yield Activity(
             kind="return",
             started_s=ramp.since,
@@ -141,7 +144,8 @@ def _out_of_rotation(
     if not failures:
         grouped = [record.at for record in out.values() if record.reason == Reason.GROUPED]
         return _Absence("grouped", min(grouped), "") if grouped else None
-    since, counts = min(record.at for record in failures.values()), service.clusters[cluster]
+    since = min(record.at for record in failures.values())
+    counts = service.clusters[cluster]
     if failures.keys() <= ledger.returned.keys():
         if spec.routing.failback == "manual":
             return _Absence("awaiting-failback", since, "")
@@ -181,7 +185,8 @@ def _failed_recently(
 def _ramping(
     now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, paths: Sequence[str]
 ) -> _Absence | None:
-    ramp, starts = spec.routing.ramp, [ledger.returned[path] for path in paths if path in ledger.returned]
+    ramp = spec.routing.ramp
+    starts = [ledger.returned[path] for path in paths if path in ledger.returned]
     levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
     level = min([*levels, *(ledger.held[path] for path in paths if path in ledger.held)], default=100)
     if level >= 100:
@@ -216,14 +221,17 @@ def _failing_addresses(
 ) -> list[str]:
     """Return a cluster's failed addresses that are not drained. Each of `failed` is `<key>[ <address>]`."""
     drained = address_drains(world.overrides.values(), name, world.clock)
-    return [
-        address
-        for target in spec.targets or ()
-        if target.cluster == cluster and target.name not in drained
-        for entry in failed
-        if entry == target.key or entry.rpartition(" ")[0] == target.key
-        if (address := target.name if entry == target.key else entry.rpartition(" ")[2]) not in drained
-    ]
+    addresses = []
+    for target in spec.targets or ():
+        if target.cluster != cluster or target.name in drained:
+            continue
+        for entry in failed:
+            key, _, address = entry.rpartition(" ")
+            if entry == target.key:
+                addresses.append(target.name)
+            elif key == target.key and address not in drained:
+                addresses.append(address)
+    return addresses
 
 
 def _incident(split: TrafficSplit, kind: str, cluster: str, absences: Mapping[str, _Absence]) -> Incident:
@@ -264,7 +272,9 @@ def _incident(split: TrafficSplit, kind: str, cluster: str, absences: Mapping[st
         id=f"{kind}/{cluster}",
         kind=kind,
         severity=IncidentSeverity.WARNING,
-        started_s=min((item.since for item in absences.values() if item.since is not None), default=None),
+        started_s=min(
+            (absence.since for absence in absences.values() if absence.since is not None), default=None
+        ),
         summary=summary,
         services=tuple(services),
         clusters=(cluster,),

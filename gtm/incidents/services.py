@@ -42,7 +42,7 @@ def all_down_answer(service: ServicePlan) -> str:
         answer = _ALL_DOWN.get(route.outcome.reason, "") if route.outcome else ""
         if not answer:
             break
-    return answer if answer and any(part.has_targets for part in service.clusters.values()) else ""
+    return answer if answer and any(counts.has_targets for counts in service.clusters.values()) else ""
 
 
 def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
@@ -94,7 +94,12 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             continue
         services = sorted(records)
         first = records[services[0]]
-        verb = "may be" if first.state is ImpairmentState.COMPARING else "are" if services[1:] else "is"
+        if first.state is ImpairmentState.COMPARING:
+            verb = "may be"
+        elif len(services) > 1:
+            verb = "are"
+        else:
+            verb = "is"
         subject = f"{name_some(services)} {verb} impaired in {cluster}"
         example = "" if len(services) == 1 else f"for {services[0]}, "
         failing = [record for record in records.values() if record.evidence.symptom is Symptom.ERRORS]
@@ -131,13 +136,13 @@ def client_error_incidents(world: World, previous: Collection[Incident] = ()) ->
         signals = world.current_signals(key)
         known = [cluster for cluster in signals if f"client-errors/{key}/{cluster}" in ongoing]
         for cluster, peers in client_error_outliers(detector, signals, known):
-            own = signals[cluster]
+            signal = signals[cluster]
             yield Incident(
                 id=f"client-errors/{key}/{cluster}",
                 kind="client-errors",
                 severity=IncidentSeverity.WARNING,
-                summary=f"{key} answers 4xx in {cluster}: {100 * own.client_error_ratio:.1f} % of "
-                f"{own.attempts} requests, against {100 * peers.client_error_ratio:.1f} % "
+                summary=f"{key} answers 4xx in {cluster}: {100 * signal.client_error_ratio:.1f} % of "
+                f"{signal.attempts} requests, against {100 * peers.client_error_ratio:.1f} % "
                 "in the other clusters",
                 services=(str(key),),
                 clusters=(cluster,),
@@ -178,18 +183,18 @@ def error_incidents(
             continue
         rate = sum(signal.requests_per_second for signal in signals.values())
         ratio = sum(signal.errors / signal.window_s for signal in signals.values()) / rate
-        at_least = wilson_interval(ratio * attempts, attempts, LENIENT_Z)[0]
-        starts = ratio > _START_AT * settings.error_rate and at_least > floor
-        if not (starts or (is_ongoing and ratio > floor)):
+        lower_bound = wilson_interval(ratio * attempts, attempts, LENIENT_Z)[0]
+        is_starting = ratio > _START_AT * settings.error_rate and lower_bound > floor
+        if not (is_starting or (is_ongoing and ratio > floor)):
             continue
         failing = [cluster for cluster, signal in signals.items() if signal.error_ratio > floor]
         is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
-        where = f"all {len(failing)} clusters" if is_everywhere else name_some(failing)
+        location = f"all {len(failing)} clusters" if is_everywhere else name_some(failing)
         yield Incident(
             id=f"service-errors/{name}",
             kind="service-errors",
             severity=IncidentSeverity.CRITICAL,
-            summary=f"{name} fails {100 * ratio:.0f} % of its requests, in {where}",
+            summary=f"{name} fails {100 * ratio:.0f} % of its requests, in {location}",
             services=(name,),
             clusters=tuple(failing),
             effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s fail, although health checks pass.",
@@ -209,8 +214,10 @@ def _failures(signal: Signal, *, is_ongoing: bool) -> int:
 
 def _suspects(world: World, key: ServiceKey) -> set[str]:
     ledger = world.service_ledgers.get(key)
+    if ledger is None or not ledger.impaired:
+        return set()
     return {
         cluster
-        for cluster, record in ((ledger and ledger.impaired) or {}).items()
+        for cluster, record in ledger.impaired.items()
         if record.state is ImpairmentState.SUSPECT and world.clock - record.since < _SUSPECT_FOR_S
     }

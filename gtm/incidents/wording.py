@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # `gtm status` imports this module, and must start without th
 RUNBOOK = "docs/operations/status.md#incident-kinds"
 MAX_NAMED = 3
 FILE_REJECTED = " is rejected, and its last good version stays in effect: "
-"""Stands between the path and the errors in the fault of an invalid resource file."""
+"""Separates the path from the errors in the message about an invalid resource file."""
 
 
 def alert_text(incident: Incident) -> str:

@@ -33,7 +33,7 @@ SHARDS = 16
 
 
 class CallerClass(StrEnum):
-    """The way by which a request reached the serving cluster."""
+    """The path by which a request reached the serving cluster."""
 
     LOCAL = "local"
     EAST_WEST = "east-west"
@@ -127,7 +127,8 @@ def add_signals(signals: Iterable[Signal]) -> Signal:
     samples = [signal.without_failed_latency() for signal in signals if signal.attempts]
     if not samples:
         return Signal(attempts=0, window_s=1.0)
-    attempts, statuses = sum(sample.attempts for sample in samples), Counter[int]()
+    attempts = sum(sample.attempts for sample in samples)
+    statuses = Counter[int]()
     for sample in samples:
         statuses.update(sample.statuses)
     return Signal(
