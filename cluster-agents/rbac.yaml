@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# All that an agent may do in its own cluster. The service account and the bindings come with the installation.
+# All permissions of an agent in its own cluster. The installation creates the service account and the bindings.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -18,18 +18,18 @@ rules:
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceexports/status]
     verbs: [patch]
-  # Events on objects that can't be exported as they ask.
+  # Events on objects that cannot be exported as requested.
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
 ---
-# What clusters export, written into this one; without it `imports: false` in agent.yaml.
+# Imports the exported services into this cluster. Without this role, set `imports: false` in agent.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: gtm-agent-imports
 rules:
-  # ServiceImports, in namespaces that there are.
+  # ServiceImports, in existing namespaces.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
@@ -39,7 +39,7 @@ rules:
   - apiGroups: [multicluster.x-k8s.io]
     resources: [serviceimports/status]
     verbs: [patch]
-  # What callers reach them by: a Service without a selector and its endpoints.
+  # The Service without a selector, and its endpoints, through which callers reach an import.
   - apiGroups: [""]
     resources: [services]
     verbs: [create, update, delete]
@@ -47,13 +47,13 @@ rules:
     resources: [endpointslices]
     verbs: [create, update, delete]
 ---
-# In the agents' own namespace, where several share a cluster (`lease` in agent.yaml).
+# Needed in the agents' namespace if several agents share a cluster (`lease` in agent.yaml).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: gtm-agent
 rules:
-  # Whose turn it is to report.
+  # Leader election, which decides the agent that reports.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, patch]
@@ -84,13 +84,13 @@ rules:
     resources: [gateways, httproutes, grpcroutes, tlsroutes]
     verbs: [list, watch]
 ---
-# For `drills.allow` in agent.yaml: with kill-backend for all namespaces, with kill-gateway for those of gateways.
+# For `drills.allow` in agent.yaml. Bind it in all namespaces for kill-backend, or the gateways' for kill-gateway.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: gtm-agent-drills
 rules:
-  # Pods that a drill ends, only with `kill-backend` or `kill-gateway` in `drills.allow`.
+  # Pods that a drill deletes, only with `kill-backend` or `kill-gateway` in `drills.allow`.
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# The failover story, measured: callers in each cluster go on while backends, and then a whole cluster with its manager,
-# its etcd member and its DNS nodes, go away and come back; and a drill. Exit 0 only if everything was as said.
+# Demonstrates and measures failover. Callers in each cluster keep sending requests while the backends of eu fail and
+# recover, a drill runs, and the whole cluster eu fails and recovers. Exits with 0 only if all checks pass.
 #
 #   demo.sh --kubeconfig EU US AP [--lose COMMAND --return COMMAND]
 #
-# `--lose` takes the cluster eu away and `--return` brings it back; up.sh prints those of kind.
+# `--lose` stops the cluster eu and `--return` restores it. up.sh prints these commands for kind.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=fleet.sh
@@ -31,23 +31,23 @@ shop() {
     kubectl --kubeconfig "${configs[index]}" --namespace shop "$@"
 }
 
-# call INDEX SECONDS: who answered callers in that cluster, as JSON.
+# call INDEX SECONDS: sends requests from that cluster, and prints the response counts by serving cluster as JSON.
 call() { shop "$1" exec -i deployment/caller -- python - "$2" <"$here/caller.py"; }
 
-# expect WHAT FOUND PATTERN
+# expect DESCRIPTION ACTUAL PATTERN
 expect() {
-    if [[ $2 =~ $3 ]]; then printf 'as said   %s: %s\n' "$1" "$2"; else
-        printf 'WRONG     %s: %s\n' "$1" "$2"
+    if [[ $2 =~ $3 ]]; then printf 'PASS  %s: %s\n' "$1" "$2"; else
+        printf 'FAIL  %s: %s\n' "$1" "$2"
         wrong=1
     fi
 }
 
-say "Everybody is served nearby"
+say "Each cluster serves its own callers"
 for index in 0 1 2; do
     expect "callers in ${sites[index]}" "$(call "$index" 5)" "^\{\"failed\": 0, \"${sites[index]}\": [0-9]+\}$"
 done
 
-say "All backends of eu go, while it is called"
+say "Stopping all backends in eu while requests continue"
 call 0 40 >"$work/answers" &
 calling=$!
 sleep 5
@@ -56,13 +56,13 @@ wait "$calling"
 expect "callers in eu meanwhile" "$(<"$work/answers")" '"failed": 0, .*"(us|ap)": [0-9]+'
 fleet 1 explain shop/web --from eu || true
 
-say "They come back, and take their traffic again in steps"
+say "Restarting the backends. Their traffic returns in steps"
 shop 0 scale deployment/web --replicas 2
 shop 0 rollout status deployment/web --timeout 5m
 call 0 60 >"$work/answers"
 expect "callers in eu" "$(<"$work/answers")" '"failed": 0.*"eu": [0-9]+'
 
-say "A drill: eu is drained, and what clients notice is measured"
+say "Running a drill that drains eu and measures the effect on clients"
 address=$(on 0 get service edge-gateway -o 'jsonpath={.status.loadBalancer.ingress[0].ip}')
 cat >"$work/drill.yaml" <<EOF
 title: Drain eu
@@ -75,21 +75,21 @@ method: [{name: drain eu, provider: {type: gtm, fault: drain, cluster: eu}}]
 phases: [{hold: 15s}]
 expect: {decided: 10s, moved: 30s, restored: 5m, failedShare: 0%}
 EOF
-# Guards let none begin while traffic is coming back.
+# The safety checks reject a drill while traffic is still returning.
 tries=12
 until fleet 1 drill plan "$work/drill.yaml" >/dev/null 2>&1 || ((tries-- == 0)); do sleep 5; done
 fleet 1 drill run "$work/drill.yaml" --reason demo --yes || wrong=1
 
 if [ -n "$lose" ]; then
-    say "The whole cluster eu is lost: a manager, an etcd member and a name server with it"
+    say "Stopping the whole cluster eu, including its managers, etcd member and DNS nodes"
     bash -c "$lose"
     expect "callers in us" "$(call 1 60)" '"failed": 0, .*"us": [0-9]+'
     fleet 1 status || true
-    expect "what us knows of eu" "$(fleet 1 clusters 2>&1 || true)" 'eu .*LOST'
-    say "It comes back"
+    expect "status of eu as seen from us" "$(fleet 1 clusters 2>&1 || true)" 'eu .*LOST'
+    say "Restoring the cluster eu"
     bash -c "$return"
     for index in 0 1 2; do on "$index" wait --for=condition=Ready pod --all --timeout 30s >/dev/null 2>&1 || true; done
     expect "callers in us" "$(call 1 30)" '"failed": 0'
 fi
-[ "$wrong" = 0 ] || fail "not everything was as said: see WRONG above"
-say "Everything was as said"
+[ "$wrong" = 0 ] || fail "some checks failed. See the output above"
+say "All checks passed"

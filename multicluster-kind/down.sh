@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Removes what up.sh has made: the three clusters of kind, their kubeconfigs and the demo's keys. Images stay.
+# Removes the three kind clusters that up.sh created, their kubeconfigs and the demo's keys. Images are kept.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=fleet.sh

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=bash
-# What install.sh and demo.sh share: three clusters, called eu, us and ap, and how to talk to them. Changes nothing.
+# Shared variables and functions for the three clusters eu, us and ap. Sourcing this file changes no cluster.
 
 sites=(eu us ap)
 configs=()
@@ -12,30 +12,30 @@ chart_version() { sed -n 's/^appVersion: //p' "$here/../deploy/helm/gtm-manager/
 say() { printf '\n== %s\n' "$*"; }
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
-[ "${BASH_VERSINFO[0]}" -ge 4 ] || fail "bash $BASH_VERSION is too old: take bash 4 or later (macOS: brew install bash)"
+[ "${BASH_VERSINFO[0]}" -ge 4 ] || fail "bash $BASH_VERSION is too old: use bash 4 or later (macOS: brew install bash)"
 
-# need PROGRAM WHERE-FROM
+# need PROGRAM INSTALL-HINT
 need() { command -v "$1" >/dev/null || fail "no $1 on the PATH: $2"; }
 
-# Takes `--kubeconfig A B C` from the front of the arguments; `taken` says how many they were.
+# Parses `--kubeconfig A B C` at the start of the arguments. Sets `taken` to the number of arguments consumed.
 take_kubeconfigs() {
     [[ ${1:-} = --kubeconfig && $# -ge 4 ]] || fail "name three clusters: --kubeconfig EU US AP (one file each)"
     configs=("$2" "$3" "$4")
     local index
     for index in 0 1 2; do
         [ -r "${configs[index]}" ] || fail "${configs[index]}: no such kubeconfig file"
-        on "$index" get --raw /readyz >/dev/null || fail "${configs[index]}: its cluster doesn't answer (see above)"
+        on "$index" get --raw /readyz >/dev/null || fail "${configs[index]}: the cluster is unreachable (see above)"
     done
 }
 
-# on INDEX WORDS…: kubectl in one of the clusters, in gtm's namespace unless told otherwise.
+# on INDEX ARGS…: runs kubectl in one cluster. The default namespace is gtm's.
 on() {
     local index=$1
     shift
     kubectl --kubeconfig "${configs[index]}" --namespace gtm --request-timeout 30s "$@"
 }
 
-# fleet INDEX WORDS…: the command line, as an operator, through that cluster's managers.
+# fleet INDEX ARGS…: runs the gtm CLI as an operator, through that cluster's managers.
 fleet() {
     local index=$1 forward line
     shift

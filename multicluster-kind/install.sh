@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Installs gtm's production form into three clusters, eu, us and ap: in each an etcd member, managers, DNS nodes, the
-# agent and its gateways, and a demo application. Any one of them may be lost. Safe to repeat: it renews identities.
+# Installs a production layout of gtm into three clusters: eu, us and ap. Each gets an etcd member, managers, DNS nodes,
+# the agent, gateways and a demo application. The fleet survives the loss of any one cluster. You can run the script
+# again, which renews the identities.
 #
 #   install.sh --kubeconfig EU US AP [--only-services] [--no-wait] [--manager-set KEY=VALUE,…] [--agent-set KEY=VALUE,…]
 #
@@ -32,7 +33,7 @@ done
 image=${GTM_IMAGE:-gtm-manager} agent_image=${GTM_AGENT_IMAGE:-gtm-cluster-agent} tag=${GTM_TAG:-$(chart_version)}
 domain=gtm.test
 
-# each FUNCTION: in all three clusters at once.
+# each FUNCTION: runs the function for all three clusters in parallel.
 each() {
     local index running=() failed=false
     for index in 0 1 2; do
@@ -43,7 +44,7 @@ each() {
     if $failed; then exit 1; fi
 }
 
-# chart INDEX RELEASE CHART EXTRA WORDS…: values come on standard input.
+# chart INDEX RELEASE CHART EXTRA ARGS…: installs or upgrades a release. Reads the values from standard input.
 chart() {
     local index=$1 release=$2 name=$3 extra=$4
     shift 4
@@ -52,18 +53,18 @@ chart() {
         fail "helm upgrade $release in ${sites[index]}: $(tail -5 "$work/helm-$index.log")"
 }
 
-# address INDEX SERVICE: of its load balancer, as soon as there is one.
+# address INDEX SERVICE: waits for the Service's load balancer address and prints it.
 address() {
     local found deadline=$((SECONDS + 300))
     until found=$(on "$1" get service "$2" -o 'jsonpath={.status.loadBalancer.ingress[0].ip}') && [ -n "$found" ]; do
         [ $SECONDS -lt $deadline ] || fail "service $2 in ${sites[$1]} got no IP address in 5 minutes: its cluster needs a" \
-            "load balancer that gives one (see kubectl describe service $2 -n gtm)"
+            "load balancer that assigns one (see kubectl describe service $2 -n gtm)"
         sleep 2
     done
     echo "$found"
 }
 
-# secret NAME FOLDER: an identity as a Secret, with the file names of those of cert-manager.
+# secret NAME DIRECTORY: prints an identity as a Secret, with the file names that cert-manager uses.
 secret() {
     kubectl create secret generic "$1" --from-file=tls.crt="$work/$2/svid.pem" --from-file=tls.key="$work/$2/key.pem" \
         --from-file=ca.crt="$work/$2/bundle.pem" --dry-run=client -o yaml
@@ -117,7 +118,7 @@ etcd=() managers=() nameservers=() gateways=()
 mkdir -p "$work" && chmod 700 "$work"
 
 services() {
-    # Later on this would take away all that isn't a Service.
+    # On an existing installation, this step would delete every object except the Services.
     on "$1" get service gtm-etcd edge-gateway >/dev/null 2>&1 && return
     manager_values "$1" true false | chart "$1" gtm gtm-manager "$manager_set"
     agent_values "$1" true | chart "$1" edge gtm-cluster-agent "$agent_set"
@@ -150,7 +151,7 @@ secrets() {
 managers() {
     local hooks=(--timeout 15m) bootstrap=false
     $wait || hooks=(--no-hooks)
-    # One of them makes etcd's users and roles, as soon as members have a quorum.
+    # One release creates the etcd users and roles, as soon as the members have a quorum.
     [ "$1" != 2 ] || bootstrap=true
     manager_values "$1" false "$bootstrap" | chart "$1" gtm gtm-manager "$manager_set" "${hooks[@]}"
 }
@@ -165,7 +166,7 @@ rolled_out() {
     local workload
     for workload in "${workloads[@]}"; do
         kubectl --kubeconfig "${configs[$1]}" --namespace gtm rollout status "$workload" --timeout 10m >/dev/null ||
-            fail "$workload of ${sites[$1]} isn't ready (see kubectl describe pods -n gtm)"
+            fail "$workload of ${sites[$1]} is not ready (see kubectl describe pods -n gtm)"
         echo "  ${sites[$1]}: $workload is ready"
     done
 }
@@ -219,7 +220,7 @@ spec:
 EOF
 }
 
-say "Services first: the addresses of their load balancers stand in certificates"
+say "Creating the Services first, because the certificates need their load balancer addresses"
 each services
 if $only_services; then exit; fi
 for index in 0 1 2; do
@@ -227,21 +228,21 @@ for index in 0 1 2; do
     nameservers+=("$(address "$index" gtm-dns)") gateways+=("$(address "$index" edge-gateway)")
 done
 
-say "Identities, for 30 days: run this again before they end"
+say "Issuing identities for 30 days. Run this script again before they expire"
 [ -d "$work/control" ] || gtm ca init "$work/control" "control.$domain" >/dev/null
 identity control operator operator operator
 identity control root root root
 each identities
 each secrets
 
-say "etcd, managers and DNS nodes"
+say "Installing etcd, managers and DNS nodes"
 each managers
 
-say "Agents, gateways and the demo application"
+say "Installing agents, gateways and the demo application"
 each agents
 documents >"$work/fleet.yaml"
 if ! $wait; then
-    say "Not waiting for pods. When they run: gtm apply -f $work/fleet.yaml"
+    say "Not waiting for pods. When they are ready, run: gtm apply -f $work/fleet.yaml"
     exit
 fi
 workloads=(statefulset/gtm-manager statefulset/gtm-dns statefulset/edge-agent)
@@ -250,10 +251,10 @@ fleet 0 apply -f "$work/fleet.yaml" --reason "first installation"
 workloads=(deployment/edge-gateway)
 each rolled_out
 
-say "Done. Try"
+say "Done. Try these commands:"
 cat <<EOF
   dig @${nameservers[0]} web.shop.$domain                 # any of ${nameservers[*]} answers
-  curl -H 'Host: web.shop.$domain' http://${gateways[0]}/   # the public side of eu
+  curl -H 'Host: web.shop.$domain' http://${gateways[0]}/   # the public listener of eu
   kubectl --kubeconfig ${configs[0]} -n gtm port-forward service/gtm-manager 8080 &
   export GTM_API=127.0.0.1:8080 GTM_IDENTITY=$work/operator
   gtm status; gtm explain shop/web

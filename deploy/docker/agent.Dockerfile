@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The cluster agent. From the root of the tree:
+# The cluster agent's image. Build it from the repository root:
 #   docker build -f deploy/docker/agent.Dockerfile -t gtm-cluster-agent:$(gtm version) .
 ARG PYTHON=docker.io/library/python:3.11.14-slim-bookworm
 
@@ -22,7 +22,7 @@ COPY --from=build /opt/gtm /opt/gtm
 ENV PATH=/opt/gtm/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER 65532:65532
 EXPOSE 8081/tcp 18001/tcp
-# Where settings have `api: {listen: ...:8081}`, as by default.
+# This assumes the default setting `api: {listen: ...:8081}`.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=6 \
     CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8081/healthz', timeout=4)"]
 ENTRYPOINT ["gtm-agent"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Managers, DNS nodes and the command line. From the root of the tree:
+# The image for managers, DNS nodes and the CLI. Build it from the repository root:
 #   docker build -f deploy/docker/manager.Dockerfile -t gtm-manager:$(gtm version) .
 ARG PYTHON=docker.io/library/python:3.11.14-slim-bookworm
 
@@ -23,7 +23,7 @@ COPY --from=build /opt/gtm /opt/gtm
 ENV PATH=/opt/gtm/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 USER 65532:65532
 EXPOSE 1053/udp 1053/tcp 8080/tcp 8081/tcp 18000/tcp
-# Where settings have `health: {listen: ...:8081}`, as those of the chart.
+# This assumes the setting `health: {listen: ...:8081}`, which the Helm chart uses.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=6 \
     CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8081/healthz', timeout=4)"]
 ENTRYPOINT ["gtm"]

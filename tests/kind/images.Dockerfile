@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# What images.sh makes of Debian and of ready programs: all images of a cluster share their layers.
+# The images that images.sh builds from Debian and prebuilt binaries. All images of a cluster share their layers.
 FROM python:3.11.14-slim-bookworm AS programs
 COPY bin/ /usr/local/bin/
 
@@ -13,7 +13,7 @@ FROM programs AS network
 COPY network /
 ENTRYPOINT ["/network"]
 
-# As kind's own images/base, whose files are in node/.
+# Follows kind's images/base, whose files are in node/.
 FROM programs AS node
 SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 # hadolint ignore=DL3008

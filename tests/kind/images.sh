@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Makes the images that multicluster-kind/up.sh would pull, of Debian's packages, conda-forge's and Go modules, where no
-# image registry can be reached. They have the real ones' names: keep them to an engine of their own, as run.sh does.
+# Builds the images that multicluster-kind/up.sh would pull, for machines that cannot reach an image registry. It uses
+# Debian packages, conda-forge packages and Go modules. Warning: the images have the same names as the real ones, so
+# build them in a separate Docker engine, as run.sh does.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-work=${1:?where to build: images.sh FOLDER}
+work=${1:?usage: images.sh BUILD-DIRECTORY}
 kubernetes=1.34.3 python=python:3.11.14-slim-bookworm
 mkdir -p "$work"/context/{bin,cni,node} && cd "$work"
 
@@ -14,7 +15,7 @@ if ! have "$python"; then
     debootstrap --variant=minbase \
         --include=ca-certificates,iproute2,iptables,python3,python3-pip,python3-venv,python-is-python3 bookworm root >/dev/null
     rm -f root/usr/lib/python3*/EXTERNALLY-MANAGED root/var/cache/apt/archives/*.deb
-    # Builds reach package registries as this machine does.
+    # Builds use this machine's package registry settings.
     cp -L /etc/ssl/certs/ca-certificates.crt root/etc/ssl/certs/
     tar -C root -c . | docker import - "$python" >/dev/null
     rm -rf root
@@ -41,7 +42,7 @@ source=$(cd "$here/tools" && go mod download -json sigs.k8s.io/kind@v0.31.0 | jq
 cp -rT --no-preserve=mode "$source/images/base/files" context/node
 mkdir -p context/node/kind/manifests
 echo "v$kubernetes" >context/node/kind/version
-# manifest FILE: the text in one of kind's Go files, with names of images of our own.
+# manifest FILE: prints the manifest in one of kind's Go files, with the names of the images built here.
 manifest() {
     awk '/Manifest = `/ {on = 1; next} on && /^`/ {exit} on' "$source/pkg/build/nodeimage/$1" |
         sed -E 's|. \+ (\w+)Image \+ .|gtm.test/\L\1:1|; s/memory: "50Mi"/memory: "200Mi"/'
@@ -61,7 +62,7 @@ coredns=$(kubernetes/bin/kubeadm config images list --kubernetes-version "v$kube
 build coredns --tag "$coredns"
 build node --tag kindest/base:gtm
 
-# As `kind build node-image`: with the images in containerd's store.
+# Import the images into containerd's store, as `kind build node-image` does.
 node=$(docker run --detach --entrypoint sleep --security-opt seccomp=unconfined kindest/base:gtm infinity)
 docker exec --detach "$node" containerd
 until docker exec "$node" ctr version >/dev/null 2>&1; do sleep 1; done

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Plays multicluster-kind from up.sh to down.sh on real kind. Where Docker doesn't answer and root has its programs, it
-# starts an engine of its own, and makes the images that would be pulled; where neither is possible it says so and ends.
+# Runs multicluster-kind from up.sh to down.sh on real kind. If Docker is not running, the script starts its own engine
+# and builds the images. That needs root and the build tools. Without them, the test is skipped.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 scripts=$here/../../multicluster-kind
@@ -10,7 +10,7 @@ export GTM_WORK=$work/fleet PATH=$here/../../.venv/bin:$work/kubernetes/bin:$PAT
 
 if ! docker info >/dev/null 2>&1; then
     if [ "$(id -u)" != 0 ] || ! command -v dockerd debootstrap micromamba go jq | awk 'END {exit NR != 5}'; then
-        echo "skipped: Docker doesn't answer, and no engine can be started here"
+        echo "skipped: Docker is not responding, and no engine can be started here"
         exit
     fi
     mkdir -p "$work"
@@ -24,11 +24,11 @@ if ! docker info >/dev/null 2>&1; then
 fi
 
 if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
-    echo "error: a fleet of up.sh is there: multicluster-kind/down.sh takes it away" >&2
+    echo "error: the clusters from up.sh already exist. Remove them with multicluster-kind/down.sh" >&2
     exit 1
 fi
 fleet=(--kubeconfig "$GTM_WORK"/{eu,us,ap}.kubeconfig)
-# shellcheck disable=SC2016  # for the commands' own shells
+# shellcheck disable=SC2016  # expanded later, by the shell that runs each command
 nodes='$(docker ps --quiet --all --filter name=^gtm-eu-)'
 "$scripts/up.sh"
 "$scripts/demo.sh" "${fleet[@]}"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 apiVersion: v2
 name: gtm-cluster-agent
-description: One cluster's part of gtm, the multi-cluster global traffic manager - its agent and its Envoy gateways
+description: Cluster agent and Envoy gateways of gtm, the multi-cluster global traffic manager
 type: application
 # `make reference` writes both versions.
 version: 0.3.0-dev.0

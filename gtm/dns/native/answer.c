@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The response to a query, or nothing: the query's name in its zone, then an answer that Python has made, a
- * single static record, or the certainty that there is no such name or data (gtm.dns.cache.fast_negative). */
+/* Builds the response to a query, or declines it. It looks up the name in its zone, and then sends an answer that
+ * Python has cached, a single static record, or a certain NXDOMAIN or NODATA (gtm.dns.cache.fast_negative). */
 #include "loop.h"
 
 #include <string.h>
@@ -25,7 +25,7 @@ static uint8_t *put_octets(uint8_t *at, const void *octets, size_t size)
     return at + size;
 }
 
-/* The OPT record, as gtm.dns.protocol.edns.write_opt: client subnet, cookie, NSID, extended error. */
+/* Writes the OPT record as gtm.dns.protocol.edns.write_opt does: client subnet, cookie, NSID, extended error. */
 static void put_opt(const struct server *s, const struct query *q, const struct entry *entry, uint8_t scope,
                     uint8_t *at, size_t size)
 {
@@ -44,7 +44,7 @@ static void put_opt(const struct server *s, const struct query *q, const struct 
         put_octets(at, entry->told, entry->told_size);
 }
 
-/* Closes a response of `size` octets with its OPT record; 0 where it doesn't fit. */
+/* Appends the OPT record to a response of `size` bytes. Returns 0 if it does not fit. */
 static size_t closed(const struct server *s, const struct query *q, const struct entry *entry, uint8_t scope,
                      uint8_t *out, size_t size)
 {
@@ -71,7 +71,8 @@ static int has_type(const struct table *t, uint32_t map, uint16_t type)
     return find_records(t, map, type, &ignored);
 }
 
-/* NXDOMAIN (no node) or NODATA: the zone's SOA, its pointers moved by the octets before the zone's name. */
+/* Writes NXDOMAIN (no node) or NODATA with the zone's SOA. Its compression pointers are shifted by the number of
+ * bytes before the zone's name. */
 static size_t deny(struct server *s, const struct query *q, const struct zone *zone, uint32_t apex,
                    const struct node *node, uint8_t *out)
 {
@@ -104,7 +105,7 @@ static size_t deny(struct server *s, const struct query *q, const struct zone *z
     return size;
 }
 
-/* The variant that comes next of an answer that Python has made. The step is only taken if it is sent. */
+/* Writes the next variant of a cached answer. The rotation advances only if the response is sent. */
 static size_t draw(struct server *s, const struct query *q, const struct entry *entry, int heard, uint8_t *out)
 {
     uint32_t index = entry->turn ? entry->turn->order[entry->turn->at] : 0;
@@ -137,7 +138,7 @@ static int is_mapped(const struct address *a)
     return a->size == 16 && !memcmp(a->octets, prefix, 12);
 }
 
-/* Strictness and limits for who didn't prove its address, as gtm.dns.cache.query_key. */
+/* Applies strict cookies and size limits to clients with unverified addresses, as gtm.dns.cache.query_key does. */
 static int judge_cookie(const struct server *s, struct query *q, const struct address *from)
 {
     q->trusted = q->cookie && s->secret_count && check_cookie(s, q, from);
@@ -148,7 +149,7 @@ static int judge_cookie(const struct server *s, struct query *q, const struct ad
     return 1;
 }
 
-/* Whether a delegation or DNAME stands at a node of the name or above. */
+/* Whether there is a delegation or DNAME at the name or at one of its ancestors. */
 static int is_bent(const struct table *t, const struct query *q, uint32_t label, uint32_t apex, uint32_t zone)
 {
     for (; label <= apex; label++) {

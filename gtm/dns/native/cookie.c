@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Server cookies (RFC 9018): version 1, a time, SipHash-2-4. The same rules as gtm.dns.protocol.cookies. */
+/* Server cookies (RFC 9018): version 1, a timestamp and SipHash-2-4. The rules match gtm.dns.protocol.cookies. */
 #include "loop.h"
 
 #include <endian.h>
@@ -48,7 +48,7 @@ uint64_t siphash(const uint8_t key[16], uint8_t *data, size_t size)
     return v[0] ^ v[1] ^ v[2] ^ v[3];
 }
 
-/* Hash of client cookie, the first half of the server cookie and the address. */
+/* Hashes the client cookie, the first half of the server cookie and the client address. */
 static void sign(const uint8_t *secret, const uint8_t *client, const uint8_t *head,
                  const struct address *from, uint8_t out[8])
 {

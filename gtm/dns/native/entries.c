@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Answers that Python has made, by node, type and locality. Bounded in octets: when full, nothing is added
- * until everything is let go. */
+/* A cache of the answers that Python has built, by node, type and locality. Its size in bytes is limited. A full
+ * cache accepts no entry until it is cleared. */
 #include "loop.h"
 
 #include <stdlib.h>
@@ -44,7 +44,7 @@ static int enlarge(struct entries *e)
     return 1;
 }
 
-/* Takes an entry that isn't there yet; 0: there is no room. */
+/* Adds a new entry. Returns 0 if the cache is full. */
 int entry_add(struct entries *e, struct entry *added, size_t octets)
 {
     if (e->octets + octets > e->limit)

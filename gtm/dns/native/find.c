@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-/* The zone with the longest origin that the name lies in, and the label where that begins. */
+/* Finds the zone with the longest origin that contains the name, and the label at which that origin begins. */
 struct zone *find_zone(const struct table *t, const struct query *q, uint32_t *label)
 {
     for (uint32_t i = 0; i <= q->labels; i++) {
@@ -22,7 +22,7 @@ struct zone *find_zone(const struct table *t, const struct query *q, uint32_t *l
     return NULL;
 }
 
-/* The node of a zone whose name is the query's from `label` on. */
+/* Finds the zone's node for the suffix of the query name that begins at `label`. */
 uint32_t find_node(const struct table *t, const struct query *q, uint32_t label, uint32_t zone)
 {
     uint32_t hash = node_hash(q->hash[label]);
@@ -37,7 +37,7 @@ uint32_t find_node(const struct table *t, const struct query *q, uint32_t label,
     return NO_NODE;
 }
 
-/* Finds a type in a node's map of sets, whose form was checked when the table was read. */
+/* Finds a type in a node's map of RRsets. The map's format was validated when the table was read. */
 int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *found)
 {
     struct reader r = {t->octets + map, t->octets + t->size};
@@ -83,8 +83,9 @@ static uint8_t common(unsigned __int128 difference)
     return (uint8_t)(high ? __builtin_clzll(high) : 64 + (low ? __builtin_clzll(low) : 64));
 }
 
-/* Length of the widest prefix around the address within its interval: one bit more than it shares with the
- * nearest addresses outside. No IPv6 prefix covers ::ffff:0:0/96, which is IPv4's. */
+/* Returns the length of the widest prefix that contains the address and lies within its interval. That is one bit
+ * more than the address shares with the nearest addresses outside. No IPv6 prefix covers ::ffff:0:0/96, which is
+ * reserved for IPv4. */
 uint8_t scope_of(const struct table *t, const struct address *a)
 {
     uint32_t low = 0, scope = 0, other;

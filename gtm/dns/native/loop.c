@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What Python calls: a server's state, and one bounded turn over a socket, batch by batch. What can't be
- * answered here with certainty is handed back with its sender. */
+/* The entry points for Python: a server's state, and one bounded pass over a socket in batches. A query that C
+ * cannot answer with certainty is returned to Python with its sender. */
 #define _GNU_SOURCE
 #include "loop.h"
 
@@ -12,7 +12,7 @@
 #include <sys/socket.h>
 #include <time.h>
 
-/* What the kernel tells of the address that was asked, and is told of the one to answer from. */
+/* The control message that holds a query's destination address, which becomes the response's source address. */
 union told {
     struct cmsghdr head;
     uint8_t octets[CMSG_SPACE(sizeof(struct in6_pktinfo))];
@@ -91,7 +91,8 @@ EXPORT void gtm_forget(struct server *s)
     entries_clear(&s->entries);
 }
 
-/* Takes a table's octets, which the caller keeps until the next call; 0: none, or of an unknown shape. */
+/* Loads a serialized table. The caller must keep the bytes until the next call. Returns 0 if there is no table or
+ * its format is unknown. */
 EXPORT int gtm_take(struct server *s, const uint8_t *octets, size_t size, uint64_t seed)
 {
     entries_clear(&s->entries);
@@ -100,7 +101,7 @@ EXPORT int gtm_take(struct server *s, const uint8_t *octets, size_t size, uint64
     return s->table != NULL;
 }
 
-/* The authority section of negative answers in a zone, with the offsets of its pointers. */
+/* Sets the authority section of a zone's negative answers, with the offsets of its compression pointers. */
 EXPORT int gtm_soa(struct server *s, const uint8_t *origin, size_t origin_size, const uint8_t *blob, size_t size,
                    const uint16_t *pointers, size_t count, uint32_t ttl_at, uint32_t ttl)
 {
@@ -122,7 +123,7 @@ EXPORT int gtm_soa(struct server *s, const uint8_t *origin, size_t origin_size, 
     return 1;
 }
 
-/* What responses carry beside data; `most` = 0: as many octets for everybody. */
+/* Sets the response options. If `most` is 0, unverified clients get the same size limit as all others. */
 EXPORT int gtm_secrets(struct server *s, const uint8_t *nsid, size_t nsid_size, const uint8_t *secrets, size_t count,
                        int strict, uint32_t most)
 {
@@ -177,7 +178,7 @@ static struct entry *entry_for(struct server *s, uint64_t key, const struct keep
     return entry;
 }
 
-/* Keeps one variant of an answer: 1 kept, 0 there is no room, -1 not of this table. */
+/* Caches one variant of an answer. Returns 1 if cached, 0 if the cache is full, -1 if it is not for this table. */
 EXPORT int gtm_keep(struct server *s, const struct keep *k)
 {
     struct query q;
@@ -216,7 +217,7 @@ EXPORT int gtm_keep(struct server *s, const struct keep *k)
     return 1;
 }
 
-/* One query from memory, for tests. Returns the result of `answer` or `answer_tcp`. */
+/* Answers one query from memory, for tests. Returns the result of `answer` or `answer_tcp`. */
 EXPORT size_t gtm_answer(struct server *s, const uint8_t *query, size_t size, const uint8_t *address,
                          size_t address_size, uint32_t now, uint32_t monotonic, int tcp, uint8_t *out)
 {
@@ -241,8 +242,8 @@ static int read_sender(const struct sockaddr_storage *from, struct address *a)
     return v6->sin6_port != 0;
 }
 
-/* The address that was asked, where the socket is one of all addresses. What was told then serves for the answer: by
- * the routes, but for link-local addresses, which need their interface. */
+/* Returns the query's destination address if the socket is bound to a wildcard address. The response reuses the
+ * control message. The routing table chooses its interface, except for link-local addresses. */
 static struct address read_asked(struct msghdr *m)
 {
     struct address asked = {.size = 0};
@@ -272,12 +273,12 @@ static void hand_back(struct left *left, const uint8_t *query, uint32_t size, co
     left->asked_size = asked->size;
     memcpy(left->asked, asked->octets, asked->size);
     const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)from;
-    left->port = ntohs(v6->sin6_port); /* stands at the same place in both families */
+    left->port = ntohs(v6->sin6_port); /* at the same offset in both families */
     left->scope_id = a->size == 16 ? v6->sin6_scope_id : 0;
     left->flow = a->size == 16 ? ntohl(v6->sin6_flowinfo) : 0;
 }
 
-/* A datagram that can't be sent is dropped: no route back, or a full buffer; that client asks again. */
+/* A datagram that cannot be sent (no route, or a full buffer) is dropped. The client retries. */
 static void send_all(struct server *s, int fd, unsigned count)
 {
     for (unsigned sent = 0; sent < count;) {
@@ -340,8 +341,8 @@ EXPORT int gtm_serve(struct server *s, int epoll, const int *udp, uint32_t udp_c
     return 0;
 }
 
-/* Receives and answers until nothing waits, `most` queries were taken or some are left to Python: their number.
- * `*drained` says whether nothing waits. */
+/* Receives and answers queries until the socket is empty, `most` queries were read, or some need Python. Returns the
+ * number that need Python. `*drained` is set if the socket is empty. */
 EXPORT int gtm_turn(struct server *s, int fd, uint32_t now, uint32_t most, struct left *left, int *drained)
 {
     struct batch *b = s->batch;

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The compiled loop: what its files share. loop.c receives and sends, answer.c answers or declines, query.c
- * reads queries, table.c reads an answer table, find.c looks things up in it, render.c writes single records,
- * entries.c keeps answers that Python made, cookie.c checks cookies, rate_limit.c limits responses, tcp.c serves
- * connections.
- * Nothing here decides what is answered: every case that isn't surely what gtm.dns.cache.response_cache would send
- * is declined, and Python answers it. One thread; no globals. */
+/* Shared declarations of the compiled loop. loop.c receives and sends, answer.c answers or declines, query.c parses
+ * queries, table.c reads an answer table, find.c searches it, render.c writes single records, entries.c caches the
+ * answers that Python built, cookie.c checks cookies, rate_limit.c limits responses, and tcp.c serves connections.
+ * This code never decides an answer. Unless the response is certain to equal that of gtm.dns.cache.response_cache,
+ * it declines the query and Python answers it. It uses one thread and no globals. */
 #ifndef GTM_LOOP_H
 #define GTM_LOOP_H
 
@@ -23,7 +22,7 @@
 #define GTM_MAX_REMOVED 64
 #define GTM_ACTIVITIES 1024
 #define GTM_TALLIES 8192
-#define GTM_TYPES 66 /* types with tallies of their own; 0 stands for all others */
+#define GTM_TYPES 66 /* types with their own counters; 0 counts all other types */
 
 enum { NODE_CUT = 1, NODE_DNAME = 2, NODE_ALIAS = 4, NODE_WILDCARD = 8, NODE_STEERED = 16 };
 enum { TYPE_A = 1, TYPE_NS = 2, TYPE_CNAME = 5, TYPE_SOA = 6, TYPE_PTR = 12, TYPE_MX = 15, TYPE_AAAA = 28,
@@ -32,10 +31,10 @@ enum { TYPE_A = 1, TYPE_NS = 2, TYPE_CNAME = 5, TYPE_SOA = 6, TYPE_PTR = 12, TYP
 
 #define NO_TTL UINT32_MAX
 #define NO_NODE UINT32_MAX
-#define DROPPED SIZE_MAX /* in place of a response's size: a rate limit drops it */
+#define DROPPED SIZE_MAX /* returned instead of a size if a rate limit drops the response */
 #define SIPHASH_PADDING 8
 
-struct node {           /* offsets are into the table's octets */
+struct node {           /* offsets are into the serialized table */
     uint32_t name, sets, steered, ttl, hash;
     uint16_t zone;
     uint8_t size, flags;
@@ -45,14 +44,14 @@ struct zone {
     const uint8_t *name; /* lower case */
     uint64_t hash;
     uint8_t size, bends, deaf, missing, is_signed;
-    uint8_t *soa;        /* the authority section behind a question for the zone's own name */
+    uint8_t *soa;        /* the authority section that follows a question for the zone apex */
     uint16_t soa_size, ttl_at, pointers[8];
     uint8_t pointer_count;
     uint32_t soa_ttl;
 };
 
 struct table {
-    const uint8_t *octets; /* the caller's, who keeps them */
+    const uint8_t *octets; /* owned by the caller */
     size_t size;
     uint64_t seed;
     struct node *nodes;
@@ -60,7 +59,7 @@ struct table {
     uint32_t *node_slots, *zone_slots;
     uint32_t node_count, zone_count, node_mask, zone_mask, node_room, zone_room;
     uint32_t v4_count, v6_count;
-    uint8_t has_signed;    /* a zone is: answers with signatures are kept apart */
+    uint8_t has_signed;    /* some zone is signed, so signed answers are cached separately */
     uint32_t *v4_starts;
     unsigned __int128 *v6_starts;
     uint16_t *v4_owners, *v6_owners;
@@ -73,7 +72,7 @@ struct address {
 
 struct query {
     const uint8_t *wire;
-    uint32_t size, end, name_size; /* `end`: offset behind the name */
+    uint32_t size, end, name_size; /* `end`: the offset after the name */
     uint32_t labels;         /* without the root */
     uint8_t low[256];        /* the name in lower case */
     uint8_t at[GTM_MAX_LABELS];
@@ -87,10 +86,10 @@ struct query {
     uint8_t server_cookie[16];
     uint8_t mints;           /* the response carries server_cookie */
     uint8_t trusted;         /* the cookie proves the source address */
-    struct address client;   /* where the subnet says it is */
+    struct address client;   /* the client's address according to the subnet option */
 };
 
-struct turn {                /* Python's octets: a position in a cycle of variants */
+struct turn {                /* memory owned by Python: a position in a cycle of variants */
     uint32_t at, count;
     uint8_t order[];
 };
@@ -98,14 +97,14 @@ struct turn {                /* Python's octets: a position in a cycle of varian
 struct variant {
     uint32_t tally;
     uint16_t size, answers, authorities, additionals;
-    uint8_t flags, rcode;    /* flags: the header's octet 2 without QR and RD */
+    uint8_t flags, rcode;    /* flags: byte 2 of the header, without QR and RD */
     uint8_t body[];
 };
 
 struct entry {
     uint64_t key;
-    struct turn *turn;       /* NULL: one variant */
-    uint8_t *told;           /* options that end every response with an OPT record */
+    struct turn *turn;       /* NULL if there is only one variant */
+    uint8_t *told;           /* options appended to every response that has an OPT record */
     uint16_t told_size;
     uint16_t count;
     uint8_t steered;
@@ -142,7 +141,7 @@ struct server {
     struct entries entries;
     uint8_t nsid[GTM_MAX_NSID];
     uint8_t secrets[GTM_MAX_SECRETS][16];
-    uint32_t nsid_size, secret_count, strict, most; /* most: octets for who didn't prove its address */
+    uint32_t nsid_size, secret_count, strict, most; /* most: the size limit for unverified clients */
     uint32_t now, monotonic; /* seconds on the wall clock and on the monotonic clock */
     struct limiter *limiter; /* NULL: no rate limits */
     struct tcp *tcp;         /* NULL: Python serves all connections */
@@ -153,7 +152,7 @@ struct server {
     uint64_t removed[GTM_MAX_REMOVED]; /* hashes of removed names, whose address queries Python counts */
 };
 
-/* tallies: three kinds by type, then those that Python gives entries */
+/* Counter indexes: three kinds of response by type, then the counters that Python assigns to entries. */
 enum { TALLY_STATIC = 0, TALLY_NODATA = GTM_TYPES, TALLY_NXDOMAIN = 2 * GTM_TYPES,
        TALLY_FREE = 3 * GTM_TYPES };
 
@@ -210,11 +209,11 @@ struct entry *entry_find(const struct entries *e, uint64_t key);
 int entry_add(struct entries *e, struct entry *added, size_t octets);
 void entries_clear(struct entries *e);
 
-/* render.c: octets of a response with one static record up to its OPT record, or 0 */
+/* render.c: writes a response with one static record, up to its OPT record. Returns its size, or 0. */
 size_t render_static(const struct table *t, const struct query *q, uint32_t zone, const struct node *node,
                      uint8_t *out);
 
-/* cookie.c: 1 = it proves the address; writes the server cookie of the response */
+/* cookie.c: writes the response's server cookie. Returns 1 if the query's cookie verifies the address. */
 int check_cookie(const struct server *s, struct query *q, const struct address *from);
 
 /* cookie.c: SipHash-2-4. It overwrites up to SIPHASH_PADDING bytes after the data. */

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads a query in one bounded pass: header, one question, at most one OPT record. 1 = whole and plain enough,
- * 0 = anything else, which gtm.dns.answer judges. Follows gtm.dns.protocol.message and gtm.dns.protocol.edns. */
+/* Parses a query in one bounded pass: the header, one question and at most one OPT record. Returns 1 for a complete,
+ * simple query, and 0 for any other, which gtm.dns.answer then handles. Follows gtm.dns.protocol.message and
+ * gtm.dns.protocol.edns. */
 #include "loop.h"
 
 #include <string.h>
 
 enum { OPTION_NSID = 3, OPTION_SUBNET = 8, OPTION_COOKIE = 10, OPTION_KEEPALIVE = 11 };
 
-/* Two rounds at the end: each bit of the last octets reaches every bit of the hash. */
+/* Two final rounds, so that each bit of the last bytes affects every bit of the hash. */
 uint64_t hash_label(uint64_t above, const uint8_t *label, uint32_t size)
 {
     uint64_t hash = above, word;
@@ -23,8 +24,8 @@ uint64_t hash_label(uint64_t above, const uint8_t *label, uint32_t size)
     return hash ^ hash >> 32;
 }
 
-/* The name at `wire`: labels, its lower case and hashes of all its suffixes. A label with a zero octet is left
- * to Python, whose own fast path takes it for the end of the name. */
+/* Reads the name at `wire`: its labels, its lower-case form and the hashes of all its suffixes. A label with a zero
+ * byte is left to Python, whose own fast path treats that byte as the end of the name. */
 int read_name(struct query *q, const uint8_t *wire, size_t size, uint64_t seed)
 {
     uint32_t at = 0, labels = 0;

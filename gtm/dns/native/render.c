@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes a response with one static record, and the addresses of the host that it leads to. Compresses as
- * gtm.dns.protocol.message.Writer does; declines data that calls for more. */
+/* Writes a response with one static record, and the addresses of its target host. It compresses names as
+ * gtm.dns.protocol.message.Writer does, and declines data that needs more than that. */
 #include "loop.h"
 
 #include <string.h>
@@ -38,8 +38,8 @@ static void learn(struct writer *w, const uint8_t *low, uint32_t size, uint32_t 
     }
 }
 
-/* A name as it stands in the table, by pointer where one of its suffixes was written. `name` holds its lower
- * case and labels, and outlives the writer. */
+/* Writes a name from the table, with a compression pointer if one of its suffixes was already written. `name` holds
+ * its lower-case form and labels, and must outlive the writer. */
 static int put_name(struct writer *w, const uint8_t *wire, const struct query *name)
 {
     for (uint32_t i = 0; i < name->labels; i++) {
@@ -59,7 +59,7 @@ static int put_fixed(struct writer *w, uint16_t type, uint32_t ttl)
     return put_number(w, type, 2) && put_number(w, CLASS_IN, 2) && put_number(w, ttl, 4);
 }
 
-/* TTL and number of records; the reader then stands before the first one. */
+/* Reads the TTL and the number of records, and leaves the reader at the first record. */
 static int read_records(struct reader *r, uint32_t *ttl, uint64_t *count)
 {
     uint64_t value;
@@ -96,7 +96,8 @@ static int put_addresses(struct writer *w, const struct table *t, const struct n
     return 1;
 }
 
-/* Additional data for a target: none outside the zone; a wildcard that may stand in is left to Python. */
+/* Writes the additional records for a target. A target outside the zone has none. If a wildcard may match, the query
+ * is left to Python. */
 static int put_target(struct writer *w, const struct table *t, uint32_t zone, const uint8_t *wire,
                       const struct query *name, uint32_t *written)
 {

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads the octets of an answer table (MessagePack, gtm.dns.answer_table.table.TableBody) into an index of zones and
- * names; records stay where they are. A shape that isn't known is refused as a whole: Python then answers
- * alone. */
+/* Indexes the zones and names of a serialized answer table (MessagePack, gtm.dns.answer_table.table.TableBody).
+ * Records are not copied. A table in an unknown format is rejected as a whole, and Python then answers all
+ * queries. */
 #include "loop.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* The next item's kind and its value: number, size in octets (which are left to be read) or count of items. */
+/* Reads the next item's kind and value: a number, a size in bytes (which stay unread) or a count of items. */
 enum kind read_head(struct reader *r, uint64_t *value)
 {
     if (r->at >= r->end)
@@ -77,7 +77,7 @@ static int read_octets(struct reader *r, const uint8_t **at, uint64_t *size)
     return 1;
 }
 
-/* The hash of a whole name in the table; 0 where it is no name. */
+/* Hashes a complete name in the table. Returns 0 if the name is invalid. */
 static int hash_name(const uint8_t *name, uint64_t size, uint64_t seed, uint64_t *hash)
 {
     struct query q;
@@ -87,7 +87,7 @@ static int hash_name(const uint8_t *name, uint64_t size, uint64_t seed, uint64_t
     return memcmp(q.low, name, size) == 0;
 }
 
-/* The items with room for one more, elsewhere perhaps; NULL leaves them as they were. */
+/* Makes room for one more item, and may move the array. On failure it returns NULL and changes nothing. */
 static void *grown(void *items, uint32_t *room, uint32_t count, size_t size)
 {
     if (count < *room)
@@ -112,7 +112,7 @@ static int read_sets(struct reader *r, uint8_t *flags)
     return 1;
 }
 
-/* 1 also for a name with a zero octet in a label, which is never found here and so left to Python. */
+/* Also returns 1 for a name with a zero byte in a label. C never finds such a name, so Python answers for it. */
 static int read_node(struct table *t, struct reader *r)
 {
     const uint8_t *name;
@@ -191,13 +191,14 @@ static int read_zone(struct table *t, struct reader *r)
         zone->is_signed = read_head(&peek, &value) != KIND_NIL;
         t->has_signed |= zone->is_signed;
     }
-    while (fields-- > 4) /* what only Python needs */
+    while (fields-- > 4) /* skip the fields that only Python needs */
         if (!skip_item(r))
             return 0;
     return 1;
 }
 
-/* Starts of `width` octets, then as many owners of 2 (gtm.dns.geo.ranges.pack_intervals): their number. */
+/* Reads interval starts of `width` bytes each, then one 2-byte owner for each (gtm.dns.geo.ranges.pack_intervals).
+ * Returns the number of intervals. */
 static uint32_t read_intervals(struct reader *r, unsigned width, const uint8_t **starts, uint16_t **owners)
 {
     uint64_t size;

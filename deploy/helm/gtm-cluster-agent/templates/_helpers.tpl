@@ -24,7 +24,7 @@ app.kubernetes.io/part-of: gtm
 {{- end }}
 {{- end }}
 
-{{/* Where pods run, by `place`, a part of the values, and who may pull their images. */}}
+{{/* Pod scheduling settings from the values section `place`, and the image pull secrets. */}}
 {{- define "gtm.scheduling" -}}
 enableServiceLinks: false
 {{- with .root.Values.imagePullSecrets }}
@@ -40,7 +40,7 @@ priorityClassName: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* A Service's addresses, of the families that pods listen at. */}}
+{{/* A Service's IP families, which match the pods' bind address. */}}
 {{- define "gtm.families" -}}
 {{ eq .Values.listenAddress "[::]" | ternary "PreferDualStack" "SingleStack" }}
 {{- end }}
@@ -69,8 +69,7 @@ readOnlyRootFilesystem: true
 capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* Where others reach the gateways: as given, or what the load balancer has got; empty = nowhere yet. An agent that
-follows the load balancer also knows the addresses of its name. */}}
+{{/* The gateways' external address: the configured one, or else the load balancer's. It is empty until one exists. An agent that watches the load balancer also resolves its host name. */}}
 {{- define "gtm.gatewayAddress" -}}
 {{- $found := .Values.gateway.address -}}
 {{- if not $found -}}
@@ -82,17 +81,17 @@ follows the load balancer also knows the addresses of its name. */}}
 {{ $found }}
 {{- end }}
 
-{{/* `true` where other clusters' gateways or clients come in. */}}
+{{/* `true` if the gateways accept traffic from other clusters or from public clients. */}}
 {{- define "gtm.hasVisitors" -}}
 {{ gt (add .Values.gateway.ports.ingress .Values.gateway.ports.public) 0 }}
 {{- end }}
 
-{{/* `true` where anything is a gateway: gtm's Envoys, or those of others that agent.settings names. */}}
+{{/* `true` if the cluster has any gateway: gtm's Envoys, or external gateways listed in agent.settings. */}}
 {{- define "gtm.hasGateways" -}}
 {{ or .Values.gateway.enabled (not (empty (get .Values.agent.settings "gateways"))) }}
 {{- end }}
 
-{{/* CSI drivers by the agent's volumes for them: `spire` of the cluster's trust domain, `spire-control`. */}}
+{{/* CSI drivers by agent volume name: `spire` for the cluster's trust domain, `spire-control` for the control plane's. */}}
 {{- define "gtm.spireDrivers" -}}
 {{- $found := dict -}}
 {{- if eq .Values.identity.provider "spire" -}}
@@ -106,12 +105,12 @@ follows the load balancer also knows the addresses of its name. */}}
 {{ toJson $found }}
 {{- end }}
 
-{{/* agent.yaml: this chart's settings, then the values'. */}}
+{{/* agent.yaml: this chart's settings, overridden by agent.settings. */}}
 {{- define "gtm.settings" -}}
 {{- $values := .Values -}}
 {{- $gateway := $values.gateway -}}
 {{- $gateways := list -}}
-{{- /* An agent that reads Kubernetes follows the load balancer, whose address may change. */}}
+{{- /* An agent that uses the Kubernetes API watches the load balancer, whose address may change. */}}
 {{- $followed := and (not $gateway.address) (kindIs "invalid" $values.agent.services) -}}
 {{- $address := $followed | ternary "" (include "gtm.gatewayAddress" .) -}}
 {{- $service := eq (include "gtm.hasVisitors" .) "true" | ternary "gateway" "egress" -}}
@@ -201,7 +200,7 @@ follows the load balancer also knows the addresses of its name. */}}
 {{ toYaml $settings }}
 {{- end }}
 
-{{/* A file of files/, which `make reference` writes from gtm's own bootstrap, with this release's names in it. */}}
+{{/* Renders a file from files/ with this release's names. `make reference` generates these files from gtm's bootstrap. */}}
 {{- define "gtm.envoyFile" -}}
 {{- $listen := .root.Values.listenAddress -}}
 {{- .root.Files.Get (printf "files/%s" .file)

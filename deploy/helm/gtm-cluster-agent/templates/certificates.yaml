@@ -17,7 +17,7 @@ metadata:
 spec:
   secretName: {{ include "gtm.identitySecret" (dict "root" $ "role" $role) }}
   {{- if eq $role "control" }}
-  # etcd takes the common name for its user.
+  # etcd uses the common name as the user name.
   commonName: agent-{{ $cluster }}
   {{- end }}
   uris: ["spiffe://{{ $one.domain }}/gtm/{{ $one.kind }}/{{ $cluster }}"]

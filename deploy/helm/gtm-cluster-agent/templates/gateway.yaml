@@ -41,7 +41,7 @@ spec:
       {{- include "gtm.scheduling" (dict "root" $ "place" $gateway) | nindent 6 }}
       securityContext:
         {{- include "gtm.podSecurity" . | nindent 8 }}
-        # Ports are the same inside and outside; those below 1024 need no capability then.
+        # Container ports equal Service ports. This setting allows ports below 1024 without a capability.
         sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
@@ -56,7 +56,7 @@ spec:
           image: {{ $gateway.image }}
           command: [envoy]
           args:
-            # Kubernetes puts the variables below into it.
+            # Kubernetes substitutes the environment variables below.
             - --config-yaml
             - {{ toJson $bootstrap | quote }}
             - --disable-hot-restart
@@ -67,7 +67,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NODE
               value: {{ .Values.cluster }}-gateway.$(POD_NAME)
-            # Kubernetes 1.35 and later tell pods their node's zone; empty before.
+            # Kubernetes 1.35 and later give pods their node's zone. On older versions it is empty.
             - name: ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           ports:
@@ -80,8 +80,8 @@ spec:
             - {name: public-udp, containerPort: {{ $gateway.ports.public }}, protocol: UDP}
             {{- end }}
             - {name: metrics, containerPort: 15090}
-          # Its sides open once the agent has configured it. One that doesn't answer is left out by witnesses; there
-          # is no liveness probe, because a restart would take its callers' connections away.
+          # The listeners open once the agent has configured the gateway. Witnesses remove an unresponsive gateway from
+          # rotation. There is no liveness probe, because a restart would drop the callers' connections.
           readinessProbe:
             tcpSocket: {port: {{ $gateway.ports.ingress | default $gateway.ports.public | default $gateway.ports.egress }}}
             periodSeconds: 2
@@ -89,7 +89,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Connections are asked to end, and requests under way are answered.
+                # Drain the connections and let in-flight requests finish.
                 command:
                   - bash
                   - -c
@@ -157,7 +157,7 @@ spec:
     - type: Resource
       resource: {name: cpu, target: {type: Utilization, averageUtilization: {{ .targetCPUUtilizationPercentage }}}}
   behavior:
-    # Down slowly: each gateway that goes ends its callers' connections.
+    # Scale down slowly, because removing a gateway closes its callers' connections.
     scaleDown: {stabilizationWindowSeconds: 600, policies: [{type: Pods, value: 1, periodSeconds: 60}]}
 {{- end }}
 {{- end }}

@@ -14,7 +14,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: xds}]
-      {{- /* Gateways that settings name may be anywhere; mutual TLS says who they are. */}}
+      {{- /* Gateways that are listed in the settings can connect from any address. Mutual TLS authenticates them. */}}
       {{- if not (get .Values.agent.settings "gateways") }}
       from:
         - podSelector:
@@ -40,7 +40,7 @@ spec:
     matchLabels: {{- include "gtm.selector" $gateway | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Callers, clients and other clusters' gateways; services may have ports of their own here (gatewayPort).
+    # Allow callers, clients and other clusters' gateways. A service can have its own port here (gatewayPort).
     - ports: [{port: 1, endPort: 15089}, {port: 15091, endPort: 65535}, {protocol: UDP, port: 1, endPort: 65535}]
     - ports: [{port: metrics}]
       from: {{ toJson $metrics }}

@@ -8,7 +8,7 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   labels: {{- include "gtm.labels" $role | nindent 4 }}
-{{- /* An agent whose services are listed in the values asks the cluster's API nothing. */}}
+{{- /* An agent with a static service list does not use the Kubernetes API. */}}
 {{- if and .Values.rbac.create (kindIs "invalid" .Values.agent.services) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -16,7 +16,7 @@ kind: ClusterRole
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
   labels: {{- include "gtm.labels" $role | nindent 4 }}
-# cluster-agents/rbac.yaml, which comes with the agent's code.
+# These rules come from cluster-agents/rbac.yaml in the agent's source.
 rules: {{- (index $roles 0 | fromYaml).rules | toYaml | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -79,7 +79,7 @@ metadata:
 rules: {{- (index $roles 5 | fromYaml).rules | toYaml | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-# Gateways are in this namespace, backends anywhere.
+# Gateways run in this namespace. Backends can run in any namespace.
 kind: {{ if has "kill-backend" .Values.drills.allow }}ClusterRoleBinding{{ else }}RoleBinding{{ end }}
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}-drills

@@ -52,7 +52,7 @@ spec:
 {{- end }}
 {{- if $gateway.ports.egress }}
 ---
-# Callers inside this cluster: http://<release>-egress with the Host <service>.<namespace>.global.
+# Callers inside this cluster use http://<release>-egress with the Host header <service>.<namespace>.global.
 apiVersion: v1
 kind: Service
 metadata:

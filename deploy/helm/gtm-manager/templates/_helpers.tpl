@@ -24,7 +24,7 @@ app.kubernetes.io/part-of: gtm
 {{- end }}
 {{- end }}
 
-{{/* Where pods run, by `place`, a part of the values, and who may pull their images. */}}
+{{/* Pod scheduling settings from the values section `place`, and the image pull secrets. */}}
 {{- define "gtm.scheduling" -}}
 enableServiceLinks: false
 {{- with .root.Values.imagePullSecrets }}
@@ -40,7 +40,7 @@ priorityClassName: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* A Service's addresses, of the families that pods listen at. */}}
+{{/* A Service's IP families, which match the pods' bind address. */}}
 {{- define "gtm.families" -}}
 {{ eq .Values.listenAddress "[::]" | ternary "PreferDualStack" "SingleStack" }}
 {{- end }}
@@ -58,7 +58,7 @@ priorityClassName: {{ . }}
 {{ .Values.etcd.member.identitySecret | default (printf "%s-etcd-identity" .Release.Name) }}
 {{- end }}
 
-{{/* A member's address as URLs have it. */}}
+{{/* A member's address, formatted for a URL. */}}
 {{- define "gtm.host" -}}
 {{ contains ":" . | ternary (printf "[%s]" .) . }}
 {{- end }}
@@ -80,7 +80,7 @@ priorityClassName: {{ . }}
 {{ toJson $found }}
 {{- end }}
 
-{{/* The settings file of a role, as YAML: what both have in common, the role's own part, then the values'. */}}
+{{/* A role's settings file, as YAML: the common settings, then the role's own, then the overrides from the values. */}}
 {{- define "gtm.settings" -}}
 {{- $values := .root.Values -}}
 {{- $site := required "site is required: give this installation a unique name, for example --set site=eu" $values.site -}}
@@ -95,7 +95,7 @@ priorityClassName: {{ . }}
   "ca" (printf "/identity/%s" (index $files 0))
   "certificate" (printf "/identity/%s" (index $files 1))
   "key" (printf "/identity/%s" (index $files 2)) -}}
-{{- /* DNS sockets are of one family each. */}}
+{{- /* Each DNS socket serves one IP family. */}}
 {{- $places := list (printf "%s:1053" $values.listenAddress) -}}
 {{- if eq $values.listenAddress "[::]" }}{{ $places = prepend $places "0.0.0.0:1053" }}{{ end -}}
 {{- $own := ternary
@@ -120,7 +120,7 @@ priorityClassName: {{ . }}
 {{ toYaml (mustMergeOverwrite $common $own $given) }}
 {{- end }}
 
-{{/* One of `ports`, which settings open, as a Service has it. */}}
+{{/* An entry of `ports`, formatted as a Service port. */}}
 {{- define "gtm.servicePort" -}}
 {{ toJson (dict "name" .name "port" .port "targetPort" .name "protocol" (.protocol | default "TCP")) }}
 {{- end }}
@@ -140,7 +140,7 @@ readOnlyRootFilesystem: true
 capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* Managers and DNS nodes differ in their command, ports and state alone. */}}
+{{/* Managers and DNS nodes differ only in their command, ports and state. */}}
 {{- define "gtm.processes" -}}
 {{- $values := .root.Values -}}
 {{- $own := get $values .role -}}
@@ -211,7 +211,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 2
           lifecycle:
-            # Time for load balancers to notice that this pod goes.
+            # Give load balancers time to notice that this pod is terminating.
             preStop: {exec: {command: [sleep, "10"]}}
           resources: {{- toYaml $own.resources | nindent 12 }}
           securityContext: {{- include "gtm.containerSecurity" . | nindent 12 }}
@@ -262,7 +262,7 @@ spec:
         resources: {requests: {storage: {{ $own.storage }}}}
   {{- end }}
 ---
-# The name that the StatefulSet gives its pods; nobody else uses it.
+# The StatefulSet uses this Service to name its pods. Nothing else uses it.
 apiVersion: v1
 kind: Service
 metadata:

@@ -25,7 +25,7 @@ metadata:
 spec:
   secretName: {{ eq $role "etcd" | ternary (include "gtm.etcdSecret" $) (include "gtm.identitySecret" $context) }}
   {{- if ne $role "etcd" }}
-  # etcd takes the common name for its user.
+  # etcd uses the common name as the user name.
   commonName: {{ $role }}
   {{- end }}
   uris: ["spiffe://{{ $domain }}/gtm/{{ $role }}/{{ $.Values.site }}"]

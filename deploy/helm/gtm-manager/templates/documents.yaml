@@ -53,10 +53,10 @@ metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
   labels: {{- include "gtm.labels" $role | nindent 4 }}
 rules:
-  # Documents, and what became of them.
+  # gtm resources and their status.
   - {apiGroups: [gtm.internal], resources: ["*"], verbs: [list, watch]}
   - {apiGroups: [gtm.internal], resources: ["*/status"], verbs: [patch]}
-  # Those of Istio and Gateway API that have the label gtm.internal/export.
+  # Istio and Gateway API resources that have the label gtm.internal/export.
   - {apiGroups: [networking.istio.io, security.istio.io, telemetry.istio.io], resources: ["*"], verbs: [list, watch]}
   - apiGroups: [gateway.networking.k8s.io]
     resources: [gateways, httproutes, grpcroutes, tcproutes, tlsroutes, referencegrants]

@@ -51,12 +51,12 @@ spec:
             - --cert-file=/identity/tls.crt
             - --key-file=/identity/tls.key
             - --peer-client-cert-auth
-            # Peers come through load balancers, from addresses that no certificate can name.
+            # Peers connect through load balancers, so their source addresses cannot be listed in a certificate.
             - --peer-skip-client-san-verification
             - --peer-trusted-ca-file=/identity/ca.crt
             - --peer-cert-file=/identity/tls.crt
             - --peer-key-file=/identity/tls.key
-            # Members are in different regions: calm about their round-trip times.
+            # Members run in different regions, so the timeouts allow for long round-trip times.
             - --heartbeat-interval=250
             - --election-timeout=2500
             - --auto-compaction-mode=periodic
@@ -91,7 +91,7 @@ spec:
 {{- $bootstrap := .Values.etcd.bootstrap }}
 {{- $endpoint := include "gtm.etcdEndpoints" . | fromJsonArray | first }}
 {{- if and $member.enabled $member.address }}
-{{- /* This place's own member: others may come later. */}}
+{{- /* Use this site's member, because the other members may start later. */}}
 {{- $endpoint = printf "%s:2379" (include "gtm.host" $member.address) }}
 {{- end }}
 ---

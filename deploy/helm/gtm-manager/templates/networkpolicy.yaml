@@ -24,7 +24,7 @@ spec:
     matchLabels: {{- include "gtm.selector" (dict "root" $ "role" $role) | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # From anywhere: agents, gateways' clients and witnesses are in other clusters. Mutual TLS says who they are.
+    # Allow any source, because agents, clients and witnesses run in other clusters. Mutual TLS authenticates them.
     - ports: {{ toJson $ports }}
     - ports: [{port: {{ eq $role "etcd" | ternary "metrics" "health" }}}]
       from: {{ toJson ($.Values.networkPolicy.metricsFrom | default (list (dict "namespaceSelector" dict))) }}

@@ -43,7 +43,7 @@ spec:
   ports:
     - {name: dns, port: 53, targetPort: dns, protocol: UDP}
     - {name: dns-tcp, port: 53, targetPort: dns-tcp, protocol: TCP}
-    # Witnesses elsewhere ask here whether they can reach anybody.
+    # Witnesses at other sites probe this port to check their own connectivity.
     - {name: api, port: 8082, targetPort: api, appProtocol: https}
     {{- range .Values.dns.ports }}
     - {{ include "gtm.servicePort" . }}
@@ -66,7 +66,7 @@ spec:
   {{- with .service.sourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
   {{- end }}
-  # Members find each other before they are ready.
+  # Members must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {{- include "gtm.selector" $etcd | nindent 4 }}
   ports:
