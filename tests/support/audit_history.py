@@ -14,13 +14,14 @@ from gtm.store.ranges import read_entry
 
 
 async def add_records(store: Store, count: int, size: int = 10) -> None:
-    head, puts = await audit_store.read_head(store), []
+    head = await audit_store.read_head(store)
+    puts = []
     for number in range(1, count + 1):
-        put, end = audit_log.next_records(head, {"who": "ann", "action": "apply", "before": "x" * size})
-        head = audit_log.read_head(end.value, 0)
+        put, head_put = audit_log.next_records(head, {"who": "ann", "action": "apply", "before": "x" * size})
+        head = audit_log.read_head(head_put.value, 0)
         puts.append(put)
         if number == count or len(puts) == 100 or len(puts) * size > 1_000_000:
-            await store.commit([], [*puts, end])
+            await store.commit([], [*puts, head_put])
             puts = []
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A team's old files: quotas for bookinfo's productpage, in both spellings that Mixer had."""
+"""Mixer quota manifests for bookinfo's productpage, in both of Mixer's formats."""
 
 HANDLER = """apiVersion: config.istio.io/v1alpha2
 kind: handler
@@ -103,7 +103,7 @@ spec:
   quotaSpecs: [{name: request-count}]
   services: [{service: "*"}]
 """
-"""The same kinds of documents as they were spelt before; a request costs two."""
+"""The same quotas in Mixer's older format. Each request costs two units."""
 
 SERVICE = """apiVersion: gtm.internal/v1alpha1
 kind: GlobalService

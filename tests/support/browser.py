@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real Chromium without a window, driven by its own protocol (Chrome DevTools Protocol 1.3)."""
+"""A real headless Chromium, controlled through the Chrome DevTools Protocol 1.3."""
 
 import asyncio
 import contextlib
@@ -26,77 +26,79 @@ _FLAGS = (
     "--disable-background-networking",
     "--disable-component-update",
     "--no-first-run",
-    "--incognito",  # else it offers to remember tokens, and waits
+    "--incognito",  # otherwise it blocks on an offer to save tokens
     "--hide-scrollbars",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
 
 class Browser:
-    """One tab. `faults` are what its console complained of, `requests` every address it asked."""
+    """One tab. It records the console errors and the requested URLs."""
 
     def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
         self._socket = socket
-        self._numbers = itertools.count(1)
-        self._answers: dict[int, asyncio.Future[dict[str, Any]]] = {}
+        self._command_ids = itertools.count(1)
+        self._pending_replies: dict[int, asyncio.Future[dict[str, Any]]] = {}
         self.faults: list[str] = []
         self.requests: list[str] = []
 
     async def read(self) -> None:
-        """Until the browser ends."""
+        """Dispatch replies and events until the browser exits."""
         async for message in self._socket:
-            said = json.loads(message.data)
-            if "id" in said:
-                self._answers.pop(said["id"]).set_result(said)
-            elif said["method"] == "Network.requestWillBeSent":
-                self.requests.append(said["params"]["request"]["url"])
-            elif said["method"] == "Runtime.exceptionThrown":
-                self.faults.append(said["params"]["exceptionDetails"]["exception"].get("description", "?"))
-            elif said["method"] == "Log.entryAdded" and said["params"]["entry"]["level"] == "error":
-                entry = said["params"]["entry"]
+            event = json.loads(message.data)
+            if "id" in event:
+                self._pending_replies.pop(event["id"]).set_result(event)
+            elif event["method"] == "Network.requestWillBeSent":
+                self.requests.append(event["params"]["request"]["url"])
+            elif event["method"] == "Runtime.exceptionThrown":
+                self.faults.append(event["params"]["exceptionDetails"]["exception"].get("description", "?"))
+            elif event["method"] == "Log.entryAdded" and event["params"]["entry"]["level"] == "error":
+                entry = event["params"]["entry"]
                 self.faults.append(f"{entry['text']} {entry.get('url', '')}")
 
     async def ask(self, method: str, **params: object) -> dict[str, Any]:
-        """One command of the protocol."""
-        number = next(self._numbers)
-        answer = self._answers[number] = asyncio.get_running_loop().create_future()
-        await self._socket.send_json({"id": number, "method": method, "params": params})
+        """Send one DevTools command and return its result."""
+        command_id = next(self._command_ids)
+        pending = self._pending_replies[command_id] = asyncio.get_running_loop().create_future()
+        await self._socket.send_json({"id": command_id, "method": method, "params": params})
         async with asyncio.timeout(90):
-            said = await answer
-        assert "error" not in said, said
-        result: dict[str, Any] = said["result"]
+            reply = await pending
+        assert "error" not in reply, reply
+        result: dict[str, Any] = reply["result"]
         return result
 
     async def run(self, script: str) -> Any:
-        """The value of an expression in the page."""
-        found = await self.ask("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
-        assert "exceptionDetails" not in found, found["exceptionDetails"]
-        return found["result"].get("value")
+        """Evaluate an expression in the page and return its value."""
+        evaluation = await self.ask(
+            "Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True
+        )
+        assert "exceptionDetails" not in evaluation, evaluation["exceptionDetails"]
+        return evaluation["result"].get("value")
 
     async def open(self, url: str) -> None:
-        """Go to an address."""
+        """Navigate to a URL."""
         await self.ask("Page.navigate", url=url)
 
     async def until(self, script: str) -> None:
         """Wait until an expression holds in the page."""
 
         async def holds() -> bool:
-            tried = f"(() => {{ try {{ return Boolean({script}) }} catch {{ return false }} }})()"
-            found = await self.ask("Runtime.evaluate", expression=tried, returnByValue=True)
-            return bool(found["result"].get("value"))
+            expression = f"(() => {{ try {{ return Boolean({script}) }} catch {{ return false }} }})()"
+            evaluation = await self.ask("Runtime.evaluate", expression=expression, returnByValue=True)
+            return bool(evaluation["result"].get("value"))
 
         try:
             await until_answered(holds)
         except TimeoutError:
             text = await self.run("document.body.innerText")
-            raise AssertionError(f"never held: {script}\n{self.faults}\n{text}") from None
+            raise AssertionError(f"never became true: {script}\n{self.faults}\n{text}") from None
 
     async def until_text(self, text: str) -> None:
         """Wait until the page shows a text."""
         await self.until(f"document.body.innerText.includes({json.dumps(text)})")
 
     async def press(self, key: str, code: int = 0, *, shift: bool = False) -> None:
-        """One key, as a person does."""
+        """Press and release one key."""
         text = {"text": "\r"} if key == "Enter" else {}
         for kind in ("keyDown", "keyUp"):
             await self.ask(
@@ -110,7 +112,7 @@ class Browser:
             )
 
     async def size(self, width: int, height: int = 900) -> None:
-        """The window's inner size."""
+        """Set the viewport size."""
         await self.ask(
             "Emulation.setDeviceMetricsOverride",
             width=width,
@@ -122,9 +124,9 @@ class Browser:
 
 @asynccontextmanager
 async def open_browser(folder: Path) -> AsyncIterator[Browser]:
-    """Chromium with an empty profile in `folder`, until the end of the block."""
+    """Run Chromium with an empty profile in `folder`."""
     assert CHROMIUM is not None
-    sandbox = ["--no-sandbox"] if os.getuid() == 0 else []  # it has none for root
+    sandbox = ["--no-sandbox"] if os.getuid() == 0 else []  # the sandbox does not work as root
     process = await asyncio.create_subprocess_exec(
         CHROMIUM,
         *_FLAGS,
@@ -141,8 +143,8 @@ async def open_browser(folder: Path) -> AsyncIterator[Browser]:
             async with session.ws_connect(tab, max_msg_size=0) as socket:
                 browser = Browser(socket)
                 reading = asyncio.create_task(browser.read())
-                for part in ("Page", "Runtime", "Network", "Log"):
-                    await browser.ask(f"{part}.enable")
+                for domain in ("Page", "Runtime", "Network", "Log"):
+                    await browser.ask(f"{domain}.enable")
                 yield browser
                 reading.cancel()
     finally:
@@ -152,11 +154,11 @@ async def open_browser(folder: Path) -> AsyncIterator[Browser]:
 
 
 async def _first_tab(session: aiohttp.ClientSession, path: Path) -> str:
-    """The address at which its first tab is driven."""
+    """Return the WebSocket URL that controls the first tab."""
     tabs: list[dict[str, str]] = []
 
     async def listens() -> bool:
-        port = _line_of(path)
+        port = _first_line(path)
         if not port:
             return False
         async with session.get(f"http://127.0.0.1:{port}/json/list") as response:
@@ -167,6 +169,6 @@ async def _first_tab(session: aiohttp.ClientSession, path: Path) -> str:
     return tabs[0]["webSocketDebuggerUrl"]
 
 
-def _line_of(path: Path) -> str:
-    """The first line of a file that may not be there yet."""
+def _first_line(path: Path) -> str:
+    """Return the first line of a file, or '' if the file does not exist yet."""
     return path.read_text().partition("\n")[0] if path.exists() else ""

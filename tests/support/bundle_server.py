@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""TLS servers on loopback that play another owner's bundle endpoint, well behaved or not."""
+"""TLS servers on loopback that imitate a federation partner's bundle endpoint, including a faulty one."""
 
 import asyncio
 import ssl
@@ -21,7 +21,7 @@ HOST = "localhost"
 
 @dataclass
 class BundleServer:
-    """Says what `body` is, or does what `answer` does, to every request."""
+    """Responds to every request with `body`, or calls `answer` if it is set."""
 
     port: int = 0
     body: str = ""
@@ -32,11 +32,11 @@ class BundleServer:
 
     @property
     def url(self) -> str:
-        """Where it is."""
+        """The bundle endpoint's URL."""
         return f"https://{HOST}:{self.port}/bundle"
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One connection, one answer."""
+        """Serve one request and close the connection."""
         try:
             await reader.readuntil(b"\r\n\r\n")
             self.requests += 1
@@ -49,14 +49,14 @@ class BundleServer:
                 writer.write("\r\n".join([*lines, "", ""]).encode() + body)
                 await writer.drain()
         except (ConnectionError, asyncio.IncompleteReadError, ssl.SSLError):
-            pass  # the client has had enough
+            pass  # the client disconnected
         finally:
             writer.close()
 
 
 @asynccontextmanager
 async def bundle_server(context: ssl.SSLContext, made: BundleServer) -> AsyncIterator[BundleServer]:
-    """Let it serve with this certificate, until the end of the block."""
+    """Run the server with this TLS context."""
     server = await asyncio.start_server(made.serve, "127.0.0.1", 0, ssl=context)
     made.port = server.sockets[0].getsockname()[1]
     try:
@@ -67,25 +67,25 @@ async def bundle_server(context: ssl.SSLContext, made: BundleServer) -> AsyncIte
 
 @dataclass(frozen=True)
 class WebPki:
-    """An authority such as browsers trust, and one server certificate of it for HOST; PEM files."""
+    """The PEM files of a Web PKI CA, and of one server certificate that it issued for HOST."""
 
     anchor: Path
     certificate: Path
     key: Path
 
     def server(self) -> ssl.SSLContext:
-        """The server's side."""
+        """Return the server's TLS context."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.certificate, self.key)
         return context
 
     def client(self) -> ssl.SSLContext:
-        """A client whose system trusts this authority alone."""
+        """Return a client TLS context that trusts only this CA."""
         return ssl.create_default_context(cafile=str(self.anchor))
 
 
 def make_web_pki(folder: Path, host: str = HOST) -> WebPki:
-    """A new authority and a certificate for `host`."""
+    """Create a CA and a certificate for `host`."""
     folder.mkdir(parents=True)
     root_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     root_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "web root")])

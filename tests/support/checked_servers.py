@@ -73,10 +73,10 @@ class Site:
         self.resumed = []
         self.port = 0
         self.server = None
-        self._open = 0
+        self._open_connections = 0
 
     async def _serve(self, reader, writer):
-        self._open += 1
+        self._open_connections += 1
         try:
             if tls := writer.get_extra_info("ssl_object"):
                 self.resumed.append(tls.session_reused)
@@ -91,7 +91,7 @@ class Site:
             writer.close()
             with suppress(OSError):
                 await writer.wait_closed()
-            self._open -= 1
+            self._open_connections -= 1
 
     @asynccontextmanager
     async def running(self, address="127.0.0.1", port=0, tls=None):
@@ -105,7 +105,7 @@ class Site:
                 asyncio.get_running_loop().remove_reader(self.server.sockets[0].fileno())
             await until(lambda: not _accepting())
             self.server.close()
-            await until(lambda: self._open == 0)
+            await until(lambda: self._open_connections == 0)
 
 
 def _accepting():

@@ -81,11 +81,11 @@ class CloudflareApi:
             raise ApiError(400, 9021, "Invalid TTL. Must be between 60 and 86400 seconds, or 1 for Automatic")
         if record["name"] in self.rejected_names or (record["proxied"] and record["type"] in ("TXT", "SRV")):
             raise ApiError(400, 1004, "DNS Validation Error")
-        for other in records.values():
-            types = {record["type"], other["type"]}
-            if other["name"] != record["name"]:
+        for existing in records.values():
+            types = {record["type"], existing["type"]}
+            if existing["name"] != record["name"]:
                 continue
-            if len(types) == 1 and other["content"] == record["content"]:
+            if len(types) == 1 and existing["content"] == record["content"]:
                 raise ApiError(400, 81058, "An identical record already exists.")
             if "CNAME" in types and types <= {"A", "AAAA", "CNAME"}:
                 raise ApiError(400, 81053, "An A, AAAA, or CNAME record with that host already exists.")

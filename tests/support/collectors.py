@@ -12,7 +12,7 @@ from opentelemetry.proto.collector.trace.v1 import trace_service_pb2
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """One span: IDs in hexadecimal, whose it is, and its tags."""
+    """One span, with its IDs in hexadecimal."""
 
     trace: str
     span: str
@@ -37,16 +37,16 @@ class Collector:
         self._http: web.AppRunner | None = None
 
     async def serve_grpc(self, address: str, port: int = 0) -> Self:
-        """Take OTLP over gRPC; port 0 = any."""
+        """Accept OTLP over gRPC. Port 0 picks a free port."""
         package = "opentelemetry.proto.collector"
         trace = trace_service_pb2.ExportTraceServiceRequest.FromString
         logs = logs_service_pb2.ExportLogsServiceRequest.FromString
         self._grpc = grpc.aio.server()
-        for service, take, read in (
-            (f"{package}.trace.v1.TraceService", self._take_spans, trace),
-            (f"{package}.logs.v1.LogsService", self._take_logs, logs),
+        for service, export, deserialize in (
+            (f"{package}.trace.v1.TraceService", self._receive_spans, trace),
+            (f"{package}.logs.v1.LogsService", self._receive_logs, logs),
         ):
-            handler = grpc.unary_unary_rpc_method_handler(take, read, lambda _: b"")
+            handler = grpc.unary_unary_rpc_method_handler(export, deserialize, lambda _: b"")
             self._grpc.add_generic_rpc_handlers(
                 (grpc.method_handlers_generic_handler(service, {"Export": handler}),)
             )
@@ -55,10 +55,10 @@ class Collector:
         return self
 
     async def serve_http(self, address: str) -> Self:
-        """Take OTLP under /v1/traces and Zipkin's spans under /api/v2/spans."""
+        """Accept OTLP at /v1/traces and Zipkin spans at /api/v2/spans."""
         app = web.Application()
-        app.router.add_post("/v1/traces", self._take_otlp)
-        app.router.add_post("/api/v2/spans", self._take_zipkin)
+        app.router.add_post("/v1/traces", self._receive_otlp)
+        app.router.add_post("/api/v2/spans", self._receive_zipkin)
         self._http = web.AppRunner(app, access_log=None)
         await self._http.setup()
         await web.TCPSite(self._http, address, 0).start()
@@ -72,12 +72,12 @@ class Collector:
         if self._http is not None:
             await self._http.cleanup()
 
-    async def _take_spans(self, request: Any, _context: object) -> bytes:
+    async def _receive_spans(self, request: Any, _context: object) -> bytes:
         for group in request.resource_spans:
             service = _tags(group.resource.attributes).get("service.name", "")
-            # Field 2, whatever this copy of the protocol calls it.
+            # The name of field 2 differs between OTLP versions.
             scopes = getattr(group, group.DESCRIPTOR.fields_by_number[2].name)
-            for span in (span for scope in scopes for span in getattr(scope, _second(scope))):
+            for span in (span for scope in scopes for span in getattr(scope, _second_field_name(scope))):
                 self.spans.append(
                     Span(
                         trace=span.trace_id.hex(),
@@ -90,22 +90,22 @@ class Collector:
                 )
         return b""
 
-    async def _take_logs(self, request: Any, _context: object) -> bytes:
+    async def _receive_logs(self, request: Any, _context: object) -> bytes:
         for group in request.resource_logs:
-            for scope in getattr(group, _second(group)):
+            for scope in getattr(group, _second_field_name(group)):
                 self.logs += [
                     {**_tags(record.attributes), "body": record.body.string_value}
-                    for record in getattr(scope, _second(scope))
+                    for record in getattr(scope, _second_field_name(scope))
                 ]
         return b""
 
-    async def _take_otlp(self, request: web.Request) -> web.Response:
+    async def _receive_otlp(self, request: web.Request) -> web.Response:
         body = trace_service_pb2.ExportTraceServiceRequest.FromString(await request.read())
         self.headers = {name.lower(): value for name, value in request.headers.items()}
-        await self._take_spans(body, None)
+        await self._receive_spans(body, None)
         return web.Response()
 
-    async def _take_zipkin(self, request: web.Request) -> web.Response:
+    async def _receive_zipkin(self, request: web.Request) -> web.Response:
         for span in await request.json():
             self.spans.append(
                 Span(
@@ -120,9 +120,9 @@ class Collector:
         return web.Response(status=202)
 
 
-def _second(message: Any) -> str:
+def _second_field_name(message: Any) -> str:
     return str(message.DESCRIPTOR.fields_by_number[2].name)
 
 
 def _tags(attributes: Any) -> dict[str, str]:
-    return {part.key: part.value.string_value for part in attributes}
+    return {attribute.key: attribute.value.string_value for attribute in attributes}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small world for DNS tests: one zone with every kind of name, a plan with two clusters, a client map."""
+"""Fixtures for DNS tests: a zone with every kind of name, a plan with two clusters, and a client map."""
 
 from ipaddress import ip_address
 from typing import Any
@@ -79,7 +79,7 @@ CLIENT_MAP = ClientMapSpec.model_validate(
 
 
 def gateways(*entries: tuple[str, tuple[str, ...]]) -> ClusterVerdict:
-    """A cluster that is in, with these gateways."""
+    """Return the verdict of a cluster that is in rotation with these gateways."""
     names = tuple(name for name, _ in entries)
     return ClusterVerdict(
         liveness=Liveness.FRESH,
@@ -112,7 +112,7 @@ CLUSTERS = {
 
 
 def service(
-    *routes: Route, hosts: tuple[str, ...] = ("web.shop.example.com",), **other: object
+    *routes: Route, hosts: tuple[str, ...] = ("web.shop.example.com",), **fields: object
 ) -> ServicePlan:
     """A service exported by both clusters."""
     return ServicePlan(
@@ -123,26 +123,26 @@ def service(
             "us": ServiceCluster(total=1, healthy=1, public_gateways=("us-1",)),
         },
         ttl_s=20,
-        **other,  # type: ignore[arg-type]
+        **fields,  # type: ignore[arg-type]
     )
 
 
 def plan(revision: int = 5, **services: ServicePlan) -> RoutingPlan:
     """A plan over both clusters; keyword `web` is service shop/web."""
-    decided = services or {
+    service_plans = services or {
         "web": service(route("east", eu=60, us=40), route("west", us=100)),
         "down": service(route("east"), route("west"), hosts=("down.shop.example.com",)),
     }
     return RoutingPlan(
         position=Position(1, revision),
         plan_time=100.0,
-        services={f"shop/{name}": found for name, found in decided.items()},
+        services={f"shop/{name}": service_plan for name, service_plan in service_plans.items()},
         clusters=CLUSTERS,
     )
 
 
 def table(routing: RoutingPlan | None = None) -> AnswerTable:
-    """The zone with the plan in it."""
+    """Compile the zone and the plan into an answer table."""
     return compile_table([parse_zone(ZONE, "example.com")], routing or plan(), CLIENT_MAP)
 
 
@@ -156,7 +156,7 @@ def ask(
     draw: int = 0,
     **options: Any,
 ) -> dns.message.Message:
-    """Query by dnspython, answer, parsed by dnspython."""
+    """Build a query with dnspython, answer it, and parse the response with dnspython."""
     options.setdefault("use_edns", -1)
     query = dns.message.make_query(name, rtype, **options)
     wire = answer(query.to_wire(), ip_address(client), answers, transport=transport, draw=draw)
@@ -167,5 +167,5 @@ def ask(
 
 
 def addresses(reply: dns.message.Message) -> list[str]:
-    """Texts of the last set in the answer section, in order."""
-    return [item.to_text() for item in reply.answer[-1]] if reply.answer else []
+    """Return the records of the last RRset in the answer section as text, in order."""
+    return [rdata.to_text() for rdata in reply.answer[-1]] if reply.answer else []

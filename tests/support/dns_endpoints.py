@@ -15,7 +15,7 @@ DUAL_STACK = {
 
 def fleet(weights, *, addresses=None, fallback=(), services=("web",)):
     """Return a plan in which each service is at `NAME.example.com`. A cluster of weight 0 is down."""
-    known = DUAL_STACK | (addresses or {})
+    cluster_addresses = DUAL_STACK | (addresses or {})
     clusters = {
         name: ServiceCluster(total=1, healthy=int(weight > 0), public_gateways=("gateway",) if weight else ())
         for name, weight in weights.items()
@@ -27,7 +27,7 @@ def fleet(weights, *, addresses=None, fallback=(), services=("web",)):
         )
         for name in services
     }
-    verdicts = {name: gateways(("gateway", known[name])) for name in weights}
+    verdicts = {name: gateways(("gateway", cluster_addresses[name])) for name in weights}
     return PublicationInputs(
         plan=RoutingPlan(position=Position(1, 5), plan_time=1.0, services=plans, clusters=verdicts)
     )

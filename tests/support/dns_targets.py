@@ -19,8 +19,10 @@ SITES = {
 def targets(*hosts, sites=None, west=None, fallbacks=(), all_down=None, **weights):
     """Return a service's plan. `west` holds other weights for that locality, and `all_down` a CNAME."""
     clusters = {
-        name: ServiceCluster(total=1, healthy=1, **{"addresses" if is_address(own[0]) else "cnames": own})
-        for name, own in (SITES | (sites or {})).items()
+        name: ServiceCluster(
+            total=1, healthy=1, **{"addresses" if is_address(values[0]) else "cnames": values}
+        )
+        for name, values in (SITES | (sites or {})).items()
         if name in {*weights, *(west or ()), *fallbacks}
     }
     outcome = Because(Reason.ALL_DOWN_FALLBACK) if all_down else None
@@ -28,7 +30,7 @@ def targets(*hosts, sites=None, west=None, fallbacks=(), all_down=None, **weight
     routes = (route("east", outcome, **weights), route("west", outcome, **(west or weights)))
     return ServicePlan(
         hosts=hosts,
-        routes=tuple(msgspec.structs.replace(each, fallbacks=standby) for each in routes),
+        routes=tuple(msgspec.structs.replace(client_route, fallbacks=standby) for client_route in routes),
         clusters=clusters,
         ttl_s=20,
         fallback_cname=all_down or msgspec.UNSET,
@@ -39,9 +41,9 @@ def weighted(service, **weights):
     """Return the plan with these weights for each named cluster's addresses."""
     clusters = {
         name: msgspec.structs.replace(
-            service.clusters[name], weights=dict(zip(SITES[name], own, strict=True))
+            service.clusters[name], weights=dict(zip(SITES[name], address_weights, strict=True))
         )
-        for name, own in weights.items()
+        for name, address_weights in weights.items()
     }
     return msgspec.structs.replace(service, clusters=service.clusters | clusters)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Transfers taken by dnspython, as a secondary takes them."""
+"""Zone transfers that dnspython receives, as a secondary does."""
 
 import time
 from collections.abc import Iterable, Mapping
@@ -34,7 +34,7 @@ def zone_of(text: str, rules: TransferPart | None = ANYBODY, *, derived: bool = 
 def held(
     text: str, plan: RoutingPlan | None, serial: int, rules: TransferPart | None = ANYBODY
 ) -> AnswerTable:
-    """The table as a worker holds it."""
+    """Return the table after serialization, as a worker receives it."""
     table = compile_table([zone_of(text, rules)], plan, CLIENT_MAP, serial=serial)
     return AnswerTable.from_bytes(table.to_bytes())
 
@@ -48,8 +48,8 @@ def taken(
     key: dns.tsig.Key | None = None,
     secrets: Secrets | None = None,
 ) -> int | None:
-    """Bring a secondary's copy up to date; None where it is refused. Returns the number of records sent."""
-    query, asked = dns.xfr.make_query(
+    """Update a secondary's zone. Return the number of records sent, or None if the transfer is refused."""
+    query, requested_serial = dns.xfr.make_query(
         copy, serial=serial, keyring=key, keyalgorithm=key.algorithm if key else ""
     )
     wire = query.to_wire()
@@ -58,20 +58,20 @@ def taken(
         return None
     count, context = 0, None
     with dns.xfr.Inbound(
-        copy, dns.rdatatype.IXFR if asked is not None else dns.rdatatype.AXFR, asked
+        copy, dns.rdatatype.IXFR if requested_serial is not None else dns.rdatatype.AXFR, requested_serial
     ) as inbound:
         done = False
         for number, message in enumerate(messages):
-            assert not done, "messages behind the end"
+            assert not done, "a message follows the end of the transfer"
             assert len(message) <= 65535
-            read = dns.message.from_wire(
+            parsed = dns.message.from_wire(
                 message, keyring=query.keyring, request_mac=query.mac, xfr=True,
                 tsig_ctx=context, multi=bool(number) or key is not None, one_rr_per_rrset=True,
             )  # fmt: skip
-            context = read.tsig_ctx
-            assert read.had_tsig == (key is not None)
-            count += sum(len(rrset) for rrset in read.answer)
-            done = inbound.process_message(read)
+            context = parsed.tsig_ctx
+            assert parsed.had_tsig == (key is not None)
+            count += sum(len(rrset) for rrset in parsed.answer)
+            done = inbound.process_message(parsed)
         assert done, "the transfer has no end"
     return count
 
@@ -80,17 +80,17 @@ def content(copy: dns.zone.Zone) -> dict[str, set[str]]:
     """Records by owner and type."""
     return {
         f"{name} {dns.rdatatype.to_text(rdataset.rdtype)} {rdataset.ttl}": {
-            item.to_text() for item in rdataset
+            rdata.to_text() for rdata in rdataset
         }
         for name, rdataset in copy.iterate_rdatasets()
     }
 
 
 def fresh() -> dns.zone.Zone:
-    """A secondary that has nothing yet."""
+    """Return a secondary's empty zone."""
     return dns.zone.Zone(ORIGIN, relativize=False)
 
 
 def of_type(found: Mapping[str, Iterable[str]], name: str, rtype: str) -> set[str]:
-    """The records of one set, whatever its TTL."""
-    return {item for key, items in found.items() if key.startswith(f"{name} {rtype} ") for item in items}
+    """Return the records of one RRset, whatever its TTL."""
+    return {record for key, rrset in found.items() if key.startswith(f"{name} {rtype} ") for record in rrset}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signed zones for tests, and a resolver's judgement of answers by dnspython."""
+"""Signed zones for tests, and validation of their answers with dnspython."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -26,7 +26,7 @@ NOW = 1_700_000_000
 def active_pair(
     zone: str, *, entry: bool = True, algorithm: Algorithm = Algorithm.ECDSAP256SHA256, now: int = NOW
 ) -> KeyPair:
-    """A key that signs since long."""
+    """Return a key that has been active for 30 days."""
     since = now - 30 * 86400
     offer = since if entry else None
     times = KeyTimes(created=since, publish=since, activate=since, offer=offer)
@@ -35,23 +35,24 @@ def active_pair(
 
 def signed(zones: Sequence[Zone], pairs: Sequence[KeyPair], now: float = NOW) -> list[Zone]:
     """The zones with these keys, as they are at `now`."""
-    wanted = [replace(zone, validity_s=VALIDITY_S) for zone in zones]
-    return SignedZones().sign(wanted, [pair.key for pair in pairs], now)
+    zones_to_sign = [replace(zone, validity_s=VALIDITY_S) for zone in zones]
+    return SignedZones().sign(zones_to_sign, [pair.key for pair in pairs], now)
 
 
 def signer(pairs: Sequence[KeyPair], now: float = NOW) -> Signer:
-    """A server's hands."""
+    """Return a server's signer for these keys."""
     return Signer(signing_functions(pairs), now)
 
 
 def check_signatures(
     message: dns.message.Message, keys: dns.rrset.RRset, now: float = NOW
 ) -> dict[tuple[str, str], int]:
-    """Validate each signed set of answer and authority; raises dns.dnssec.ValidationFailure.
+    """Validate each signed RRset of the answer and authority sections.
 
-    Returns the sets by owner and type with the number of their signatures; 0 = unsigned.
+    Returns the number of signatures by owner and type, which is 0 for an unsigned RRset. Raises
+    dns.dnssec.ValidationFailure.
     """
-    found: dict[tuple[str, str], int] = {}
+    signature_counts: dict[tuple[str, str], int] = {}
     for section in (message.answer, message.authority):
         for rrset in section:
             if rrset.rdtype == dns.rdatatype.RRSIG:
@@ -63,8 +64,8 @@ def check_signatures(
                 dns.dnssec.validate(rrset, signatures, {keys.name: keys}, now=now)
                 assert signatures.ttl == rrset.ttl
             count = len(signatures) if signatures is not None else 0
-            found[rrset.name.to_text(), dns.rdatatype.to_text(rrset.rdtype)] = count
-    return found
+            signature_counts[rrset.name.to_text(), dns.rdatatype.to_text(rrset.rdtype)] = count
+    return signature_counts
 
 
 def keys_of(answer: dns.message.Message, zone: str) -> dns.rrset.RRset:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How often a property is tried: an eighth in everyday runs, in full where TRIES=all."""
+"""Scales the number of examples in property tests: an eighth by default, or all of them with TRIES=all."""
 
 import os
 
@@ -7,5 +7,5 @@ EVERYDAY = 0.125
 
 
 def tries(number: int) -> int:
-    """`number` is what the property deserves; the answer is what this run can spend."""
+    """Return the number of examples for this run, given the number for a full run."""
     return number if os.environ.get("TRIES") == "all" else max(5, round(number * EVERYDAY))

@@ -21,48 +21,50 @@ from gtm.xds.resources.tls.transport_socket import SYSTEM_CA_BUNDLE
 from tests.support import exits
 
 DEADLINE_S = 90.0
-_APART = ("unshare", "--map-root-user", "--mount")
-_WITH_ANCHORS = (*_APART, "sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh")
+_UNSHARE = ("unshare", "--map-root-user", "--mount")
+_WITH_CA_BUNDLE = (*_UNSHARE, "sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh")
 
 REPORTS_LOAD = not os.environ.get("TEST_ENVOY")
 """Whether bootstraps ask for load reports: older Envoys don't start with them."""
 
 
 def get_envoy_path() -> str:
-    """The Envoy to test with: TEST_ENVOY names another binary than the installed wheel's, an older one."""
+    """Return the Envoy binary to test with. TEST_ENVOY overrides the wheel's binary."""
     return os.environ.get("TEST_ENVOY") or str(wheel_envoy_path())
 
 
 def why_no_anchors() -> str:
-    """Why an Envoy can't be given anchors in the place of its system's; '' = it can."""
-    refused = subprocess.run((*_APART, "true"), check=False, capture_output=True).returncode
-    return "this machine lets nobody see other files than all" if refused else ""
+    """Return why a test cannot replace Envoy's system CA bundle, or '' if it can."""
+    exit_code = subprocess.run((*_UNSHARE, "true"), check=False, capture_output=True).returncode
+    return "this machine does not allow user and mount namespaces" if exit_code else ""
 
 
 async def eventually(
     condition: Callable[[], Awaitable[bool]] | Callable[[], bool], what: str, deadline_s: float = DEADLINE_S
 ) -> None:
-    """Wait until the condition holds; AssertionError names `what` when it doesn't in time."""
+    """Wait until the condition holds. After the deadline, raise an AssertionError that names `what`."""
     loop = asyncio.get_running_loop()
-    until = loop.time() + deadline_s
+    deadline = loop.time() + deadline_s
     while True:
-        found = condition()
-        if await found if isinstance(found, Awaitable) else found:
+        result = condition()
+        if isinstance(result, Awaitable):
+            result = await result
+        if result:
             return
-        if loop.time() > until:
+        if loop.time() > deadline:
             raise AssertionError(f"not within {deadline_s} s: {what}")
         await asyncio.sleep(0.02)
 
 
 def write_file(path: Path, text: str) -> Path:
-    """Write a file; its folder is made if it is missing."""
+    """Write a file, and create its directory if it is missing."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     return path
 
 
 class Envoy:
-    """One Envoy process with its admin interface on TCP. `said`: what it wrote to its standard output."""
+    """One Envoy process, with its admin interface on TCP and its standard output captured."""
 
     def __init__(self, process: asyncio.subprocess.Process, admin: str, log: Path, said: "Said") -> None:
         self._process = process
@@ -72,22 +74,30 @@ class Envoy:
 
     @classmethod
     async def start(
-        cls, folder: Path, bootstrap: str, admin: str, *more: str, anchors: Path | None = None
+        cls, folder: Path, bootstrap: str, admin: str, *extra_arguments: str, anchors: Path | None = None
     ) -> Self:
-        """Start with this bootstrap, whose admin interface listens on `admin` (host:port); `more` are further
-        arguments, `anchors` what it finds in the place of its system's."""
+        """Start Envoy with this bootstrap, whose admin interface listens on `admin` (host:port).
+
+        `anchors` replaces the system CA bundle.
+        """
         config, log = write_file(folder / "bootstrap.json", bootstrap), folder / "envoy.log"
         arguments = ["-c", str(config), "--disable-hot-restart", "--concurrency", "1"]
         arguments += ["--log-path", str(log), "-l", "warning", "--file-flush-interval-msec", "100"]
-        said = Said()
-        own = (*_WITH_ANCHORS, str(anchors), SYSTEM_CA_BUNDLE) if anchors is not None else ()
+        stdout = Said()
+        wrapper = (*_WITH_CA_BUNDLE, str(anchors), SYSTEM_CA_BUNDLE) if anchors is not None else ()
         with log.open("ab") as errors:  # An abort in the allocator bypasses Envoy's logger.
             process = await asyncio.create_subprocess_exec(
-                *own, get_envoy_path(), *arguments, *more, stdout=said.other, stderr=errors, cwd=folder
+                *wrapper,
+                get_envoy_path(),
+                *arguments,
+                *extra_arguments,
+                stdout=stdout.other,
+                stderr=errors,
+                cwd=folder,
             )
         exits.watch(process, f"the Envoy at {admin}", log)
-        said.other.close()
-        return cls(process, admin, log, said)
+        stdout.other.close()
+        return cls(process, admin, log, stdout)
 
     @property
     def pid(self) -> int:
@@ -95,7 +105,7 @@ class Envoy:
         return self._process.pid
 
     async def get(self, path: str) -> str:
-        """An admin page; empty while the interface isn't up."""
+        """Return an admin page, or '' if the admin interface is not up."""
         try:
             async with (
                 aiohttp.ClientSession() as session,
@@ -108,36 +118,36 @@ class Envoy:
     async def listeners(self) -> set[str]:
         """Names of the active listeners."""
         text = await self.get("/listeners?format=json")
-        return {part["name"] for part in json.loads(text or "{}").get("listener_statuses", ())}
+        return {status["name"] for status in json.loads(text or "{}").get("listener_statuses", ())}
 
     async def counters(self, pattern: str) -> dict[str, int]:
         """Counters and gauges whose name matches the expression."""
         text = await self.get(f"/stats?format=json&filter={pattern}")
         stats = json.loads(text or "{}").get("stats", ())
-        return {part["name"]: part["value"] for part in stats if "name" in part}
+        return {stat["name"]: stat["value"] for stat in stats if "name" in stat}
 
     async def wait_listening(self, *names: str) -> None:
         """Wait until these listeners are active."""
 
-        async def there() -> bool:
+        async def is_listening() -> bool:
             if self._process.returncode is not None:
                 raise AssertionError(
                     f"envoy exited with {self._process.returncode}: {self.log.read_text()[-2000:]}"
                 )
             return set(names) <= await self.listeners()
 
-        await eventually(there, f"listeners {names} of {self._admin}")
+        await eventually(is_listening, f"listeners {names} of {self._admin}")
 
     def stop(self) -> None:
-        """Freeze it."""
+        """Pause the process with SIGSTOP."""
         self._process.send_signal(signal.SIGSTOP)
 
     def cont(self) -> None:
-        """Thaw it."""
+        """Resume the process with SIGCONT."""
         self._process.send_signal(signal.SIGCONT)
 
     async def kill(self) -> None:
-        """Kill it at once."""
+        """Kill the process with SIGKILL."""
         exits.expect_exit(self._process)
         if self._process.returncode is None:
             self._process.kill()
@@ -146,33 +156,33 @@ class Envoy:
 
 
 class Said:
-    """A socket as a process' standard output, which is what systemd gives. Reads whatever comes."""
+    """Captures a process's standard output through a socket, as systemd does."""
 
     def __init__(self) -> None:
-        self._own, self.other = socket.socketpair()
-        self._own.setblocking(False)
+        self._reader, self.other = socket.socketpair()
+        self._reader.setblocking(False)
         self._text = b""
-        asyncio.get_running_loop().add_reader(self._own, self._read)
+        asyncio.get_running_loop().add_reader(self._reader, self._read)
 
     def _read(self) -> None:
-        part = self._own.recv(1 << 16)
-        self._text += part
-        if not part:
+        chunk = self._reader.recv(1 << 16)
+        self._text += chunk
+        if not chunk:
             self.close()
 
     def lines(self) -> list[str]:
-        """All whole lines so far."""
+        """Return all complete lines so far."""
         return self._text.decode().split("\n")[:-1]
 
     def close(self) -> None:
-        """Read no more; idempotent."""
-        if self._own.fileno() >= 0:
-            asyncio.get_running_loop().remove_reader(self._own)
-            self._own.close()
+        """Stop reading. This is idempotent."""
+        if self._reader.fileno() >= 0:
+            asyncio.get_running_loop().remove_reader(self._reader)
+            self._reader.close()
 
 
 class Backend:
-    """An HTTP server that says who it is and what it was sent. `delay_s` and `status` may change any time."""
+    """An HTTP server that echoes its name and the request. `delay_s` and `status` may change at any time."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -190,7 +200,7 @@ class Backend:
     async def start(
         self, address: str = "127.0.0.1", port: int = 0, tls: ssl.SSLContext | None = None
     ) -> Self:
-        """Listen, in plaintext unless `tls` is given; port 0 = any."""
+        """Listen, in plaintext unless `tls` is given. Port 0 picks a free port."""
         app = web.Application()
         app.router.add_route("*", "/{path:.*}", self._answer)
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.01)
@@ -216,10 +226,10 @@ class Backend:
         self.requests[request.method] += 1
         if self.delay_s:
             await asyncio.sleep(self.delay_s)
-        seen: Mapping[str, Any] = {
+        echo: Mapping[str, Any] = {
             "backend": self.name,
             "host": request.host,
             "path": request.path_qs,
             "headers": {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers},
         }
-        return web.json_response(seen, status=self.status, headers=self.headers)
+        return web.json_response(echo, status=self.status, headers=self.headers)

@@ -35,7 +35,7 @@ def patient_store(endpoints, **options):
 
 
 def scratch_dir(name: str) -> Path:
-    """A new folder, on tmpfs where there is one."""
+    """Create a temporary directory, on tmpfs if that is available."""
     shm = Path("/dev/shm")
     parent = shm if os.access(shm, os.W_OK) else None
     return Path(tempfile.mkdtemp(prefix=f"gtm-{name}-", dir=parent))
@@ -53,7 +53,7 @@ class EtcdTls:
 
     @classmethod
     def of(cls, server: Path, client: Path) -> Self:
-        """From two identity folders."""
+        """Use the files of two identity directories."""
         return cls(
             ca=server / "bundle.pem",
             server_certificate=server / "svid.pem",
@@ -95,7 +95,7 @@ class EtcdMember:
         self._drain = asyncio.create_task(self._read_log(self.process))
 
     async def ready(self) -> None:
-        """Wait until it serves clients; raises RuntimeError when it ends instead."""
+        """Wait until the member serves clients. Raises RuntimeError if it exits instead."""
         assert self.process
         ended = asyncio.create_task(self.process.wait())
         ready = asyncio.create_task(self._ready.wait())
@@ -121,7 +121,7 @@ class EtcdMember:
             await self._drain
 
     def stop(self) -> None:
-        """SIGSTOP: it holds its connections and answers nothing."""
+        """Send SIGSTOP. The member keeps its connections open but does not respond."""
         assert self.process
         self.process.send_signal(signal.SIGSTOP)
         # On a busy machine, its threads can still respond for a moment after the signal is sent.
@@ -145,9 +145,9 @@ class EtcdCluster:
     """A cluster of fresh members; an async context manager that leaves nothing behind."""
 
     def __init__(self, members: int = 1, tls: EtcdTls | None = None, arguments: Sequence[str] = ()) -> None:
-        self._count = members
+        self._member_count = members
         self._tls = tls
-        self._extra = tuple(arguments)
+        self._extra_arguments = tuple(arguments)
         self._dir = Path()
         self.members: list[EtcdMember] = []
 
@@ -159,13 +159,13 @@ class EtcdCluster:
     async def __aenter__(self) -> Self:
         self._dir = scratch_dir("etcd")
         for attempt in range(3):
-            self._lay_out()
+            self._create_members()
             for member in self.members:
                 await member.launch()
             try:
                 await asyncio.gather(*(member.ready() for member in self.members))
             except (RuntimeError, TimeoutError):  # a port was taken meanwhile
-                await self._end()
+                await self._kill_and_remove_data()
                 if attempt == 2:
                     shutil.rmtree(self._dir, ignore_errors=True)
                     raise
@@ -174,11 +174,11 @@ class EtcdCluster:
         raise AssertionError
 
     async def __aexit__(self, *_: object) -> None:
-        await self._end()
+        await self._kill_and_remove_data()
         shutil.rmtree(self._dir, ignore_errors=True)
 
     async def leader(self) -> EtcdMember:
-        """The member that leads now."""
+        """Return the current leader."""
         async with asyncio.timeout(START_DEADLINE_S):
             while True:
                 for member in self.members:
@@ -193,7 +193,7 @@ class EtcdCluster:
                         return member
 
     async def ctl(self, *arguments: str, member: EtcdMember | None = None, user: str = "") -> str:
-        """etcdctl's output; raises RuntimeError with its complaint."""
+        """Run etcdctl and return its output. Raises RuntimeError with its error message."""
         command = [
             "etcdctl",
             f"--endpoints={(member or self.members[0]).endpoint}",
@@ -208,7 +208,7 @@ class EtcdCluster:
         return await self._run(command, arguments)
 
     async def _offline(self, *arguments: str) -> str:
-        """A command on files. From etcd 3.5 on, these belong to etcdutl."""
+        """Run a command on data files. From etcd 3.5 on, etcdutl has these commands."""
         return await self._run(["etcdutl" if shutil.which("etcdutl") else "etcdctl"], arguments)
 
     async def _run(self, command: Sequence[str], arguments: Sequence[str]) -> str:
@@ -219,9 +219,9 @@ class EtcdCluster:
             stderr=asyncio.subprocess.PIPE,
             env={"PATH": os.environ["PATH"], "ETCDCTL_API": "3"},
         )
-        output, complaint = await process.communicate()
+        output, stderr = await process.communicate()
         if process.returncode:
-            raise RuntimeError(f"{command[0]} {' '.join(arguments)}: {complaint.decode().strip()}")
+            raise RuntimeError(f"{command[0]} {' '.join(arguments)}: {stderr.decode().strip()}")
         return output.decode()
 
     async def compact(self, revision: int) -> None:
@@ -229,7 +229,7 @@ class EtcdCluster:
         await self.ctl("compact", str(revision), "--physical")
 
     async def save(self) -> Path:
-        """A snapshot of member 0 in a new file."""
+        """Save a snapshot of member 0 to a new file."""
         path = self._dir / f"snapshot-{len(list(self._dir.glob('snapshot-*')))}"
         await self.ctl("snapshot", "save", str(path))
         return path
@@ -250,7 +250,7 @@ class EtcdCluster:
             str(snapshot),
             f"--name={member.name}",
             f"--data-dir={data}",
-            f"--initial-cluster={self._initial()}",
+            f"--initial-cluster={self._initial_cluster()}",
             f"--initial-cluster-token={token}",
             f"--initial-advertise-peer-urls={self._peer(member)}",
         )
@@ -275,16 +275,18 @@ class EtcdCluster:
             await member.launch()
         await asyncio.gather(*(member.ready() for member in self.members))
 
-    async def _end(self) -> None:
+    async def _kill_and_remove_data(self) -> None:
         for member in self.members:
             await member.kill()
         for member in self.members:
             shutil.rmtree(self._data(member), ignore_errors=True)
 
-    def _lay_out(self) -> None:
-        ports = {free_port() for _ in range(self._count * 4)}
-        numbers = iter(sorted(ports, key=hash))
-        self.members = [EtcdMember(f"m{i}", next(numbers), next(numbers)) for i in range(self._count)]
+    def _create_members(self) -> None:
+        ports = {free_port() for _ in range(self._member_count * 4)}
+        unused_ports = iter(sorted(ports, key=hash))
+        self.members = [
+            EtcdMember(f"m{i}", next(unused_ports), next(unused_ports)) for i in range(self._member_count)
+        ]
         for member in self.members:
             member.arguments = self._arguments(member)
 
@@ -294,7 +296,7 @@ class EtcdCluster:
     def _peer(self, member: EtcdMember) -> str:
         return f"http://127.0.0.1:{member.peer_port}"
 
-    def _initial(self) -> str:
+    def _initial_cluster(self) -> str:
         return ",".join(f"{member.name}={self._peer(member)}" for member in self.members)
 
     def _arguments(self, member: EtcdMember) -> list[str]:
@@ -306,12 +308,12 @@ class EtcdCluster:
             f"--advertise-client-urls={scheme}://{member.endpoint}",
             f"--listen-peer-urls={self._peer(member)}",
             f"--initial-advertise-peer-urls={self._peer(member)}",
-            f"--initial-cluster={self._initial()}",
+            f"--initial-cluster={self._initial_cluster()}",
             "--heartbeat-interval=50",
             "--election-timeout=500",
             "--logger=zap",
             "--log-outputs=stderr",
-            *self._extra,
+            *self._extra_arguments,
         ]
         if self._tls:
             arguments += [

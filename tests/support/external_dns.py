@@ -39,13 +39,15 @@ class ExternalDns:
     async def sync(self, objects):
         """Reconcile once. Return the provider's weights by type and set identifier, or else its addresses."""
         self._process.stdin.write(json.dumps({"items": objects}).encode() + b"\n")
-        found = {}
+        records_by_type = {}
         for record in json.loads(await self._process.stdout.readline()):
             if record["recordType"] == "TXT":
                 continue
             if "setIdentifier" in record:
                 (weight,) = record["providerSpecific"]
-                found.setdefault(record["recordType"], {})[record["setIdentifier"]] = int(weight["value"])
+                records_by_type.setdefault(record["recordType"], {})[record["setIdentifier"]] = int(
+                    weight["value"]
+                )
             else:
-                found[record["recordType"]] = record["targets"]
-        return found
+                records_by_type[record["recordType"]] = record["targets"]
+        return records_by_type

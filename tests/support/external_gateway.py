@@ -26,8 +26,11 @@ def external_bootstrap(
     trusted: bytes,
     alpn: tuple[str, ...] = ("h2", "http/1.1"),
 ) -> str:
-    """Serves one service under its hosts at `ports["public"]` in plaintext, and at `ports["ingress"]` to whom
-    `trusted` (PEM) vouches for, with the identity in that folder."""
+    """Return a bootstrap that serves one service under its hosts.
+
+    The public port serves plaintext. The ingress port uses the certificate in the directory `identity`, and
+    requires a client certificate that `trusted` (PEM) verifies.
+    """
     tls = {
         "@type": f"{_TYPES}.transport_sockets.tls.v3.DownstreamTlsContext",
         "require_client_certificate": True,
@@ -43,18 +46,18 @@ def external_bootstrap(
             "validation_context": {"trusted_ca": {"inline_string": trusted.decode()}},
         },
     }
-    inward = _listener("ingress", address, ports["ingress"], cluster, hosts)
-    chain = inward["filter_chains"][0]
+    ingress = _listener("ingress", address, ports["ingress"], cluster, hosts)
+    chain = ingress["filter_chains"][0]
     chain["filter_chain_match"] = {"server_names": [gateway_server_name(cluster)]}
     chain["transport_socket"] = {"name": "envoy.transport_sockets.tls", "typed_config": tls}
     inspector = {"@type": f"{_TYPES}.filters.listener.tls_inspector.v3.TlsInspector"}
-    inward["listener_filters"] = [{"name": "tls", "typed_config": inspector}]
-    found = [{"endpoint": {"address": _address(host, port)}} for host, port in endpoints]
-    backend = {"cluster_name": "web", "endpoints": [{"lb_endpoints": found}]}
+    ingress["listener_filters"] = [{"name": "tls", "typed_config": inspector}]
+    lb_endpoints = [{"endpoint": {"address": _address(host, port)}} for host, port in endpoints]
+    backend = {"cluster_name": "web", "endpoints": [{"lb_endpoints": lb_endpoints}]}
     document = {
         "admin": {"address": _address(*_split(admin))},
         "static_resources": {
-            "listeners": [_listener("public", address, ports["public"], cluster, hosts), inward],
+            "listeners": [_listener("public", address, ports["public"], cluster, hosts), ingress],
             "clusters": [{"name": "web", "type": "STATIC", "load_assignment": backend}],
         },
     }
@@ -66,14 +69,14 @@ def _split(address: str) -> tuple[str, int]:
     return host, int(port)
 
 
-def _listener(side: str, address: str, port: int, cluster: str, hosts: list[str]) -> dict[str, Any]:
+def _listener(name: str, address: str, port: int, cluster: str, hosts: list[str]) -> dict[str, Any]:
     ready = {"match": {"path": "/.gtm/ready"}, "direct_response": {"status": 200}}
-    said = {"header": {"key": "x-gtm-cluster", "value": cluster}}
+    cluster_header = {"header": {"key": "x-gtm-cluster", "value": cluster}}
     manager = {
         "@type": f"{_TYPES}.filters.network.http_connection_manager.v3.HttpConnectionManager",
-        "stat_prefix": side,
+        "stat_prefix": name,
         "route_config": {
-            "response_headers_to_add": [said],
+            "response_headers_to_add": [cluster_header],
             "virtual_hosts": [
                 {
                     "name": "web",
@@ -88,4 +91,4 @@ def _listener(side: str, address: str, port: int, cluster: str, hosts: list[str]
         ],
     }
     filters = [{"name": "http", "typed_config": manager}]
-    return {"name": side, "address": _address(address, port), "filter_chains": [{"filters": filters}]}
+    return {"name": name, "address": _address(address, port), "filter_chains": [{"filters": filters}]}

@@ -20,7 +20,7 @@ CLIENTS = Source(SourceKind.CLIENTS, "default")
 
 
 def report(cluster: str, total: int = 4, healthy: int = 4) -> ServiceReport:
-    """A report whose gateways serve both sides."""
+    """Return a report whose gateways serve both listeners."""
     return ServiceReport(
         localities=(LocalityHealth(locality=Locality("r", "a"), total=total, healthy=healthy),),
         served=Served(ingress=gateways(cluster), public=gateways(cluster)),

@@ -15,18 +15,18 @@ class Seen:
         self.changed: frozenset[str] = frozenset()
         self.last_changed: frozenset[str] = frozenset()
         self.calls = 0
-        self._news = asyncio.Event()
+        self._updated = asyncio.Event()
 
     def __call__(self, world: World, changed: frozenset[str]) -> None:
         self.world, self.last_changed = world, changed
         self.changed |= changed
         self.calls += 1
-        self._news.set()
+        self._updated.set()
 
     async def until(self, condition: Callable[[World], bool], deadline_s: float = 90.0) -> World:
         """The first reported world that satisfies the condition; raises TimeoutError after the deadline."""
         async with asyncio.timeout(deadline_s):
             while not (self.calls and condition(self.world)):
-                self._news.clear()
-                await self._news.wait()
+                self._updated.clear()
+                await self._updated.wait()
         return self.world

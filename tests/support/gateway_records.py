@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One document of each kind of Gateway API, with something of every part."""
+"""One example of each Gateway API resource kind, with every section filled in."""
 
 from gtm.model.document import Gateway, GRPCRoute, HTTPRoute, ReferenceGrant, TCPRoute, TLSRoute
 from gtm.store.codec import Record
 
 
 def http_route() -> HTTPRoute:
-    """Gateway API's, with something of every part."""
+    """Return an HTTPRoute with every section filled in."""
     rule = {
         "matches": [
             {"path": {"type": "PathPrefix", "value": "/a"}, "headers": [{"name": "x", "value": "y"}]}
@@ -28,34 +28,34 @@ def http_route() -> HTTPRoute:
 
 
 def grpc_route() -> GRPCRoute:
-    """Gateway API's for gRPC."""
+    """Return a GRPCRoute with one method match."""
     rule = {"matches": [{"method": {"service": "a.B", "method": "C"}}], "backendRefs": [{"name": "web"}]}
     spec = {"parentRefs": [{"kind": "Service", "name": "web"}], "rules": [rule]}
     return GRPCRoute.model_validate({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec})
 
 
 def tcp_route() -> TCPRoute:
-    """Gateway API's for connections."""
+    """Return a TCPRoute with one backend."""
     spec = {"parentRefs": [{"name": "front"}], "rules": [{"backendRefs": [{"name": "db", "port": 5432}]}]}
     return TCPRoute.model_validate({"metadata": {"name": "db", "namespace": "shop"}, "spec": spec})
 
 
 def tls_route() -> TLSRoute:
-    """Gateway API's for TLS."""
+    """Return a TLSRoute with one host name."""
     rule = {"backendRefs": [{"name": "mail", "port": 993, "weight": 2}]}
     spec = {"parentRefs": [{"name": "front"}], "hostnames": ["mail.example.com"], "rules": [rule]}
     return TLSRoute.model_validate({"metadata": {"name": "mail", "namespace": "shop"}, "spec": spec})
 
 
 def reference_grant() -> ReferenceGrant:
-    """Gateway API's, for one service."""
+    """Return a ReferenceGrant for one service."""
     source = {"group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "front"}
     spec = {"from": [source], "to": [{"group": "", "kind": "Service", "name": "web"}]}
     return ReferenceGrant.model_validate({"metadata": {"name": "front", "namespace": "shop"}, "spec": spec})
 
 
 def gateway() -> Gateway:
-    """Istio's, with something of every part."""
+    """Return an Istio Gateway with every section filled in."""
     secure = {"port": {"number": 443, "name": "https", "protocol": "HTTPS"}, "tls": {"mode": "SIMPLE"}}
     spec = {
         "selector": {"istio": "ingressgateway"},
@@ -65,21 +65,21 @@ def gateway() -> Gateway:
 
 
 def gateway_with_listeners() -> Gateway:
-    """Gateway API's, with something of every part."""
+    """Return a Gateway API Gateway with every section filled in."""
     allowed = {"namespaces": {"from": "All"}}
     listener = {"name": "https", "port": 443, "protocol": "HTTPS", "tls": {"mode": "Terminate"}}
-    part = {**listener, "hostname": "*.example.com", "allowedRoutes": allowed}
+    full_listener = {**listener, "hostname": "*.example.com", "allowedRoutes": allowed}
     return Gateway.model_validate(
         {
             "apiVersion": "gateway.networking.k8s.io/v1",
             "metadata": {"name": "listeners", "namespace": "shop"},
-            "spec": {"gatewayClassName": "istio", "listeners": [part]},
+            "spec": {"gatewayClassName": "istio", "listeners": [full_listener]},
         }
     )
 
 
 def gateway_kinds() -> dict[str, Record]:
-    """All of them, by their keys."""
+    """Return all examples by store key."""
     return {
         "config/httproute/shop/web": http_route(),
         "config/grpcroute/shop/web": grpc_route(),

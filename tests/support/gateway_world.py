@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Small worlds and plans for tests of the gateways: what each cluster exports, and where it goes."""
+"""Small fleet states and plans for gateway tests: each cluster's exports and routes."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -59,7 +59,7 @@ def service_document(
     port: int = 80,
     spec: Mapping[str, object] | None = None,
 ) -> GlobalService:
-    """A service with one port; `spec` are further fields."""
+    """Return a service with one port. `spec` holds additional fields."""
     service = ServiceKey.parse(key)
     timeouts = ({"perTry": per_try} if per_try else {}) | ({"request": request} if request else {})
     return GlobalService.model_validate(
@@ -77,7 +77,7 @@ def service_document(
 
 
 def policy_document(text: str) -> Document:
-    """One document from text; it has no errors."""
+    """Parse one resource, which must be valid."""
     documents, findings = load_documents(text)
     errors = [str(finding) for finding in findings if finding.severity is Severity.ERROR]
     assert not errors, errors
@@ -104,12 +104,17 @@ def route(
     fallbacks: Iterable[str] = (),
     excluded: Mapping[str, Reason] | None = None,
 ) -> Route:
-    """A route of a cluster's egress side."""
+    """Return a route of a cluster's egress listener."""
     return Route(
         source=Source(SourceKind.CLUSTER, source),
-        targets=tuple(Target(cluster=c, weight=w, because=WEIGHTED) for c, w in targets.items()),
-        fallbacks=tuple(Fallback(cluster=c, because=Because(Reason.FALLBACK)) for c in fallbacks),
-        excluded=tuple(Exclusion(cluster=c, because=Because(r)) for c, r in (excluded or {}).items()),
+        targets=tuple(
+            Target(cluster=cluster, weight=weight, because=WEIGHTED) for cluster, weight in targets.items()
+        ),
+        fallbacks=tuple(Fallback(cluster=cluster, because=Because(Reason.FALLBACK)) for cluster in fallbacks),
+        excluded=tuple(
+            Exclusion(cluster=cluster, because=Because(reason))
+            for cluster, reason in (excluded or {}).items()
+        ),
     )
 
 
@@ -128,10 +133,10 @@ def drain(cluster: str, *, step: float, service: str = "") -> Override:
 
 @dataclass(frozen=True, kw_only=True)
 class Fleet:
-    """Clusters by trust domain, their gateways, the services and who exports them.
+    """Clusters with their trust domains, gateways, services and exports.
 
-    `drained` clusters have no share left by an operator's word. `policies` are further documents, `partners`
-    other owners' bundles; `reports` say more of a service in a cluster than one healthy endpoint.
+    `drained` clusters are fully drained by an override. `policies` holds additional resources, and `partners`
+    the bundles of federation partners. `reports` replaces the default report of one healthy endpoint.
     """
 
     domains: Mapping[str, str]
@@ -149,9 +154,13 @@ class Fleet:
         """Documents, reports and bundles; a cluster publishes the bundle of its own domain."""
         documents: list[Document] = [cluster_document(name, domain) for name, domain in self.domains.items()]
         documents += [*self.services, *self.policies]
-        published = {n: self.bundles[d] for n, d in self.domains.items() if d in self.bundles}
-        others = {d: b for d, b in self.bundles.items() if d not in self.domains.values()}
-        trust = {domain: render_bundle(bundle) for domain, bundle in others.items()}
+        published = {
+            name: self.bundles[domain] for name, domain in self.domains.items() if domain in self.bundles
+        }
+        other_bundles = {
+            domain: bundle for domain, bundle in self.bundles.items() if domain not in self.domains.values()
+        }
+        trust = {domain: render_bundle(bundle) for domain, bundle in other_bundles.items()}
         trust |= {
             domain: render_stored_bundle(
                 StoredBundle(bundle=bundle, source="https://partner/", fetched_at=1.0)
@@ -164,7 +173,9 @@ class Fleet:
             documents=Map({doc.key: doc for doc in documents}),
             services=Map(
                 {
-                    ServiceKey.parse(key): Map({n: self.reports.get((key, n), report) for n in clusters})
+                    ServiceKey.parse(key): Map(
+                        {name: self.reports.get((key, name), report) for name in clusters}
+                    )
                     for key, clusters in self.exports.items()
                 }
             ),
@@ -174,10 +185,12 @@ class Fleet:
         )
 
     def plan(self) -> RoutingPlan:
-        """The given routes; every gateway may be addressed by everybody."""
-        part = {
-            name: ServiceCluster(total=1, healthy=1, ingress_gateways=tuple(g.name for g in found))
-            for name, found in self.gateways.items()
+        """Return a plan with the given routes, in which every gateway is usable."""
+        service_clusters = {
+            name: ServiceCluster(
+                total=1, healthy=1, ingress_gateways=tuple(gateway.name for gateway in gateways)
+            )
+            for name, gateways in self.gateways.items()
         }
         return RoutingPlan(
             position=Position(1, 7),
@@ -185,8 +198,10 @@ class Fleet:
             services={
                 str(doc.service): ServicePlan(
                     hosts=doc.spec.hosts,
-                    routes=tuple(sorted(self.routes.get(str(doc.service), ()), key=lambda way: way.source)),
-                    clusters=part,
+                    routes=tuple(
+                        sorted(self.routes.get(str(doc.service), ()), key=lambda route: route.source)
+                    ),
+                    clusters=service_clusters,
                 )
                 for doc in self.services
             },
@@ -194,10 +209,10 @@ class Fleet:
                 name: ClusterVerdict(
                     liveness=Liveness.FRESH,
                     active=True,
-                    gateways=found,
-                    ingress_gateways=tuple(g.name for g in found),
+                    gateways=gateways,
+                    ingress_gateways=tuple(gateway.name for gateway in gateways),
                 )
-                for name, found in self.gateways.items()
+                for name, gateways in self.gateways.items()
             },
         )
 

@@ -26,8 +26,12 @@ class RecoveryLoop:
         )
         self._world = worlds.world(routing, healthy={"eu": 10, "us": 10})
         self._agents = {"eu": SimulatedAgent(), "us": SimulatedAgent()}
-        self._memory, self._attempts, self._signals = None, [], {}
-        self.seconds, self.record, self.percents = 0, None, [100]
+        self._memory = None
+        self._attempts = []
+        self._signals = {}
+        self.seconds = 0
+        self.record = None
+        self.percents = [100]
         self.run(30 + self._random.randrange(5))
 
     @property

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Helm charts of this tree as Kubernetes would get them."""
+"""Renders this repository's Helm charts."""
 
 import asyncio
 import re
@@ -17,7 +17,7 @@ Tree = dict[str, Any]
 
 
 async def helm(*arguments: str, given: object = None) -> str:
-    """helm's output; `given` are values. Raises RuntimeError with its complaint."""
+    """Run helm with the chart values `given`, and return its output. Raises RuntimeError if it fails."""
     process = await asyncio.create_subprocess_exec(
         tool("helm") or "helm",
         *arguments,
@@ -26,9 +26,9 @@ async def helm(*arguments: str, given: object = None) -> str:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    output, complaint = await process.communicate(yaml.safe_dump(given).encode())
+    output, stderr = await process.communicate(yaml.safe_dump(given).encode())
     if process.returncode:
-        raise RuntimeError(f"helm {' '.join(arguments)}: {complaint.decode().strip()}")
+        raise RuntimeError(f"helm {' '.join(arguments)}: {stderr.decode().strip()}")
     return output.decode()
 
 
@@ -44,13 +44,15 @@ def parse(manifests: str) -> list[Tree]:
 
 
 def find(objects: list[Tree], kind: str, name: str) -> Tree:
-    """One object."""
-    (found,) = [each for each in objects if each["kind"] == kind and each["metadata"]["name"] == name]
-    return found
+    """Return the only object with this kind and name."""
+    (match,) = [
+        resource for resource in objects if resource["kind"] == kind and resource["metadata"]["name"] == name
+    ]
+    return match
 
 
 def expand(text: str, variables: Mapping[str, str]) -> str:
-    """What Kubernetes makes of `$(NAME)` and `$$` in a container's arguments."""
+    """Expand `$(NAME)` and `$$` in a container's arguments, as Kubernetes does."""
 
     def value(match: re.Match[str]) -> str:
         return "$" if match[0] == "$$" else variables.get(match[1], match[0])

@@ -48,8 +48,11 @@ class HostedZone:
     """One zone behind an API endpoint. `fault` is HANG, DISCONNECT or a (status, headers, body)."""
 
     def __init__(self, zone):
-        self.zone, self.fault, self.faulty_methods = zone, None, ("GET", "POST")
-        self.requests, self.clock = [], time.monotonic
+        self.zone = zone
+        self.fault = None
+        self.faulty_methods = ("GET", "POST")
+        self.requests = []
+        self.clock = time.monotonic
         self.lock, self.closed = threading.Lock(), threading.Event()
 
     @contextmanager

@@ -4,8 +4,8 @@
 async with EtcdCluster() as etcd, ControlPlane("eu", etcd.endpoints) as plane:
     await plane.kubectl("get", "nodes")
 
-Pods run nowhere: whoever makes one says in its status that it is ready, and at which address. Kubernetes
-takes no loopback address there, so tests that also call their pods live in a network namespace of their own.
+Pods do not run. A test that creates a pod writes its readiness and address into its status. Kubernetes
+rejects loopback addresses there, so tests that call their pods run in their own network namespace.
 """
 
 import asyncio
@@ -31,28 +31,28 @@ ADMIN = "admin"
 _ROOT = Path(__file__).parents[2]
 _GO_MOD = _ROOT / "tests" / "kubernetes" / "tools" / "go.mod"
 _CONTROLLERS = "endpointslice,garbagecollector,namespace,deployment,replicaset,statefulset"
-"""By names that old versions know, too."""
+"""These controller names also work on older Kubernetes versions."""
 _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 
 
 def tool(name: str) -> str | None:
-    """Where a binary is: KUBEBUILDER_ASSETS, the PATH, or what `make kubernetes-tools` has got."""
-    found = re.search(r"k8s\.io/kubernetes (v\S+)", _GO_MOD.read_text())
-    assert found
+    """Find a binary in KUBEBUILDER_ASSETS, on the PATH, or in the cache of `make kubernetes-tools`."""
+    version = re.search(r"k8s\.io/kubernetes (v\S+)", _GO_MOD.read_text())
+    assert version
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    places = [os.environ.get("KUBEBUILDER_ASSETS", ""), os.environ["PATH"]]
-    places.append(str(cache / "gtm" / f"kubernetes-{found[1]}" / "bin"))
-    return shutil.which(name, path=os.pathsep.join(place for place in places if place))
+    directories = [os.environ.get("KUBEBUILDER_ASSETS", ""), os.environ["PATH"]]
+    directories.append(str(cache / "gtm" / f"kubernetes-{version[1]}" / "bin"))
+    return shutil.which(name, path=os.pathsep.join(directory for directory in directories if directory))
 
 
 def needs(*names: str) -> pytest.MarkDecorator:
-    """Skips tests where one of these binaries is missing, and says which."""
+    """Return a mark that skips tests if one of these binaries is missing."""
     missing = ", ".join(name for name in names if not tool(name))
     return pytest.mark.skipif(bool(missing), reason=f"no {missing}: make kubernetes-tools")
 
 
 class ControlPlane:
-    """One cluster's control plane; `name` keeps several apart in one etcd. `tokens` let users in."""
+    """One cluster's control plane. `name` separates clusters in one etcd. `tokens` authenticate the users."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class ControlPlane:
 
     @property
     def url(self) -> str:
-        """Where the API is."""
+        """The API server's URL."""
         return f"https://127.0.0.1:{self.port}"
 
     async def __aenter__(self) -> Self:
@@ -119,23 +119,23 @@ class ControlPlane:
                 if self._server.returncode is not None:
                     raise RuntimeError(f"kube-apiserver ended: {self.log('kube-apiserver')[-2000:]}")
                 try:
-                    async with http.get(f"{self.url}/readyz", ssl=False) as answer:
-                        return answer.status == 200
+                    async with http.get(f"{self.url}/readyz", ssl=False) as response:
+                        return response.status == 200
                 except aiohttp.ClientError:
                     return False
 
             await until_answered(ready, START_DEADLINE_S)
 
     async def kill(self) -> None:
-        """kill -9 of the API server; `start` brings it back with all it knew."""
+        """Kill the API server with SIGKILL. `start` restarts it with its data."""
         await _kill(self._server)
 
     def log(self, program: str) -> str:
-        """What a program has said."""
+        """Return a program's log."""
         return (self.folder / f"{program}.log").read_text()
 
     def kubeconfig(self, user: str = ADMIN) -> Path:
-        """A file that lets in `user`."""
+        """Write a kubeconfig for `user` and return its path."""
         path = self.folder / f"{user}.kubeconfig"
         content = {
             "apiVersion": "v1",
@@ -151,7 +151,7 @@ class ControlPlane:
         return path
 
     async def kubectl(self, *arguments: str, given: str = "", user: str = ADMIN) -> str:
-        """kubectl's output; raises RuntimeError with its complaint."""
+        """Run kubectl and return its output. Raises RuntimeError with its error message."""
         process = await asyncio.create_subprocess_exec(
             tool("kubectl") or "kubectl",
             f"--kubeconfig={self.kubeconfig(user)}",
@@ -161,13 +161,13 @@ class ControlPlane:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )
-        output, complaint = await process.communicate(given.encode())
+        output, stderr = await process.communicate(given.encode())
         if process.returncode:
-            raise RuntimeError(f"kubectl {' '.join(arguments)}: {complaint.decode().strip()}")
+            raise RuntimeError(f"kubectl {' '.join(arguments)}: {stderr.decode().strip()}")
         return output.decode()
 
     async def version(self) -> str:
-        """Of Kubernetes, as `helm template --kube-version` takes it."""
+        """Return the Kubernetes version, in the format of `helm template --kube-version`."""
         return str(json.loads(await self.kubectl("get", "--raw", "/version"))["gitVersion"])
 
     async def apply(self, *objects: dict[str, Any]) -> None:

@@ -29,7 +29,7 @@ def _unsigned(kind: int, value: int) -> bytes:
 
 
 def _metadata(count: int) -> bytes:
-    """Numbers here have types of their own, which readers insist on."""
+    """Encode the metadata. Readers require a specific integer type for each number."""
     numbers = {
         "binary_format_major_version": (5, 2), "binary_format_minor_version": (5, 0), "build_epoch": (9, 1),
         "ip_version": (5, 6), "node_count": (6, count), "record_size": (5, 32),
@@ -54,7 +54,7 @@ def _encode(value: Value) -> bytes:
 
 
 def write_mmdb(path: Path, networks: Mapping[str, Value]) -> None:
-    """A file of IP version 6 with these networks; a network within another must come behind it."""
+    """Write an IPv6 database with these networks. A network must come after any network that contains it."""
     tree: list[list[int | None]] = [[None, None]]
     leaves: dict[int, bytes] = {}
     for number, (text, value) in enumerate(networks.items()):
@@ -63,15 +63,20 @@ def write_mmdb(path: Path, networks: Mapping[str, Value]) -> None:
         bits = format(int(network.network_address), "0128b")
         _insert(tree, bits[: offset + network.prefixlen], -1 - number)
         leaves[-1 - number] = _encode(value)
-    data, places = b"", {}
+    data, offsets = b"", {}
     for leaf, encoded in leaves.items():
-        places[leaf] = len(data)
+        offsets[leaf] = len(data)
         data += encoded
     count = len(tree)
     records = b""
     for pair in tree:
         for child in pair:
-            target = count if child is None else child if child >= 0 else count + 16 + places[child]
+            if child is None:
+                target = count
+            elif child >= 0:
+                target = child
+            else:
+                target = count + 16 + offsets[child]
             records += target.to_bytes(4, "big")
     path.write_bytes(records + bytes(16) + data + _MARKER + _metadata(count))
 

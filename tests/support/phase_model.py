@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway and its discovery stream as the phases see them: deliveries and acknowledgements, one by one."""
+"""A model of a gateway and its xDS stream, with one delivery or acknowledgement at a time."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ SIDES = ("egress", "ingress")
 
 @dataclass(frozen=True)
 class Service:
-    """A service in a target: where its routes lead, its authorities, and a revision of each part."""
+    """A service in a target snapshot: its Envoy clusters, domains, and route and weight revisions."""
 
     name: str
     clusters: tuple[str, ...]
@@ -39,7 +39,7 @@ class Service:
 
 
 def target(services: Iterable[Service], sides: Iterable[str] = SIDES) -> XdsSnapshot:
-    """A filled-in snapshot that holds these services on every side."""
+    """Return a complete snapshot with these services on every listener."""
     services = list(services)
     names = sorted({name for service in services for name in service.clusters})
     weights = {name: service.weights for service in services for name in service.clusters}
@@ -49,14 +49,14 @@ def target(services: Iterable[Service], sides: Iterable[str] = SIDES) -> XdsSnap
         assignment = endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
         assignment.endpoints.add().priority = weights[name]
         resources.append(make_resource(ENDPOINT, name, assignment))
-    for side in sides:
-        resources.append(make_resource(LISTENER, side, listener_pb2.Listener(name=side)))
-        resources.append(make_resource(ROUTE, side, _routes(side, services)))
+    for listener in sides:
+        resources.append(make_resource(LISTENER, listener, listener_pb2.Listener(name=listener)))
+        resources.append(make_resource(ROUTE, listener, _routes(listener, services)))
     return make_snapshot(Position(1, 1), resources)
 
 
-def _routes(side: str, services: Iterable[Service]) -> route_pb2.RouteConfiguration:
-    message = route_pb2.RouteConfiguration(name=side)
+def _routes(listener: str, services: Iterable[Service]) -> route_pb2.RouteConfiguration:
+    message = route_pb2.RouteConfiguration(name=listener)
     for service in services:
         host = message.virtual_hosts.add(name=service.name, domains=service.domains)
         host.routes.extend(
@@ -70,14 +70,14 @@ def _routes(side: str, services: Iterable[Service]) -> route_pb2.RouteConfigurat
 
 @dataclass
 class Gateway:
-    """What one gateway holds, and the acknowledgements still on their way back."""
+    """One gateway's resources, and its acknowledgements that are still in flight."""
 
     held: dict[str, dict[str, Resource]] = field(default_factory=lambda: {url: {} for url in PUSH_ORDER})
     on_the_way: list[tuple[str, dict[str, str]]] = field(default_factory=list)
     acknowledged: dict[str, Mapping[str, str]] = field(default_factory=dict)
 
     def deliver(self, published: XdsSnapshot, type_url: str) -> None:
-        """The stream brings one type up to date; a first table of routes comes after what it leads to."""
+        """Deliver one resource type. A new route configuration waits for its clusters and endpoints."""
         if type_url == ROUTE and any(
             name not in self.acknowledged.get(ROUTE, {}) for name in published.of(ROUTE)
         ):
@@ -90,13 +90,13 @@ class Gateway:
             self.on_the_way.append((type_url, versions))
 
     def answer(self) -> None:
-        """The oldest acknowledgement arrives."""
+        """Deliver the oldest acknowledgement."""
         if self.on_the_way:
             type_url, versions = self.on_the_way.pop(0)
             self.acknowledged = {**self.acknowledged, type_url: versions}
 
     def reconnect(self) -> None:
-        """A new stream: what it holds is heard again type by type, in the order that Envoy asks."""
+        """Open a new stream. The gateway reports its versions again, in the order of Envoy's requests."""
         self.acknowledged = {}
         self.on_the_way = [
             (url, {name: resource.version for name, resource in self.held[url].items()})
@@ -105,14 +105,14 @@ class Gateway:
         ]
 
     def dangling(self) -> set[str]:
-        """EnvoyClusters that its routes lead to and that it doesn't have, or not their endpoints."""
-        wanted = {name for found in self.held[ROUTE].values() for name in read_table(found).clusters}
+        """Return the Envoy clusters that the routes use, but whose definition or endpoints are missing."""
+        wanted = {name for resource in self.held[ROUTE].values() for name in read_table(resource).clusters}
         return wanted - (self.held[CLUSTER].keys() & self.held[ENDPOINT].keys())
 
     def hosts(self, side: str) -> set[str]:
-        """Virtual hosts that it routes on one side."""
-        found = self.held[ROUTE].get(side)
-        return set(read_table(found).hosts) if found else set()
+        """Return the virtual hosts of one listener."""
+        resource = self.held[ROUTE].get(side)
+        return set(read_table(resource).hosts) if resource else set()
 
 
 @dataclass
@@ -126,12 +126,12 @@ class Run:
 
     def step(self) -> RolloutStep:
         """Decide and publish."""
-        done = advance_rollout(self.state, self.wanted, self.gateway.acknowledged, self.now)
-        self.state = done.state
-        return done
+        step = advance_rollout(self.state, self.wanted, self.gateway.acknowledged, self.now)
+        self.state = step.state
+        return step
 
     def settle(self, rounds: int = 12) -> None:
-        """Deliver and acknowledge everything until nothing moves."""
+        """Deliver and acknowledge everything until the state is stable."""
         for _ in range(rounds):
             self.step()
             for type_url in PUSH_ORDER:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A whole lab PKI in a folder: one control plane and any number of clusters, each its own trust domain."""
+"""A lab PKI in a directory: one control plane and any number of clusters, each with its own trust domain."""
 
 import json
 from collections.abc import Sequence
@@ -34,9 +34,9 @@ def cluster_trust_domain(cluster: str) -> str:
 
 @dataclass
 class LabPki:
-    """Authorities and the identities issued so far; folders lie under `root`.
+    """The CAs and the identities issued so far, stored under `root`.
 
-    An agent's folder is `agents/<cluster>` with `control/`, `cluster/` and `gateway/` in it.
+    An agent's directory is `agents/<cluster>`, which contains `control/`, `cluster/` and `gateway/`.
     """
 
     root: Path
@@ -46,12 +46,12 @@ class LabPki:
     _issued: dict[Path, tuple[Authority, str, str]] = field(default_factory=dict)
 
     def renew(self, *identities: IdentityFiles) -> None:
-        """Issue these identities anew, in place."""
+        """Issue these identities again, in place."""
         for files in identities:
             self._issue(*self._issued[files.folder], files.folder)
 
     def add_cluster(self, cluster: str) -> None:
-        """A new trust domain for `cluster`, its agent's two identities and its gateways' one."""
+        """Create a cluster's trust domain, its agent's two identities and its gateways' identity."""
         domain = cluster_trust_domain(cluster)
         authority = init_trust_domain(self.root / "authorities" / domain, domain)
         self.clusters[cluster] = authority
@@ -61,19 +61,19 @@ class LabPki:
         self._issue(authority, "gateway", cluster, agent / "gateway")
 
     def agent_folder(self, cluster: str) -> Path:
-        """The folder of an agent's identities."""
+        """Return the directory of an agent's identities."""
         return self.root / "agents" / cluster
 
     def agent(self, cluster: str) -> IdentityFiles:
-        """An agent towards the control plane (etcd, managers, witness probes)."""
+        """Return an agent's identity for the control plane (etcd, managers, witness probes)."""
         return IdentityFiles(self.agent_folder(cluster) / "control")
 
     def cluster_agent(self, cluster: str) -> IdentityFiles:
-        """An agent towards its own gateways."""
+        """Return an agent's identity for its own gateways."""
         return IdentityFiles(self.agent_folder(cluster) / "cluster")
 
     def gateway(self, cluster: str) -> IdentityFiles:
-        """A cluster's gateways."""
+        """Return the identity of a cluster's gateways."""
         return IdentityFiles(self.agent_folder(cluster) / "gateway")
 
     def manager(self, name: str = "m1") -> IdentityFiles:
@@ -98,20 +98,23 @@ class LabPki:
 
     def bundles(self) -> dict[str, Bundle]:
         """All bundles by trust domain."""
-        return {a.trust_domain: a.bundle() for a in (self.control, *self.clusters.values())}
+        return {
+            authority.trust_domain: authority.bundle()
+            for authority in (self.control, *self.clusters.values())
+        }
 
     def _control(self, kind: str, name: str) -> IdentityFiles:
-        folder = self.root / "control" / f"{kind}-{name}"
-        if not folder.exists():
-            self._issue(self.control, kind, name, folder)
-        return IdentityFiles(folder)
+        directory = self.root / "control" / f"{kind}-{name}"
+        if not directory.exists():
+            self._issue(self.control, kind, name, directory)
+        return IdentityFiles(directory)
 
-    def _issue(self, authority: Authority, kind: str, name: str, folder: Path) -> None:
+    def _issue(self, authority: Authority, kind: str, name: str, directory: Path) -> None:
         request = identity_request(
-            authority.trust_domain, kind, name, folder, ip_addresses=LOOPBACK, ttl_s=self.ttl_s
+            authority.trust_domain, kind, name, directory, ip_addresses=LOOPBACK, ttl_s=self.ttl_s
         )
         issue_request(authority, request)
-        self._issued[folder] = (authority, kind, name)
+        self._issued[directory] = (authority, kind, name)
 
 
 def make_pki(root: Path, clusters: Sequence[str] = (), *, ttl_s: float = DEFAULT_TTL_S) -> LabPki:
@@ -124,14 +127,14 @@ def make_pki(root: Path, clusters: Sequence[str] = (), *, ttl_s: float = DEFAULT
 
 
 def pass_time(authority: Path) -> None:
-    """As if the present step of a change of roots had taken its time."""
+    """Make the next step of a root rotation due, as if its waiting time had passed."""
     path = authority / "authority.json"
     state = json.loads(path.read_text())
     state["turn"]["signs_at" if state["turn"].get("retires_at") is None else "retires_at"] = 0.0
-    fresh = path.with_suffix(".new")
-    fresh.write_text(json.dumps(state))
-    fresh.chmod(0o600)
-    fresh.replace(path)
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(state))
+    temporary.chmod(0o600)
+    temporary.replace(path)
 
 
 BOTH_PURPOSES = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
@@ -139,7 +142,7 @@ BOTH_PURPOSES = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUT
 
 @dataclass(frozen=True, kw_only=True)
 class Leaf:
-    """Fields of a leaf certificate, right or wrong; the defaults make a good X509-SVID but for `uris`."""
+    """The fields of a leaf certificate. With `uris` set, the defaults give a valid X509-SVID."""
 
     uris: tuple[str, ...] = ()
     dns_names: tuple[str, ...] = ()
@@ -158,7 +161,7 @@ class Leaf:
 
 
 def forge(authority: Path, leaf: Leaf) -> tuple[bytes, bytes]:
-    """Chain and key (PEM) of any leaf, signed with the intermediate of the authority in that folder."""
+    """Return the PEM chain and key of a valid or invalid leaf, signed by this CA's intermediate."""
     issuer_pem = (authority / "intermediate.pem").read_bytes()
     issuer = x509.load_pem_x509_certificate(issuer_pem)
     issuer_key = load_pem_private_key((authority / "intermediate.key").read_bytes(), password=None)
@@ -175,8 +178,8 @@ def _unsigned(leaf: Leaf, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBu
     now = datetime.now(UTC)
     attributes = [x509.NameAttribute(NameOID.COMMON_NAME, leaf.common_name)] if leaf.common_name else []
     names = [
-        *(x509.UniformResourceIdentifier(u) for u in leaf.uris),
-        *(x509.DNSName(n) for n in leaf.dns_names),
+        *(x509.UniformResourceIdentifier(uri) for uri in leaf.uris),
+        *(x509.DNSName(name) for name in leaf.dns_names),
     ]
     builder = (
         x509.CertificateBuilder()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small document of every kind that a service's policy rests on, for the benchmarks' worlds."""
+"""A small resource of every kind that affects a service's policy, for benchmarks."""
 
 from collections.abc import Iterable
 from string import Template
@@ -86,7 +86,7 @@ _GROUPS = {
     },
 }
 SAMPLES = {sample: (group, spec) for group, specs in _GROUPS.items() for sample, spec in specs.items()}
-"""By kind, with a further word where a kind has several."""
+"""The samples by kind. If a kind has several, a second word tells them apart."""
 _NAMESPACES = {
     "TelemetryProviders": "null",
     "ClientMap": "null",
@@ -97,7 +97,7 @@ _NAMESPACES = {
 
 
 def written(sample: str, name: str, to: str = "", number: int = 1) -> Document:
-    """For the service `name`, and called like it. It leads `to` another; the digit changes what it says."""
+    """Return a sample resource for the service `name` that routes to `to`. `number` varies its content."""
     group, spec = SAMPLES[sample]
     documents, findings = load_documents(
         f"apiVersion: {group}\nkind: {sample.partition(' ')[0]}\n"
@@ -109,4 +109,4 @@ def written(sample: str, name: str, to: str = "", number: int = 1) -> Document:
 
 
 def with_documents(world: World, documents: Iterable[Document]) -> World:
-    return world.evolve(documents=world.documents.update({each.key: each for each in documents}))
+    return world.evolve(documents=world.documents.update({document.key: document for document in documents}))

@@ -16,16 +16,16 @@ from pathlib import Path
 
 PORTS = range(20_000, 32_768)
 """Below Linux's ephemeral range, where any outgoing connection could take the port first."""
-_MOST_RESERVED = 500
+_MAX_RESERVED = 500
 _reserved: deque[int] = deque()
-_chance = random.SystemRandom()
+_random = random.SystemRandom()
 
 
 def free_port(
     address: str = "127.0.0.1", kind: socket.SocketKind = socket.SOCK_STREAM, among: range = PORTS
 ) -> int:
     """Reserve a port that is free on `address`. Only this process's latest 500 ports stay reserved."""
-    start = _chance.randrange(len(among))
+    start = _random.randrange(len(among))
     for offset in range(len(among)):
         port = among[(start + offset) % len(among)]
         if port not in _reserved and _is_free(address, kind, port) and _reserve(port):
@@ -48,7 +48,7 @@ def _reserve(port: int) -> bool:
     except (BlockingIOError, PermissionError):
         return False
     _reserved.append(port)
-    if len(_reserved) > _MOST_RESERVED:
+    if len(_reserved) > _MAX_RESERVED:
         fcntl.lockf(_lock_file(), fcntl.LOCK_UN, 1, _reserved.popleft())
     return True
 

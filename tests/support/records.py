@@ -104,7 +104,7 @@ def cluster(name: str, *, region: str = "eu") -> Cluster:
 
 
 def destination_rule() -> DestinationRule:
-    """Istio's, with all locality settings that there are."""
+    """Return a DestinationRule with every locality setting."""
     setting = {
         "enabled": True,
         "distribute": [{"from": "eu/*", "to": {"eu/*": 80, "us": 20}}],
@@ -122,7 +122,7 @@ def destination_rule() -> DestinationRule:
 
 
 def security() -> dict[str, Record]:
-    """Istio's security kinds, with something of every part, by their keys."""
+    """Return Istio's security resources by store key, with every section filled in."""
     metadata = {"name": "web", "namespace": "shop"}
     source = {"principals": ["td/ns/a/sa/b"], "notIpBlocks": ["10.0.0.0/8"]}
     rule = {
@@ -139,26 +139,26 @@ def security() -> dict[str, Record]:
         "outputClaimToHeaders": [{"header": "x-subject", "claim": "sub"}],
     }
     access = {"selector": {"matchLabels": {"app": "web"}}, "action": "DENY", "rules": [rule]}
-    asks = {"targetRefs": [{"kind": "Service", "name": "web"}], "jwtRules": [token]}
+    authentication = {"targetRefs": [{"kind": "Service", "name": "web"}], "jwtRules": [token]}
     mutual = {"mtls": {"mode": "STRICT"}, "portLevelMtls": {"80": {"mode": "UNSET"}}}
-    spelt = {"apiVersion": "security.istio.io/v1beta1", "metadata": metadata}
+    header = {"apiVersion": "security.istio.io/v1beta1", "metadata": metadata}
     return {
-        "config/peerauthentication/shop/web": PeerAuthentication.model_validate({**spelt, "spec": mutual}),
-        "config/authorizationpolicy/shop/web": AuthorizationPolicy.model_validate({**spelt, "spec": access}),
+        "config/peerauthentication/shop/web": PeerAuthentication.model_validate({**header, "spec": mutual}),
+        "config/authorizationpolicy/shop/web": AuthorizationPolicy.model_validate({**header, "spec": access}),
         "config/requestauthentication/shop/web": RequestAuthentication.model_validate(
-            {**spelt, "spec": asks}
+            {**header, "spec": authentication}
         ),
     }
 
 
 def envoy_filter() -> EnvoyFilter:
-    """Istio's, with something of every part."""
+    """Return an EnvoyFilter with every section filled in."""
     inner = {"name": "envoy.filters.network.http_connection_manager", "subFilter": {"name": "envoy.lua"}}
     match = {"context": "GATEWAY", "listener": {"portNumber": 443, "filterChain": {"filter": inner}}}
     lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
     value = {"name": "lua", "typed_config": {"@type": lua}, "disabled": False}
     added = {"operation": "INSERT_BEFORE", "value": value, "filterClass": "AUTHZ"}
-    ways = {"routeConfiguration": {"vhost": {"name": "web", "route": {"action": "ROUTE"}}}}
+    route_match = {"routeConfiguration": {"vhost": {"name": "web", "route": {"action": "ROUTE"}}}}
     return EnvoyFilter.model_validate(
         {
             "metadata": {"name": "web", "namespace": "shop"},
@@ -167,7 +167,7 @@ def envoy_filter() -> EnvoyFilter:
                 "priority": -1,
                 "configPatches": [
                     {"applyTo": "HTTP_FILTER", "match": match, "patch": added},
-                    {"applyTo": "HTTP_ROUTE", "match": ways, "patch": {"operation": "REMOVE"}},
+                    {"applyTo": "HTTP_ROUTE", "match": route_match, "patch": {"operation": "REMOVE"}},
                 ],
             },
         }
@@ -175,8 +175,8 @@ def envoy_filter() -> EnvoyFilter:
 
 
 def virtual_service() -> VirtualService:
-    """Istio's, with something of every part."""
-    away = {"match": [{"uri": {"prefix": "/old"}, "headers": {"x-a": {"regex": "a+"}, "x-b": {}}}]}
+    """Return a VirtualService with every section filled in."""
+    redirect_match = {"match": [{"uri": {"prefix": "/old"}, "headers": {"x-a": {"regex": "a+"}, "x-b": {}}}]}
     return VirtualService.model_validate(
         {
             "apiVersion": "networking.istio.io/v1alpha3",
@@ -184,7 +184,7 @@ def virtual_service() -> VirtualService:
             "spec": {
                 "hosts": ["web"],
                 "http": [
-                    {**away, "redirect": {"uri": "/new", "redirectCode": 302}},
+                    {**redirect_match, "redirect": {"uri": "/new", "redirectCode": 302}},
                     {
                         "route": [
                             {"destination": {"host": "web", "subset": "v1"}, "weight": 90},
@@ -204,14 +204,14 @@ def virtual_service() -> VirtualService:
 
 
 def service_entry() -> ServiceEntry:
-    """Istio's, for a host outside all clusters."""
-    place = {"address": "192.0.2.1", "ports": {"https": 8443}, "labels": {"track": "canary"}, "weight": 2}
+    """Return a ServiceEntry for a host outside all clusters."""
+    endpoint = {"address": "192.0.2.1", "ports": {"https": 8443}, "labels": {"track": "canary"}, "weight": 2}
     port = {"number": 80, "name": "https", "protocol": "HTTP", "targetPort": 443}
     spec = {
         "hosts": ["api.example.org"],
         "ports": [port],
         "resolution": "STATIC",
-        "endpoints": [place],
+        "endpoints": [endpoint],
     }
     return ServiceEntry.model_validate({"metadata": {"name": "api", "namespace": "shop"}, "spec": spec})
 
@@ -252,13 +252,13 @@ def report(healthy: int = 3, total: int = 4, subset: str = "") -> ServiceReport:
 
 
 def quotas() -> dict[str, Record]:
-    """Mixer's documents, in both spellings."""
-    found = [document for text in (OLDER, QUOTAS) for document in load_documents(text)[0]]
-    return {keys.document(document.key): document for document in found}
+    """Return Mixer's quota resources in both formats."""
+    documents = [document for text in (OLDER, QUOTAS) for document in load_documents(text)[0]]
+    return {keys.document(document.key): document for document in documents}
 
 
 def dns_kinds() -> dict[str, Record]:
-    """Documents about DNS, by their keys."""
+    """Return the DNS resources by store key."""
     zone = DnsZone(
         metadata=Metadata(name="example"),
         spec=DnsZoneSpec(
@@ -295,7 +295,7 @@ def dns_kinds() -> dict[str, Record]:
 
 
 def own_kinds() -> dict[str, Record]:
-    """Documents of gtm's own kinds, by their keys."""
+    """Return the resources of gtm's own kinds by store key."""
     regions = RegionTable(
         metadata=Metadata(name="regions"),
         spec=RegionTableSpec(
@@ -344,7 +344,7 @@ def own_kinds() -> dict[str, Record]:
 
 
 def others_kinds() -> dict[str, Record]:
-    """Documents of Istio's and Gateway API's kinds, by their keys."""
+    """Return the Istio and Gateway API resources by store key."""
     return {
         "config/destinationrule/shop/web": destination_rule(),
         **security(),
@@ -370,7 +370,7 @@ def others_kinds() -> dict[str, Record]:
 
 
 def told() -> dict[str, Record]:
-    """What agents and witnesses write, by key."""
+    """Return the records that agents and witnesses write, by store key."""
     profile = ClusterProfile(
         gateways=(
             ClusterGateway(
@@ -432,7 +432,7 @@ def told() -> dict[str, Record]:
 
 
 def decided() -> dict[str, Record]:
-    """What operators and planners write, by key."""
+    """Return the records that operators and planners write, by store key."""
     drain = Override(
         cluster="eu-1",
         action=Action.DRAIN,
@@ -490,5 +490,5 @@ def rollouts() -> dict[str, Record]:
 
 
 def examples() -> dict[str, Record]:
-    """Key -> record, every kind once."""
+    """Return an example of every kind of record, by store key."""
     return {**own_kinds(), **others_kinds(), **told(), **decided(), **rollouts()}

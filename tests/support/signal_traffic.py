@@ -38,9 +38,9 @@ class Traffic:
 def poisson(rng, mean):
     if mean > 30:
         return max(0, round(rng.gauss(mean, math.sqrt(mean))))
-    count, left = 0, mean - rng.expovariate(1)
-    while left > 0:
-        count, left = count + 1, left - rng.expovariate(1)
+    count, remaining = 0, mean - rng.expovariate(1)
+    while remaining > 0:
+        count, remaining = count + 1, remaining - rng.expovariate(1)
     return count
 
 
@@ -60,18 +60,21 @@ def draw(rng, service, traffic, noise=0.0, share=1.0, caller="local"):
 
 def report(attempts):
     rates = Counter()
-    for each in attempts:
-        rates[each.service] += sum(each.latency) / INTERVAL_S
+    for counts in attempts:
+        rates[counts.service] += sum(counts.latency) / INTERVAL_S
     return GatewayLoad(
         interval_s=INTERVAL_S, requests_per_second=rates, attempts=attempts, attempts_s=INTERVAL_S
     )
 
 
 class CountingStore:
-    """Stands in for the publisher. Like it, it skips unchanged values and batches those of one moment."""
+    """A fake publisher. Like the real one, it skips unchanged values and batches simultaneous writes."""
 
     def __init__(self):
-        self.values, self.writes, self.now_s, self._last_s = {}, Counter(), 0.0, None
+        self.values = {}
+        self.writes = Counter()
+        self.now_s = 0.0
+        self._last_s = None
 
     def stored(self):
         return self.values
@@ -154,19 +157,24 @@ def steady_state_writes(seed, services, warm_up_s, measure_s, noise=0.15):
         agent.take(load)
         others.now_s = agent.store.now_s
         tracker.take("gw-1", load, others.now_s)
-    beat = Heartbeat(
+    heartbeat = Heartbeat(
         instance="0" * 32, sequence=1, round=1, connected_round=1, wall_time_s=1.0, version=__version__
     )
-    beats, once = CountingStore(), CountingStore()
-    beats.want(keys.heartbeat(CLUSTER), codec.encode(beat))
+    heartbeat_store, timer_store = CountingStore(), CountingStore()
+    heartbeat_store.want(keys.heartbeat(CLUSTER), codec.encode(heartbeat))
     for key, value in others.values.items():
-        once.want(key, value)
-    beat_s = WitnessTiming().heartbeat_interval_s
+        timer_store.want(key, value)
+    heartbeat_interval_s = WitnessTiming().heartbeat_interval_s
     rates = {
         "signals": {unit: agent.store.writes[unit] / measure_s for unit in UNITS},
-        "other": {unit: others.writes[unit] / measure_s + beats.writes[unit] / beat_s for unit in UNITS},
+        "other": {
+            unit: others.writes[unit] / measure_s + heartbeat_store.writes[unit] / heartbeat_interval_s
+            for unit in UNITS
+        },
         "quietest": {
-            unit: once.writes[unit] / load_reporting.EVERY_S + beats.writes[unit] / beat_s for unit in UNITS
+            unit: timer_store.writes[unit] / load_reporting.EVERY_S
+            + heartbeat_store.writes[unit] / heartbeat_interval_s
+            for unit in UNITS
         },
     }
     return rates, agent.cpu_s / measure_s

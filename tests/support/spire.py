@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real SPIRE: a server that issues a trust domain's identities and federates, and an agent that hands them
-out. `.ci/setup spire` builds both."""
+"""A real SPIRE server and agent. `.ci/setup spire` builds both."""
 
 import asyncio
 import os
@@ -20,14 +19,14 @@ _CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gtm
 
 
 def find_spire(tool: str = "spire-server") -> str | None:
-    """The program, from the PATH or from the cache; None where it isn't built."""
+    """Find the program on the PATH or in the cache. Returns None if it is not built."""
     built = sorted(_CACHE.glob(f"spire-*/{tool}"))
     return shutil.which(tool) or (str(built[-1]) if built else None)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Spire:
-    """A running server; `port` is for its agents, `endpoint` that of its bundle endpoint."""
+    """A running server. Agents connect to `port`, and `endpoint` is the port of its bundle endpoint."""
 
     program: str
     socket: Path
@@ -40,15 +39,15 @@ class Spire:
         """Its bundle endpoint."""
         return f"https://localhost:{self.endpoint}"
 
-    async def __call__(self, *words: str) -> tuple[int, str]:
-        """Exit code and output of one of its commands."""
-        return await _run(self.program, *words, "-socketPath", str(self.socket))
+    async def __call__(self, *arguments: str) -> tuple[int, str]:
+        """Run a spire-server command, and return its exit code and output."""
+        return await _run(self.program, *arguments, "-socketPath", str(self.socket))
 
-    async def register(self, path: str, *words: str) -> None:
-        """Give the processes of this user an identity, from the agents of `running_agent`."""
+    async def register(self, path: str, *arguments: str) -> None:
+        """Register an identity for this user's processes. The agents of `running_agent` issue it."""
         entry = ("-parentID", self._node, "-selector", f"unix:uid:{os.getuid()}")
-        code, said = await self("entry", "create", *entry, "-spiffeID", self._id(path), *words)
-        assert code == 0, said
+        code, output = await self("entry", "create", *entry, "-spiffeID", self._id(path), *arguments)
+        assert code == 0, output
 
     @property
     def _node(self) -> str:
@@ -70,7 +69,7 @@ async def _run(*command: str) -> tuple[int, str]:
 async def running_spire(
     folder: Path, trust_domain: str, federation: str = "", environment: Mapping[str, str] | None = None
 ) -> AsyncIterator[Spire]:
-    """A server; `federation` is that part of its settings, where `PORT` is its bundle endpoint's."""
+    """Run a server. `federation` is a settings section, in which `PORT` is the bundle endpoint's port."""
     program = find_spire()
     assert program is not None
     spire = Spire(
@@ -88,7 +87,7 @@ async def running_spire(
 
 @asynccontextmanager
 async def running_agent(spire: Spire, folder: Path) -> AsyncIterator[Path]:
-    """An agent of that server, let in by a join token; the socket of its Workload API."""
+    """Run an agent that joins the server with a token, and yield its Workload API socket."""
     program = find_spire("spire-agent")
     assert program is not None
     code, bundle = await spire("bundle", "show")
@@ -99,8 +98,8 @@ async def running_agent(spire: Spire, folder: Path) -> AsyncIterator[Path]:
     socket = folder / "agent.sock"
     config = write_file(folder / "agent.conf", _agent_settings(folder, spire, socket))
     command = (program, "run", "-config", str(config), "-joinToken", token.split()[1])
-    healthy = (program, "healthcheck", "-socketPath", str(socket))
-    async with _running(folder / "agent.log", command, lambda: _run(*healthy), {}):
+    health_command = (program, "healthcheck", "-socketPath", str(socket))
+    async with _running(folder / "agent.log", command, lambda: _run(*health_command), {}):
         yield socket
 
 
@@ -117,10 +116,10 @@ async def _running(
         )
 
     async def healthy() -> bool:
-        assert process.returncode is None, said()
+        assert process.returncode is None, log_tail()
         return (await health())[0] == 0
 
-    def said() -> str:
+    def log_tail() -> str:
         return log.read_text()[-2000:]
 
     try:
@@ -132,14 +131,14 @@ async def _running(
         await process.wait()
 
 
-def _server_settings(folder: Path, spire: Spire, federation: str) -> str:
+def _server_settings(directory: Path, spire: Spire, federation: str) -> str:
     return f"""
 server {{
   bind_address = "127.0.0.1"
   bind_port = "{spire.port}"
   socket_path = "{spire.socket}"
   trust_domain = "{spire.trust_domain}"
-  data_dir = "{folder}"
+  data_dir = "{directory}"
   log_level = "INFO"
   {federation.replace("PORT", str(spire.endpoint))}
 }}
@@ -147,7 +146,7 @@ plugins {{
   DataStore "sql" {{
     plugin_data {{
       database_type = "sqlite3"
-      connection_string = "{folder}/data.sqlite3"
+      connection_string = "{directory}/data.sqlite3"
     }}
   }}
   KeyManager "memory" {{ plugin_data {{}} }}
@@ -156,16 +155,16 @@ plugins {{
 """
 
 
-def _agent_settings(folder: Path, spire: Spire, socket: Path) -> str:
+def _agent_settings(directory: Path, spire: Spire, socket: Path) -> str:
     return f"""
 agent {{
-  data_dir = "{folder}"
+  data_dir = "{directory}"
   log_level = "INFO"
   server_address = "127.0.0.1"
   server_port = "{spire.port}"
   socket_path = "{socket}"
   trust_domain = "{spire.trust_domain}"
-  trust_bundle_path = "{folder}/bundle.pem"
+  trust_bundle_path = "{directory}/bundle.pem"
 }}
 plugins {{
   KeyManager "memory" {{ plugin_data {{}} }}

@@ -37,7 +37,9 @@ class Standalone:
     def __init__(self, root, name="site"):
         self.directory = root / name
         self.directory.mkdir()
-        self.file, self.state, self.log = (self.directory / each for each in ("gtm.yaml", "state", "log"))
+        self.file, self.state, self.log = (
+            self.directory / filename for filename in ("gtm.yaml", "state", "log")
+        )
         self.port = free_port()
         self.api = f"127.0.0.1:{free_port()}"
         self.gtm = Command(root)
@@ -65,11 +67,12 @@ class Standalone:
 
     def workers(self):
         """The PIDs of its running DNS workers."""
-        found = []
+        pids = []
         for path in self.state.glob("dns/worker-*.pid"):
-            with suppress(OSError), open(f"/proc/{path.read_text().strip()}/cmdline", "rb") as words:
-                found += [int(path.read_text())] if os.fsencode(path.parent) in words.read() else []
-        return found
+            with suppress(OSError), open(f"/proc/{path.read_text().strip()}/cmdline", "rb") as cmdline:
+                if os.fsencode(path.parent) in cmdline.read():
+                    pids.append(int(path.read_text()))
+        return pids
 
     @asynccontextmanager
     async def running(self, *flags):
@@ -85,7 +88,7 @@ class Standalone:
     async def answer(self, name):
         query = dns.message.make_query(name, "A")
         reply = await dns.asyncquery.tcp(query, "127.0.0.1", timeout=45, port=self.port)
-        return sorted(item.to_text() for section in reply.answer for item in section)
+        return sorted(rdata.to_text() for section in reply.answer for rdata in section)
 
     async def until_answer(self, name, *expected):
         async def matches():

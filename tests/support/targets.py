@@ -39,19 +39,25 @@ def fleet(*documents, sites=("a", "b", "c")):
         Witness.model_validate({"metadata": {"name": f"w-{site}"}, "spec": {"site": site, "region": site}})
         for site in sites
     ]
-    records = {keys.document(each.key): each for each in (*(documents or [service()]), *witnesses)}
+    records = {
+        keys.document(document.key): document for document in (*(documents or [service()]), *witnesses)
+    }
     records |= {keys.heartbeat(f"w-{site}"): Heartbeat(instance="one", sequence=1) for site in sites}
     return restore_world(World(clock=1000.0), records)
 
 
 def results(*failing, passing=(FRA1, FRA2, NYC), reason="status 503"):
-    found = {address: {address: AddressVote(True)} for address in passing}
-    return TargetVotes(targets=found | {each: {each: AddressVote(False, reason)} for each in failing})
+    passes = {address: {address: AddressVote(True)} for address in passing}
+    return TargetVotes(
+        targets=passes | {address: {address: AddressVote(False, reason)} for address in failing}
+    )
 
 
 def voted(world, votes, sites="abc", key=WEB):
     """Return the settled state after the witnesses at `sites` cast the same votes."""
-    return settle_ledgers(restore_world(world, {keys.target_votes(f"w-{s}", key): votes for s in sites}))
+    return settle_ledgers(
+        restore_world(world, {keys.target_votes(f"w-{site}", key): votes for site in sites})
+    )
 
 
 def silenced(world, sites):
@@ -66,11 +72,14 @@ def later(world, seconds):
 
 def answers_of(plan, locality="default"):
     """Return the share and the addresses or CNAMEs of each cluster that DNS clients get."""
-    found = {}
+    by_cluster = {}
     for target in plan.route(Source(SourceKind.CLIENTS, locality)).targets:
-        part = plan.clusters[target.cluster]
-        found[target.cluster] = (target.weight, *(part.addresses or part.cnames or part.public_gateways))
-    return found
+        service_cluster = plan.clusters[target.cluster]
+        by_cluster[target.cluster] = (
+            target.weight,
+            *(service_cluster.addresses or service_cluster.cnames or service_cluster.public_gateways),
+        )
+    return by_cluster
 
 
 def answers(world, key=WEB, locality="default"):

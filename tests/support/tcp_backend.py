@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A backend that isn't HTTP: it says its name first, then sends back what it gets."""
+"""A TCP backend that sends its name and then echoes its input."""
 
 import asyncio
 import contextlib
@@ -8,7 +8,7 @@ from typing import Self
 
 
 class TcpBackend:
-    """`connections` counts those that were accepted (after the handshake, with TLS)."""
+    """`connections` counts the accepted connections. With TLS, it counts completed handshakes."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -20,7 +20,7 @@ class TcpBackend:
     async def start(
         self, address: str = "127.0.0.1", port: int = 0, tls: ssl.SSLContext | None = None
     ) -> Self:
-        """Listen, in plaintext unless `tls` is given; port 0 = any."""
+        """Listen, in plaintext unless `tls` is given. Port 0 picks a free port."""
         self._server = await asyncio.start_server(self._serve, address, port, ssl=tls)
         self.address, self.port = self._server.sockets[0].getsockname()[:2]
         return self
@@ -55,7 +55,7 @@ class Line:
         self.backend = backend
 
     async def echo(self, text: str) -> bool:
-        """Whether what is sent comes back."""
+        """Send the text and return whether it is echoed."""
         self._writer.write(text.encode())
         try:
             async with asyncio.timeout(90):
@@ -64,7 +64,7 @@ class Line:
             return False
 
     async def ended(self, within_s: float = 30.0) -> bool:
-        """Whether the other side hangs up by then."""
+        """Return whether the peer closes the connection within this time."""
         try:
             async with asyncio.timeout(within_s):
                 return await self._reader.read() == b""
@@ -74,7 +74,7 @@ class Line:
             return False
 
     async def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._writer.close()
         with contextlib.suppress(OSError):
             await self._writer.wait_closed()
@@ -87,7 +87,7 @@ async def dial(
     server_name: str | None = None,
     source: str = "",
 ) -> Line | None:
-    """Connect, from `source` if it is given, and hear who is there; None where nobody says a word."""
+    """Connect, optionally from `source`, and read the backend's name. Returns None if no name arrives."""
     writer = None
     try:
         async with asyncio.timeout(90):
@@ -115,7 +115,7 @@ async def answers(
     server_name: str | None = None,
     source: str = "",
 ) -> str:
-    """Who answers one new connection; '' = nobody."""
+    """Return the name of the backend that serves a new connection, or '' if none does."""
     line = await dial(address, port, tls, server_name, source)
     if line is None:
         return ""

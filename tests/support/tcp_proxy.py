@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A TCP proxy on loopback whose connections can be cut, stalled or made deaf in one direction."""
+"""A TCP proxy on loopback that can reset or stall its connections, or block their responses."""
 
 import asyncio
 import itertools
@@ -11,15 +11,15 @@ class TcpProxy:
 
     def __init__(self, *targets: str) -> None:
         self._targets = itertools.cycle(
-            (host, int(port)) for host, _, port in (t.rpartition(":") for t in targets)
+            (host, int(port)) for host, _, port in (target.rpartition(":") for target in targets)
         )
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._flows = asyncio.Event()
-        self._flows.set()
-        self._answers = asyncio.Event()
-        self._answers.set()
-        self._budget: int | None = None
+        self._forwarding = asyncio.Event()
+        self._forwarding.set()
+        self._forwarding_responses = asyncio.Event()
+        self._forwarding_responses.set()
+        self._cut_after_bytes: int | None = None
         self.refuse = False
         self.connections = 0
         self._passing_bytes = 0
@@ -54,22 +54,22 @@ class TcpProxy:
         self._writers.clear()
 
     def cut_after(self, count: int | None) -> None:
-        """Reset every connection once `count` bytes of answers went through it; None = never."""
-        self._budget = count
+        """Reset each new connection after `count` bytes of responses. None turns this off."""
+        self._cut_after_bytes = count
 
     def stall(self) -> None:
-        """Keep connections, pass nothing either way."""
-        self._flows.clear()
+        """Keep the connections open, but forward nothing in either direction."""
+        self._forwarding.clear()
 
     def swallow_answers(self, after_bytes: int = 0) -> None:
-        """Pass requests; keep the answers back, at the latest after so many bytes."""
+        """Forward requests, but block the responses after at most `after_bytes` bytes."""
         self._passing_bytes = after_bytes
-        self._answers.clear()
+        self._forwarding_responses.clear()
 
     def flow(self) -> None:
-        """Pass everything (again)."""
-        self._flows.set()
-        self._answers.set()
+        """Resume forwarding in both directions."""
+        self._forwarding.set()
+        self._forwarding_responses.set()
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.refuse:
@@ -84,7 +84,7 @@ class TcpProxy:
         self._writers |= {writer, up_writer}
         for task in (
             asyncio.create_task(self._pump(reader, up_writer, None)),
-            asyncio.create_task(self._pump(up_reader, writer, self._budget)),
+            asyncio.create_task(self._pump(up_reader, writer, self._cut_after_bytes)),
         ):
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -92,23 +92,23 @@ class TcpProxy:
     async def _pump(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, budget: int | None
     ) -> None:
-        """One direction; `budget` is given for the one that carries answers, when they are counted."""
-        answers = reader is not None and writer.get_extra_info("sockname")[1] == self._server_port()
+        """Forward one direction. `budget` limits the response bytes, and is None for requests."""
+        is_response = reader is not None and writer.get_extra_info("sockname")[1] == self._server_port()
         try:
             while data := await reader.read(4096 if budget is not None else 65536):
-                await self._flows.wait()
-                if answers and len(data) <= self._passing_bytes:
+                await self._forwarding.wait()
+                if is_response and len(data) <= self._passing_bytes:
                     self._passing_bytes -= len(data)
-                elif answers:
-                    if not self._answers.is_set():
+                elif is_response:
+                    if not self._forwarding_responses.is_set():
                         self.answer_held.set()
-                    await self._answers.wait()
+                    await self._forwarding_responses.wait()
                 if self.bytes_per_s:
                     now = asyncio.get_running_loop().time()
-                    self._busy_until[answers] = (
-                        max(now, self._busy_until[answers]) + len(data) / self.bytes_per_s
+                    self._busy_until[is_response] = (
+                        max(now, self._busy_until[is_response]) + len(data) / self.bytes_per_s
                     )
-                    await asyncio.sleep(self._busy_until[answers] - now)
+                    await asyncio.sleep(self._busy_until[is_response] - now)
                 if budget is not None:
                     data, budget = data[:budget], budget - len(data)
                 writer.write(data)

@@ -10,7 +10,7 @@ from aiohttp import web
 
 @asynccontextmanager
 async def serving(application: web.Application, context: ssl.SSLContext) -> AsyncIterator[int]:
-    """Its port, until the end of the block."""
+    """Serve the application and yield its port."""
     # With a timeout of 0, aiohttp would wait forever for a handler that hangs.
     runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.01)
     await runner.setup()

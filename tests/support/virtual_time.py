@@ -15,7 +15,8 @@ class _JumpingSelector(selectors.DefaultSelector):
         if timeout is None:
             return super().select()
         # The nanosecond gets past a timer that rounding would otherwise leave just ahead of the clock.
-        self.now += timeout and timeout + max(1e-9, self.now * 1e-15)
+        if timeout:
+            self.now += timeout + max(1e-9, self.now * 1e-15)
         return []
 
 

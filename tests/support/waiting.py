@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Waiting for what has no event: other processes, and state that several tasks lead to."""
+"""Polls for conditions that have no event, such as the state of another process."""
 
 import asyncio
 import threading
@@ -17,7 +17,7 @@ async def until(condition: Callable[[], bool], deadline_s: float = 90.0) -> None
 async def until_answered(
     condition: Callable[[], Awaitable[bool]], deadline_s: float = 90.0, pause_s: float = 0.02
 ) -> None:
-    """The same for a condition that must be asked for."""
+    """Like `until`, for an asynchronous condition."""
     async with asyncio.timeout(deadline_s):
         while not await condition():  # noqa: ASYNC110 - see the module
             await asyncio.sleep(pause_s)
@@ -25,12 +25,12 @@ async def until_answered(
 
 @asynccontextmanager
 async def all_threads_taken() -> AsyncIterator[None]:
-    """The event loop's shared threads are all busy, as by questions that take long or a disk that hangs."""
-    over = threading.Event()
+    """Block all threads of the event loop's default executor, as slow lookups or a hung disk would."""
+    release = threading.Event()
     loop = asyncio.get_running_loop()
-    held = [loop.run_in_executor(None, over.wait) for _ in range(64)]
+    blocked = [loop.run_in_executor(None, release.wait) for _ in range(64)]
     try:
         yield
     finally:
-        over.set()
-        await asyncio.gather(*held)
+        release.set()
+        await asyncio.gather(*blocked)

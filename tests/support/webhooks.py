@@ -49,7 +49,7 @@ class Receiver:
         writer.write(f"HTTP/1.1 {response}\r\nContent-Length: 0\r\n\r\n".encode())
 
     def types(self):
-        return [each["type"] for each in self.accepted]
+        return [event["type"] for event in self.accepted]
 
     def ids(self):
         return [headers["webhook-id"] for headers, _ in self.attempts]
@@ -60,7 +60,7 @@ class Receiver:
             digest = base64.b64encode(hmac.new(key, content, hashlib.sha256).digest()).decode()
             return f"v1,{digest}" in headers["webhook-signature"].split(" ")
 
-        return bool(self.attempts) and all(signed(*each) for each in self.attempts)
+        return bool(self.attempts) and all(signed(*attempt) for attempt in self.attempts)
 
 
 def destination(directory, url, name="ops", **changes):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A raw client of the aggregated discovery service: sends what the test says, answers only when told to."""
+"""A raw ADS client. It sends only the requests and acknowledgements that the test specifies."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping
@@ -53,7 +53,7 @@ class RawStream:
         await self.send(response.type_url, names, response_nonce=response.nonce, **fields)
 
     async def nack(self, response: Any, message: str, names: Iterable[str] = (), **fields: Any) -> None:
-        """Refuse a response."""
+        """Reject a response with a NACK."""
         error = status_pb2.Status(code=3, message=message)
         await self.send(response.type_url, names, response_nonce=response.nonce, error_detail=error, **fields)
 
@@ -83,7 +83,7 @@ async def open_stream(
     channel: grpc.aio.Channel | None = None,
 ) -> AsyncIterator[RawStream]:
     """A stream over its own plaintext channel, or over the given one."""
-    own = channel is None
+    owns_channel = channel is None
     channel = channel or grpc.aio.insecure_channel(target, options=UNLIMITED)
     stub = ads_pb2_grpc.AggregatedDiscoveryServiceStub(channel)
     call = (stub.DeltaAggregatedResources if delta else stub.StreamAggregatedResources)()
@@ -91,5 +91,5 @@ async def open_stream(
         yield RawStream(call, node(node_id, metadata, features), delta=delta)
     finally:
         call.cancel()
-        if own:
+        if owns_channel:
             await channel.close(None)

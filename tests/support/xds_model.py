@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client of discovery as the protocol has it: what it asks for, keeps and refuses, of one type. Pure.
+"""A model of an xDS client for one resource type: its subscriptions, resources and NACKs. Pure.
 
-It is given responses in the order in which they came, as late as a test likes. It refuses whatever holds a
-resource at version BAD, and says which one where real clients do.
+A test passes it responses in order, with any delay. It rejects a response that has a resource at version BAD,
+and names that resource if real clients do.
 """
 
 from collections.abc import Mapping
@@ -14,14 +14,14 @@ BAD = "bad"
 
 
 class ClientModel:
-    """`held` is name -> version. Every method but `astray` gives the request that is to be sent now."""
+    """Tracks the version of each resource. Methods that change its state return the request to send."""
 
     def __init__(self, variant: Variant, type_url: str, dialect: ClientKind = ClientKind.OTHER) -> None:
         self.type_url = type_url
         self.names: frozenset[str] = frozenset()
         self.held: dict[str, str] = {}
         self._delta = variant is Variant.DELTA
-        self._whole = type_url == CLUSTER and not self._delta
+        self._is_full_state = type_url == CLUSTER and not self._delta
         self._legacy_wildcard = dialect.means_all(type_url)
         self._legacy = False
         self._nonce = self._version = ""
@@ -43,11 +43,11 @@ class ClientModel:
         )
 
     def reopen(self) -> XdsRequest:
-        """The first request of another stream."""
+        """Return the first request after a reconnect."""
         return self.open(frozenset() if self._legacy else self.names)
 
     def want(self, names: frozenset[str]) -> XdsRequest | None:
-        """Another subscription, whatever is still unread."""
+        """Change the subscription, even if responses are still unread."""
         added, dropped = names - self.names, self.names - names
         if not added and not dropped:
             return None
@@ -58,7 +58,7 @@ class ClientModel:
         return XdsRequest(type_url=self.type_url, names=tuple(names), nonce=self._nonce)
 
     def ask_again(self, name: str) -> XdsRequest | None:
-        """It has forgotten what it is subscribed to. Only a delta client can say so."""
+        """Forget a subscribed resource and request it again. Only a delta client can do this."""
         if not self._delta or name not in self.names:
             return None
         self.held.pop(name, None)
@@ -67,35 +67,37 @@ class ClientModel:
     def take(
         self, nonce: str, version: str, resources: Mapping[str, str], removed: tuple[str, ...]
     ) -> XdsRequest:
-        """Take a response in, and answer it."""
+        """Process a response, and return its ACK or NACK."""
         self._nonce = nonce
         bad = [name for name in resources if resources[name] == BAD and self.wants(name)]
         if not bad:
-            if self._whole:
+            if self._is_full_state:
                 self.held = {}
             self.held.update(resources)
             for name in removed:
                 self.held.pop(name, None)
             self._forget()
             self._version = version
-        words = "no such thing" if self.type_url == ROUTE else f"can't take {', '.join(bad)}"
+        message = "no such thing" if self.type_url == ROUTE else f"can't take {', '.join(bad)}"
         return XdsRequest(
             type_url=self.type_url,
             names=() if self._delta or self._legacy else tuple(self.names),
             nonce=nonce,
             version=self._version,
-            error=words if bad else None,
+            error=message if bad else None,
         )
 
     def astray(self, content: Mapping[str, str]) -> dict[str, str | None]:
-        """What it should hold of `content` and doesn't, or the other way round: name -> as it should be."""
-        found = {}
+        """Return the expected version of each resource that differs from `content`. None means absent."""
+        differences = {}
         for name in {*content, *self.held}:
             wanted = content.get(name) if self.wants(name) else None
-            untold = wanted is None and self.wants(name) and not (self._delta or self._whole)
-            if wanted != BAD and not untold and self.held.get(name) != wanted:
-                found[name] = wanted
-        return found
+            is_silent_removal = (
+                wanted is None and self.wants(name) and not (self._delta or self._is_full_state)
+            )
+            if wanted != BAD and not is_silent_removal and self.held.get(name) != wanted:
+                differences[name] = wanted
+        return differences
 
     def _forget(self) -> None:
         self.held = {name: version for name, version in self.held.items() if self.wants(name)}
