@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """gtm: a multi-cluster global traffic manager. docs/architecture.md is the map of this tree."""
 
-from gtm import aliases, compat
+import sys
+
+from gtm import compat
 
 __version__ = "0.3.0.dev0"
 """The only source of the version. `make reference` copies it into the files that cannot read it."""
 
-compat.install(aliases.ALIASES, aliases.SUPPORTED)
+if not compat.is_own_program(sys.orig_argv):
+    compat.install(compat.read_aliases(), compat.SUPPORTED)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Released names that the route table replaces, derived from it. Only `gtm.aliases` refers to them."""
+"""Released names that the route table replaces, derived from it. Only the alias table refers to them."""
 
 from aiohttp import web
 

@@ -1,17 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every old import path resolves with a warning, and the hook supports each kind of move."""
 
+import dataclasses
 import importlib
+import inspect
 import subprocess
 import sys
-import warnings
 from operator import attrgetter
 
 import pytest
 
 from gtm import compat
-from gtm.aliases import ALIASES, SUPPORTED
+from gtm.compat import SUPPORTED
+from gtm.compat.imports import _Proxy
 from tests.architecture.tree import ROOT
+from tests.upgrade.scripts.python_api import instance_attributes
+
+ALIASES = compat.read_aliases()
 
 
 def load(path):
@@ -22,9 +27,17 @@ def load(path):
 
 def test_every_old_path_resolves_with_a_warning():
     for old, new in ALIASES.items():
-        if old in SUPPORTED or "." in old.partition(":")[2]:
-            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-                assert load(old) == load(new)
+        if new.endswith(")"):
+            function, _, keyword = new[:-1].partition("(")
+            parameters = inspect.signature(load(function)).parameters
+            assert keyword in parameters, new
+            assert old[:-1].partition("(")[2] not in parameters, old
+        elif "." in old.partition(":")[2]:
+            owner, _, member = new.rpartition(".")
+            assert hasattr(load(owner), member) or member in instance_attributes(load(owner)), new
+            assert hasattr(load(owner), old.rpartition(".")[2])
+        elif old in SUPPORTED:
+            assert load(old) == load(new)
         else:
             check_row(old, new)
 
@@ -44,14 +57,14 @@ def test_the_supported_api_does_not_warn():
     ]
     for path in [*paths, *SUPPORTED]:
         module = path.partition(":")[0]
-        if isinstance(sys.modules.get(module), compat._Proxy):
+        if isinstance(sys.modules.get(module), _Proxy):
             del sys.modules[module]
         assert load(path)  # warnings are errors here
 
 
 def check_row(old, new):
     current = load(new)  # warnings are errors here, so a target cannot be an alias itself
-    if isinstance(sys.modules.get(old), compat._Proxy):
+    if isinstance(sys.modules.get(old), _Proxy):
         del sys.modules[old]
     if ":" in old:
         expected = {old: current}
@@ -69,7 +82,20 @@ def check_row(old, new):
 def test_importing_the_agent_installs_the_table_and_loads_nothing_else():
     code = "import gtm_agent, sys; print(*sorted(m for m in sys.modules if m.startswith(('gtm', 'tenac'))))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True)
-    assert done.stdout.split() == ["gtm", "gtm.aliases", "gtm.compat", "gtm_agent"]
+    assert done.stdout.split() == [
+        "gtm",
+        "gtm.compat",
+        "gtm.compat.imports",
+        "gtm.compat.members",
+        "gtm_agent",
+    ]
+
+
+@pytest.mark.parametrize(("script", "reads_table"), [("gtm", False), ("gtm-agent", False), ("mine.py", True)])
+def test_only_other_programs_read_the_table(tmp_path, script, reads_table):
+    (tmp_path / script).write_text("import gtm, sys; print('gtm.compat.imports' in sys.modules)")
+    done = subprocess.run([sys.executable, tmp_path / script], capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == str(reads_table)
 
 
 @pytest.mark.filterwarnings("ignore:gtm.store.backoff:DeprecationWarning")
@@ -85,6 +111,20 @@ FILES = {
     "merged.py": "a = 1\nb = 2",
     "other.py": "Renamed = 3",
     "typed.py": "class Table:\n def size(self): return 7\nhelper = 8",
+    "renamed.py": """
+import dataclasses, typing
+@dataclasses.dataclass(frozen=True, slots=True)
+class Route:
+    weight: int
+class Pair(typing.NamedTuple):
+    weight: int
+class Counter:
+    def __init__(self): self.total = 0
+    @classmethod
+    def of(cls, weight): return weight
+def double(weight): return 2 * weight
+async def wait(weight): return weight
+""",
     "stays.py": "kept = 4",
     "table/__init__.py": "def __getattr__(n):\n if n == 'supported': return 5\n raise AttributeError(n)",
     "table/compile.py": "build = 6\nlookup = 'not the submodule'",
@@ -100,6 +140,12 @@ TABLE = {
     "sample.table": "sample.table.compile",
     "sample.types": "sample.typed",
     "sample.types:Table.count": "sample.typed:Table.size",
+    "sample.renamed:Route.way": "sample.renamed:Route.weight",
+    "sample.renamed:Counter.held": "sample.renamed:Counter.total",
+    **{
+        f"sample.renamed:{function}(way)": f"sample.renamed:{function}(weight)"
+        for function in ("Route.__init__", "Pair.__new__", "Counter.of", "double", "wait")
+    },
     "sample.gone": "sample.other",
     "sample.gone.child": "sample.merged",
 }
@@ -112,7 +158,8 @@ def sample(tmp_path):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     sys.path.insert(0, str(tmp_path))
-    finder = compat.install(TABLE, ["sample.types:Table"])
+    compat.install(TABLE, ["sample.types:Table"])
+    finder = sys.meta_path[0]
     yield
     sys.meta_path.remove(finder)
     sys.path.remove(str(tmp_path))
@@ -131,6 +178,11 @@ def sample(tmp_path):
         ("from sample.dissolved import Old as x", 3),
         ("from sample.typed import Table; x = Table().count()", 7),
         ("from sample.types import helper as x", 8),
+        ("from sample.renamed import Route; x = Route(way=3).way", 3),
+        ("from sample.renamed import Pair; x = Pair(way=3).weight", 3),
+        ("from sample.renamed import Counter; c = Counter(); c.held += 2; x = c.total", 2),
+        ("from sample.renamed import Counter; x = Counter.of(way=3)", 3),
+        ("from sample.renamed import double; x = double(way=3) + double(weight=1) + double(1)", 10),
         ("from sample.table import build as x", 6),
         ("import sample.gone.child; x = sample.gone.child.a + sample.gone.Renamed", 4),
         ("from sample import first, merged; first.a = 9; x = merged.a", 9),
@@ -142,6 +194,14 @@ def test_moves_merges_splits_and_renames_warn_at_the_caller(sample, code, value)
         exec(compile(code, "caller.py", "exec"), names)
     assert names["x"] == value
     assert {warning.filename for warning in caught} == {"caller.py"}
+
+
+async def test_old_keywords_work_in_replace_and_in_coroutines(sample):
+    from sample.renamed import Route, wait
+
+    with pytest.warns(DeprecationWarning, match="use weight="):
+        assert dataclasses.replace(Route(1), way=await wait(way=2)) == Route(2)
+    assert inspect.iscoroutinefunction(wait)
 
 
 def test_current_paths_do_not_warn_and_unknown_ones_fail(sample):

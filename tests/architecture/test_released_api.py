@@ -37,7 +37,7 @@ def signature_breaks(old: list, new: list) -> list[str]:
 
 
 def api_breaks(old: dict, new: dict) -> list[str]:
-    breaks = [f"{path} is gone; add it to gtm/aliases.py" for path in old if path not in new]
+    breaks = [f"{path} is gone; add it to gtm/aliases.txt" for path in old if path not in new]
     for path, parameters in old.items():
         if parameters is not None and new.get(path) is not None:
             breaks += [f"{path}: {problem}" for problem in signature_breaks(parameters, new[path])]

@@ -34,7 +34,6 @@ def test_every_file_names_its_licence() -> None:
 
 def test_files_are_small() -> None:
     sizes = {source.name: len(source.text.splitlines()) for source in [*modules(), *sources_of_tests()]}
-    del sizes["gtm/aliases.py"]  # a table with one row for each moved name
     assert not {name: lines for name, lines in sizes.items() if lines > MAX_FILE_LINES}
 
 

@@ -82,7 +82,17 @@ def describe(path):
         parameters = inspect.signature(value).parameters.values()
     except ValueError:  # it is implemented in C, like most exceptions
         return None
-    return [[item.name, item.kind.name, item.default is item.empty] for item in parameters]
+    old_names = released_keywords(value)
+    return [
+        [old_names.get(item.name, item.name), item.kind.name, item.default is item.empty]
+        for item in parameters
+    ]
+
+
+def released_keywords(value):
+    """Return the released name of each parameter that the alias table lets callers pass under that name."""
+    functions = (value.__init__, value.__new__) if inspect.isclass(value) else (value,)
+    return {new: old for function in functions for old, new in getattr(function, "old_keywords", {}).items()}
 
 
 if __name__ == "__main__":

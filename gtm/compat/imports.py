@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An import hook that resolves the old paths in `gtm.aliases` and issues a DeprecationWarning.
+"""An import hook that resolves the old paths of an alias table and issues a DeprecationWarning.
 
 A module that is gone becomes a proxy for its replacement. A module or package that still exists gets a
 `__getattr__` for the names that it lost. Its own `__getattr__` runs first, so it can export a name lazily
-without a warning. A class gets a descriptor for each method that was renamed. Every process imports this
-module, so it uses only modules that load at once.
+without a warning. Renamed members and keyword arguments are added when their module has loaded.
 """
 
-import sys
 import warnings
 from collections.abc import Collection, Mapping, Sequence
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
+
+from gtm.compat.members import add_old_names
 
 
 class AliasFinder:
@@ -21,14 +21,15 @@ class AliasFinder:
     def __init__(self, aliases: Mapping[str, str], supported: Collection[str] = ()) -> None:
         self.aliases = aliases
         self.supported = supported
-        self._modules = {old.partition(":")[0] for old in aliases}
-        self.methods: dict[str, list[tuple[str, str]]] = {}
-        """By current module: the old name and the current `Class.method` of each renamed method."""
+        self._modules: set[str] = set()
+        self.members: dict[str, list[tuple[str, str]]] = {}
+        """By current module: both sides of each row for a member or a keyword, without their modules."""
         for old, new in aliases.items():
-            if "." in old.partition(":")[2]:
-                module, _, method = new.partition(":")
-                self.methods.setdefault(module, []).append((old.rpartition(".")[2], method))
-        self._modules.update(self.methods)
+            module, _, old_name = old.partition(":")
+            if "." in old_name or "(" in old_name:
+                module, _, new_name = new.partition(":")
+                self.members.setdefault(module, []).append((old_name, new_name))
+            self._modules.add(module)
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -97,21 +98,6 @@ class _Proxy(ModuleType):
         return self._finder.public_names(self.__name__)
 
 
-class _RenamedMethod:
-    """Forwards the old name of a method or property to the current one."""
-
-    def __init__(self, old: str, new: str) -> None:
-        self._old, self._new = old, new
-
-    def __get__(self, instance: object, owner: type) -> object:
-        message = f"{owner.__name__}.{self._old} is deprecated; use {owner.__name__}.{self._new}"
-        # Libraries read every attribute of a class when they inspect it, so only an instance warns.
-        if instance is None:
-            return getattr(owner, self._new)
-        warnings.warn(message, DeprecationWarning, stacklevel=2)
-        return getattr(instance, self._new)
-
-
 class _AliasLoader(SourceFileLoader):
     def __init__(self, name: str, path: str, finder: AliasFinder) -> None:
         super().__init__(name, path)
@@ -133,9 +119,7 @@ class _ProxyLoader(_AliasLoader):
 class _ExtendingLoader(_AliasLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
-        for old, method in self._finder.methods.get(self.name, ()):
-            owner, _, new = method.partition(".")
-            setattr(getattr(module, owner), old, _RenamedMethod(old, new))
+        add_old_names(module, self._finder.members.get(self.name, ()))
         own = vars(module).get("__getattr__")
 
         def lookup(name: str) -> object:
@@ -147,10 +131,3 @@ class _ExtendingLoader(_AliasLoader):
             return self._finder.resolve(module, name)
 
         vars(module)["__getattr__"] = lookup
-
-
-def install(aliases: Mapping[str, str], supported: Collection[str] = ()) -> AliasFinder:
-    """Resolve `aliases` in all later imports. The `module:name` paths in `supported` do not warn."""
-    finder = AliasFinder(aliases, supported)
-    sys.meta_path.insert(0, finder)
-    return finder

@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keeps the Python names of earlier releases working, from the table in `gtm/aliases.txt`.
+
+gtm's own programs use only current names. They never read the table, and pay nothing for it.
+"""
+
+import os
+import sys
+from collections.abc import Collection, Mapping, Sequence
+
+SUPPORTED = (
+    "gtm.dns.alias:Outside",
+    "gtm.dns.client_map:Geography",
+    "gtm.dns.clients:IPAddress",
+    "gtm.dns.compiled:AnswerTable",
+    "gtm.dns.service_dns:ServiceDns",
+    "gtm.dns.zonefile:Include",
+    "gtm.model.document.client_map:ClientMapSpec",
+    "gtm.model.fact:LedgerWrite",
+)
+"""Released paths of types that the supported Python API takes or returns. They never warn."""
+
+_TABLE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "aliases.txt")
+
+
+def is_own_program(arguments: Sequence[str]) -> bool:
+    """Return whether an interpreter's command line starts one of gtm's commands or modules."""
+    match arguments:
+        case [_, "-m", module, *_]:
+            return module.partition(".")[0] in ("gtm", "gtm_agent")
+        case [_, script, *_]:
+            return os.path.basename(script) in ("gtm", "gtm-agent")
+    return False
+
+
+def read_aliases() -> dict[str, str]:
+    """Return the current path of each released path."""
+    with open(_TABLE, encoding="utf-8") as table:
+        return dict(row.split() for row in table if not row.startswith("#"))
+
+
+def install(aliases: Mapping[str, str], supported: Collection[str] = ()) -> None:
+    """Resolve `aliases` in all later imports. The `module:name` paths in `supported` do not warn."""
+    from gtm.compat.imports import AliasFinder
+
+    sys.meta_path.insert(0, AliasFinder(aliases, supported))
