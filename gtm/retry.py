@@ -67,9 +67,9 @@ class Backoff:
         self.failures = 0
         """The number of failures since the last reset."""
 
-    def delay_s(self, step: int) -> float:
+    def delay_s(self, step_index: int) -> float:
         """Return the delay for a step, counted from 0. This is for callers that count failures themselves."""
-        self._state.attempt_number = step + 1
+        self._state.attempt_number = step_index + 1
         return self._step(self._state) * (1 - self._jitter * random.random())  # noqa: S311 - not a secret
 
     def next_s(self, retry_after_s: float | None = None) -> float:

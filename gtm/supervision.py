@@ -41,7 +41,7 @@ class Task:
 class ContainedResult:
     """The result of a `contained` block. `error` is a one-line error, or empty on success."""
 
-    fault: str = ""
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def contained(event: str, **fields: object) -> Iterator[ContainedResult]:
     outcome = ContainedResult()
 
     def report(error: Exception) -> None:
-        outcome.fault = _summary(error)
+        outcome.error = _summary(error)
         _log.exception(event, **fields)
 
     with _catching(report):
@@ -89,7 +89,7 @@ class TaskSupervisor:
         ).set_function(lambda: len(self.failing_essential_tasks))
 
     @property
-    def faults(self) -> list[str]:
+    def alerts(self) -> list[str]:
         """One alert for each task that failed recently."""
         return [failure.alert(name, with_message=True) for name, failure in self._recent().items()]
 
@@ -134,14 +134,14 @@ class TaskSupervisor:
         assert self._group is not None
         if task.essential:
             self._essential.add(task.name)
-        supervised = self.keep(task.name, task.run, task.on_restart)
+        supervised = self.keep_running(task.name, task.run, task.on_restart)
         try:
             self._group.create_task(supervised, name=task.name)
         except RuntimeError:
             # The caller runs for a few more turns of the event loop before the cancellation reaches it.
             supervised.close()
 
-    async def keep(
+    async def keep_running(
         self, name: str, run: Callable[[], Awaitable[None]], on_restart: Callable[[], object] = lambda: None
     ) -> None:
         """Run a task until it returns, restarting it after each failure. Raises FatalError."""

@@ -23,12 +23,12 @@ async def cancel_and_wait(*tasks: asyncio.Task[object]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def stop_tasks(tasks: Collection[asyncio.Task[None]], again_after_s: float = 30.0) -> None:
+async def stop_tasks(tasks: Collection[asyncio.Task[None]], recancel_after_s: float = 30.0) -> None:
     """Cancel the tasks until they have ended. A library can lose a cancellation that meets a result."""
     for task in tasks:
         if not task.cancelling():
             task.cancel()
-    while running := (await asyncio.wait(tasks, timeout=again_after_s))[1]:
+    while running := (await asyncio.wait(tasks, timeout=recancel_after_s))[1]:
         for task in running:
             structlog.get_logger().warning("task_still_running", task=task.get_name())
             task.cancel()

@@ -22,12 +22,12 @@ class AdminServer:
         self,
         address: ListenAddress,
         registry: CollectorRegistry,
-        conditions: Conditions,
+        ready_conditions: Conditions,
         is_alive: Callable[[], bool] = lambda: True,
     ) -> None:
         self._address = address
         self._registry = registry
-        self._conditions = conditions
+        self._conditions = ready_conditions
         self._is_alive = is_alive
         self._runner: web.AppRunner | None = None
 

@@ -105,7 +105,7 @@ class Agent:
         egress = partial(egress_addresses, gateways, ready_addresses)
         self._grpc_clients = GrpcClientXdsServer(egress, self._egress_hosts, registry)
         if self._merger.assignment is not None:
-            self._grpc_clients.take(self._merger.assignment)
+            self._grpc_clients.set_assignment(self._merger.assignment)
         self._sidecars = settings.sidecars and SidecarXdsServer(
             settings.sidecars, cluster, self._identities, self._kubernetes, egress, registry
         )
@@ -120,18 +120,23 @@ class Agent:
         self._managers = ManagerConnection(settings.managers, cluster, self._identities.control, registry)
         self._load = LoadTracker(cluster, [gateway.name for gateway in managed_gateways])
         self._signals = SignalTracker(
-            self._replicas, lambda: self._observer.judgements, Prometheus(settings.prometheus), registry
+            self._replicas,
+            lambda: self._observer.observed_services,
+            Prometheus(settings.prometheus),
+            registry,
         )
-        load_reports = LoadReportService(identify=self._identify, on_load=self._on_load, registry=registry)
-        client_status = ClientStatusService(clients=self._clients, may_ask=self._may_inspect)
+        load_reports = LoadReportService(
+            identify_gateway=self._identify, on_load=self._on_load, registry=registry
+        )
+        client_status = ClientStatusService(list_clients=self._clients, is_authorized=self._may_inspect)
         self._log_levels = LogLevelService(cluster, self._replicas, self._identify)
         self._server = XdsServer(
             self._snapshots,
-            identify=self._identify,
+            view_for_peer=self._identify,
             on_status=self._on_status,
             registry=registry,
-            beside=(load_reports.register, client_status.register, self._log_levels.register),
-            name=f"agent/{cluster}",
+            extra_services=(load_reports.register, client_status.register, self._log_levels.register),
+            control_plane_id=f"agent/{cluster}",
         )
         self._xds_port: int | None = None
         self._reporter: Reporter | None = None
@@ -152,12 +157,12 @@ class Agent:
         importer = Importer(
             self._kubernetes,
             lambda: egress_endpoints(self._settings.gateways, source.addresses),
-            source.take_conflicts,
+            source.set_conflicts,
             source.metrics,
             self._registry,
         )
         if self._merger.assignment is not None:
-            importer.take(self._merger.assignment)
+            importer.set_assignment(self._merger.assignment)
         return importer
 
     async def run(self) -> None:
@@ -213,7 +218,7 @@ class Agent:
         if settings.managers:
             yield Task(
                 "assignments",
-                lambda: self._managers.run(merger.assignment, self._on_assignment, merger.held),
+                lambda: self._managers.run(merger.assignment, self._on_assignment, merger.position),
                 essential=True,
             )
         if settings.callers:
@@ -236,23 +241,23 @@ class Agent:
             lambda: view.world,
             witness_timing(settings.witness),
             registry,
-            beside=(self._identities.cluster, self._identities.gateway),
-            checks=settings.checks,
+            other_identities=(self._identities.cluster, self._identities.gateway),
+            check_settings=settings.checks,
         )
-        witness.tenure.unserved_since_s = self._managers.unserved_since_s
-        witness.tenure.task_alerts = self._alerts
-        witness.tenure.empty_signals = self._signals.empty_signals
-        publisher = ReportPublisher(settings.cluster, store, witness.tenure, registry)
+        witness.heartbeat_lease.unserved_since_s = self._managers.unserved_since_s
+        witness.heartbeat_lease.task_alerts = self._alerts
+        witness.heartbeat_lease.empty_signals = self._signals.empty_signals
+        publisher = ReportPublisher(settings.cluster, store, witness.heartbeat_lease, registry)
         reporter = Reporter(
             settings.cluster,
             self._gateway_addresses.gateways,
             self._replicas,
-            self._self_probe.answers,
-            lambda: self._observer.judgements,
+            self._self_probe.is_up,
+            lambda: self._observer.observed_services,
             self._balancers,
             publisher,
         )
-        orders = self._open_orders(store, witness.tenure, publisher)
+        orders = self._open_orders(store, witness.heartbeat_lease, publisher)
         start = self.supervisor.start
         start(Task("witness", witness.run, essential=True))
         start(Task("reports", publisher.run, essential=True))
@@ -265,7 +270,7 @@ class Agent:
             )
         )
         if self._election:
-            start(Task("lease", self._election.keep, essential=True))
+            start(Task("lease", self._election.keep_renewing, essential=True))
         kubernetes_source = settings.sources[0].kubernetes
         if self._importer and kubernetes_source and kubernetes_source.imports:
             start(Task("service imports", self._importer.run))
@@ -291,8 +296,8 @@ class Agent:
             self._kubernetes,
             [ServiceKey(*name.split("/")) for name in gateway_services],
             lambda: {
-                key: tuple(map(ServiceKey.parse, observed.service.behind or ())) or (key,)
-                for key, observed in self._observer.judgements.items()
+                key: tuple(map(ServiceKey.parse, observed.service.backing_services or ())) or (key,)
+                for key, observed in self._observer.observed_services.items()
             },
         )
         control = self._identities.control
@@ -312,7 +317,7 @@ class Agent:
         identities = self._identities
 
         def watcher(name: str, files: IdentityFiles, on_change: Callable[[Identity], None]) -> Iterator[Task]:
-            if files in identities.used:
+            if files in identities.in_use:
                 watch = partial(watch_identity, files, on_change, metrics=metrics)
                 yield Task(f"{name} identity", watch, on_restart=lambda: on_change(files.current()))
 
@@ -333,22 +338,22 @@ class Agent:
             self._source.set_has_reports(has_reports=reporter.has_stored_services())
         await view.listed.wait()
         await self._observer.settled.wait()
-        await self._gateway_addresses.look()
-        await self._balancers.look()
-        reporter.inherit()
+        await self._gateway_addresses.refresh()
+        await self._balancers.refresh()
+        reporter.restore()
         reporter.publish_profile()  # must precede reports that name its gateways
         if orders:
-            orders.inherit()
+            orders.restore()
         self._update_region(reporter, view)
         self._update_subsets(reporter)
-        if self._identities.cluster in self._identities.used:
+        if self._identities.cluster in self._identities.in_use:
             reporter.publish_bundle(self._identities.cluster.current().bundle)
-        reporter.publish_services(self._observer.judgements)
+        reporter.publish_services(self._observer.observed_services)
         self._reporter = reporter
         reporter.publish_gateways(self._merger.version())
         self._load.open(publisher, asyncio.get_running_loop().time())
         publisher.open()
-        _log.info("reporting", services=len(self._observer.judgements), region=self._merger.region)
+        _log.info("reporting", services=len(self._observer.observed_services), region=self._merger.region)
         self.supervisor.start(Task("region", partial(self._follow_region, reporter, view)))
         self.supervisor.start(Task("signals", partial(self._signals.run, self._settings.cluster, publisher)))
         if orders:
@@ -360,11 +365,11 @@ class Agent:
             self._update_region(reporter, view)
 
     def _on_assignment(self, assignment: XdsSnapshot) -> None:
-        self._merger.take_assignment(assignment)
+        self._merger.set_assignment(assignment)
         self._gateways_changed()  # even if their configuration is unchanged
-        self._grpc_clients.take(assignment)
+        self._grpc_clients.set_assignment(assignment)
         if self._importer:
-            self._importer.take(assignment)
+            self._importer.set_assignment(assignment)
         if self._reporter:
             self._update_subsets(self._reporter)
 
@@ -382,14 +387,14 @@ class Agent:
         region = cluster.spec.locality.region if cluster else self._merger.region
         if region != self._merger.region:
             self._merger.region = region
-            self._merger.set_services(self._endpoints(self._observer.judgements))
+            self._merger.set_services(self._endpoints(self._observer.observed_services))
         reporter.set_region(region)
 
     def _on_health_changed(self, changed: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.
         self._merger.set_services(self._endpoints(changed))
-        observed = self._observer.judgements
-        self._balancers.follow(
+        observed = self._observer.observed_services
+        self._balancers.update(
             {key: observed[key].service.balancers if key in observed else None for key in changed}
         )
         if self._reporter:
@@ -398,7 +403,7 @@ class Agent:
     def _endpoints(self, keys: Iterable[ServiceKey]) -> dict[ServiceKey, tuple[LocalEndpoint, ...] | None]:
         region = self._merger.region
         cluster = self._settings.cluster
-        observed = self._observer.judgements
+        observed = self._observer.observed_services
         return {
             key: _local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
         }
@@ -412,7 +417,7 @@ class Agent:
         if self._reporter:  # after the profile, which lists the gateways in these reports
             with_balancers = [
                 key
-                for key, observed in self._observer.judgements.items()
+                for key, observed in self._observer.observed_services.items()
                 if observed.service.balancers is not None
             ]
             self._reporter.publish_services(with_balancers)
@@ -441,12 +446,15 @@ class Agent:
         if gateway is None:
             raise PermissionError(f"no gateway is named {node.id!r} here; known: {', '.join(self._replicas)}")
         if node.extensions:
-            gateway.greet(node.id, node.extensions)
+            gateway.set_extensions(node.id, node.extensions)
         return node.id
 
     def _clients(self) -> Iterable[tuple[str, Iterable[ResourceStatus]]]:
         for node_id, statuses in self._server.clients():
-            yield node_id, mark_rejected_rows(statuses, self._replicas[gateway_of(node_id)].refused(node_id))
+            yield (
+                node_id,
+                mark_rejected_rows(statuses, self._replicas[gateway_of(node_id)].rejected_resources(node_id)),
+            )
 
     def _may_inspect(self, peer: PeerIdentity) -> bool:
         """Return whether the peer is a local gateway, the agent, or an operator in its trust domain."""
@@ -459,15 +467,15 @@ class Agent:
 
     def _on_status(self, view: str, _node_id: str, status: ClientStatus) -> None:
         gateway = self._replicas[gateway_of(view)]
-        gateway.take_status(view, status)
-        if not gateway.knows(view):
+        gateway.record_status(view, status)
+        if not gateway.has_replica(view):
             self._load.forget(view)
 
     def _on_load(self, node_id: str, load: GatewayLoad) -> None:
-        self._load.take(node_id, load, asyncio.get_running_loop().time())
-        self._signals.take(node_id, load)
-        self._replicas[gateway_of(node_id)].take_traffic(node_id, load.sides)
-        self._replicas[gateway_of(node_id)].take_ejected(node_id, load.ejected)
+        self._load.record(node_id, load, asyncio.get_running_loop().time())
+        self._signals.record(node_id, load)
+        self._replicas[gateway_of(node_id)].record_traffic(node_id, load.listener_traffic)
+        self._replicas[gateway_of(node_id)].record_ejected(node_id, load.ejected_by_service)
 
     def ready_conditions(self) -> dict[str, bool]:
         """Return the readiness conditions. They do not depend on etcd or the managers."""
@@ -486,11 +494,11 @@ def _local_endpoints(observed: ObservedService, region: str, cluster: str) -> tu
         LocalEndpoint(
             address=evaluated.endpoint.address,
             port=evaluated.endpoint.port,
-            ports=observed.service.places(evaluated.endpoint),
+            ports=observed.service.target_ports(evaluated.endpoint),
             locality=endpoint_locality(evaluated.endpoint, region),
             health=EndpointHealth(evaluated.condition.value),
             labels=labels_of(evaluated.endpoint, region, cluster),
         )
-        for evaluated in observed.judged
-        if not evaluated.endpoint.behind
+        for evaluated in observed.evaluated_endpoints
+        if not evaluated.endpoint.backing_service
     )

@@ -27,7 +27,7 @@ def identity_sources(settings: AgentSettings) -> list[WorkloadSource]:
 async def fetch_identities(settings: AgentSettings) -> None:
     """Wait for the first identities. Raises ConfigError if a Workload API times out."""
     for source in identity_sources(settings):
-        await source.first()
+        await source.wait_for_svids()
 
 
 class Identities:
@@ -39,16 +39,16 @@ class Identities:
         self.cluster = IdentityFiles(directory / "cluster")
         self.gateway = IdentityFiles(directory / "gateway")
         files = {"control": self.control, "cluster": self.cluster, "gateway": self.gateway}
-        self.used = [files[name] for name in settings.identities]
+        self.in_use = [files[name] for name in settings.identities]
         errors: list[str] = []
-        for identity in self.used:
+        for identity in self.in_use:
             try:
                 identity.current()
             except ConfigError as error:
                 errors += error.faults
         if errors:
             raise ConfigError(errors)
-        if self.gateway not in self.used:
+        if self.gateway not in self.in_use:
             return
         domain = self.cluster.current().spiffe_id.trust_domain
         expected = gateway_id(domain, settings.cluster)

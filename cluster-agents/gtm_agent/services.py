@@ -82,13 +82,13 @@ class DesiredEndpoint:
 
     address: str
     port: int
-    further: Mapping[str, int] = field(default_factory=dict)
+    additional_ports: Mapping[str, int] = field(default_factory=dict)
     locality: Locality = Locality()
     labels: Mapping[str, str] = field(default_factory=dict)
     draining: bool = False
     ready: bool = True
     hostname: str = ""
-    behind: str = ""
+    backing_service: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,14 +111,16 @@ class DesiredService:
     export: Export | None = None
     balancers: tuple[Balancer, ...] | None = None
     exposure: Exposure | None = None
-    behind: tuple[str, ...] = ()
+    backing_services: tuple[str, ...] = ()
     signals: SignalQueries | None = None
 
-    def places(self, endpoint: DesiredEndpoint) -> dict[int, int]:
+    def target_ports(self, endpoint: DesiredEndpoint) -> dict[int, int]:
         """Map each service port number to the endpoint's port."""
         first, *others = self.ports
         additional = {
-            port.port: endpoint.further[port.name] for port in others if port.name in endpoint.further
+            port.port: endpoint.additional_ports[port.name]
+            for port in others
+            if port.name in endpoint.additional_ports
         }
         return {first.port: endpoint.port, **additional}
 
@@ -143,4 +145,4 @@ class EndpointProbeStatus(NamedTuple):
 
     up: bool | None
     reason: str = ""
-    doubt: str = ""
+    inconclusive_reason: str = ""

@@ -54,14 +54,14 @@ def api_application(
     manager: Manager,
     registry: CollectorRegistry,
     *,
-    gate: Authenticator,
+    authenticator: Authenticator,
     publisher: Publisher | None = None,
     federator: Federator | None = None,
 ) -> web.Application:
-    """Return the API application. Anyone whom `gate` authenticates can read, and writes depend on the role.
+    """Return the API application. Anyone whom `authenticator` authenticates can read, and writes depend on the role.
     `publisher` publishes to external DNS and `federator` fetches trust bundles, if this process does so.
     """
-    application = _base_application([gate.admit])
+    application = _base_application([authenticator.admit])
     application.middlewares.append(readiness_middleware(manager))
     decisions = DecisionBuffer(manager)
     history = ShareHistory(manager)

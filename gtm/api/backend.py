@@ -87,7 +87,7 @@ class ResourceFile:
 
     path: str
     state_dir: str
-    owned: frozenset[DocumentKey]
+    owned_resources: frozenset[DocumentKey]
 
 
 @runtime_checkable

@@ -9,9 +9,9 @@ MAX_BACKUP_BYTES = 256 << 20
 PERCENT = 100
 
 
-def raise_late_error(value: Mapping[str, object]) -> None:
+def raise_late_error(body: Mapping[str, object]) -> None:
     """Raise the error that a response reports after its progress, if there is one."""
-    error = value.get("error")
+    error = body.get("error")
     if not isinstance(error, dict):
         return
     code = error["code"]

@@ -25,7 +25,7 @@ from gtm.federation.svid import BUNDLE_FILE
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff, parse_retry_after
 
-TOTAL_S = 30.0
+REQUEST_TIMEOUT_S = 30.0
 """The default timeout for one request."""
 _EVENT_TIMEOUT_S = 15.0
 """Managers send an event at least every five seconds."""
@@ -94,7 +94,7 @@ class ApiClient:
         self._session: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> Self:
-        timeout = aiohttp.ClientTimeout(total=TOTAL_S, sock_connect=self.connect_s)
+        timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S, sock_connect=self.connect_s)
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(ssl=self._context), timeout=timeout, headers=self._headers
         )
@@ -106,7 +106,7 @@ class ApiClient:
         if self._session:
             await self._session.close()
 
-    async def get(self, path: str, within_s: float = TOTAL_S, /, **query: str) -> Any:
+    async def get(self, path: str, within_s: float = REQUEST_TIMEOUT_S, /, **query: str) -> Any:
         """GET `/api/v1/<path>` from the first manager that responds."""
         return await self._request("GET", path, None, query, within_s)
 
@@ -115,7 +115,7 @@ class ApiClient:
         path: str,
         body: object,
         *,
-        within_s: float = TOTAL_S,
+        within_s: float = REQUEST_TIMEOUT_S,
         heard: Callable[[int], None] = lambda _lines: None,
     ) -> Any:
         """POST a JSON body. `heard` is called with the number of lines in each chunk of the response."""
@@ -162,7 +162,7 @@ class ApiClient:
         path: str,
         body: object,
         query: dict[str, str],
-        timeout_s: float = TOTAL_S,
+        timeout_s: float = REQUEST_TIMEOUT_S,
         on_lines: Callable[[int], None] = lambda _lines: None,
     ) -> Any:
         assert self._session is not None

@@ -13,9 +13,9 @@ from gtm.drill.records import Event, State
 class ApiControl:
     """Controls one drill. The body of `POST drills` has the scenario, the reason and `force`."""
 
-    def __init__(self, client: ApiClient, wanted: Mapping[str, object]) -> None:
+    def __init__(self, client: ApiClient, request_body: Mapping[str, object]) -> None:
         self._client = client
-        self._request_body = dict(wanted)
+        self._request_body = dict(request_body)
 
     async def begin(self) -> State:
         return msgspec.convert(await self._client.post("drills", self._request_body), type=State)

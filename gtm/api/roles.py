@@ -68,12 +68,12 @@ class Caller:
         return f"{self.name} ({self.role.value}, by {self.proof.value})"
 
 
-def role_error(caller: Caller, needed: Role, what: str) -> str:
-    """Return why `caller` may not do `what`, naming the required role, or "" if it may."""
-    if caller.role.includes(needed):
+def role_error(caller: Caller, required_role: Role, action: str) -> str:
+    """Return why `caller` may not do `action`, naming the required role, or "" if it may."""
+    if caller.role.includes(required_role):
         return ""
     problem = "has read-only access" if caller.role is Role.VIEWER else "may not do that"
-    return f"{caller} {problem}: {what} needs the role {needed.value}"
+    return f"{caller} {problem}: {action} needs the role {required_role.value}"
 
 
 def role_for_documents(targets: Iterable[DocumentKey]) -> tuple[Role, str]:

@@ -110,10 +110,10 @@ ROUTES: tuple[ApiRoute, ...] = (
              queries=_SELECTION, max_body_bytes=MAX_MANIFEST_BYTES),
     ApiRoute("POST", "documents", ChangeHandlers.apply, OPERATOR, out.Written, changes.Apply,
              (_REASON_IF_FORCED,),
-             queries=_SELECTION, conditional=True, max_body_bytes=MAX_MANIFEST_BYTES),
+             queries=_SELECTION, supports_if_match=True, max_body_bytes=MAX_MANIFEST_BYTES),
     ApiRoute("DELETE", "documents", ChangeHandlers.delete, OPERATOR, out.Deleted,
              changes.Deletion, (_REASON_IF_FORCED,),
-             queries=_SELECTION, conditional=True, max_body_bytes=MAX_MANIFEST_BYTES),
+             queries=_SELECTION, supports_if_match=True, max_body_bytes=MAX_MANIFEST_BYTES),
 
     ApiRoute("GET", "overrides", FleetHandlers.overrides, VIEWER, list[rows.OverrideRow]),
     ApiRoute("POST", "overrides", ChangeHandlers.override, OPERATOR, (out.OverrideSet, out.Foreseen),

@@ -26,15 +26,15 @@ class StallMeter:
         self._timer: asyncio.TimerHandle | None = None
 
     @asynccontextmanager
-    async def timeout(self, seconds: float) -> AsyncIterator[None]:
-        """Raise TimeoutError after the loop has been responsive for `seconds`.
+    async def timeout(self, timeout_s: float) -> AsyncIterator[None]:
+        """Raise TimeoutError after the loop has been responsive for `timeout_s`.
 
         Even the slowest loop makes progress, so a hanging target still fails in an overloaded process.
         """
         loop = asyncio.get_running_loop()
         if self._timer is None:
             self._schedule(loop)
-        deadline = self._responsive_time(loop) + seconds
+        deadline = self._responsive_time(loop) + timeout_s
         timer: asyncio.TimerHandle
 
         def expire() -> None:
@@ -45,7 +45,7 @@ class StallMeter:
                 limit.reschedule(loop.time())
 
         async with asyncio.timeout(None) as limit:
-            timer = loop.call_later(seconds, expire)
+            timer = loop.call_later(timeout_s, expire)
             self._active_timeouts += 1
             try:
                 yield

@@ -37,8 +37,8 @@ def system_lookup(name: str) -> list[str]:
     return _getaddrinfo(name) or [address for family in _FAMILIES for address in _getaddrinfo(name, family)]
 
 
-def system_resolve(name: str, known: tuple[str, ...]) -> Resolution:
-    """Look a name up again. A family whose lookup fails keeps its `known` addresses. Blocks; raises OSError.
+def system_resolve(name: str, known_addresses: tuple[str, ...]) -> Resolution:
+    """Look a name up again. A family whose lookup fails keeps its `known_addresses` addresses. Blocks; raises OSError.
 
     A lookup of both families hides the failure of one, so a family that has disappeared is looked up alone.
     Always doing that would bypass /etc/hosts, and could mix the addresses of two search domains.
@@ -46,7 +46,7 @@ def system_resolve(name: str, known: tuple[str, ...]) -> Resolution:
     addresses = system_lookup(name)
     error = ""
     for family, family_name in _FAMILIES.items():
-        last_known = _of_family(known, family)
+        last_known = _of_family(known_addresses, family)
         if addresses and last_known and not _of_family(addresses, family):
             try:
                 addresses += _getaddrinfo(name, family)
@@ -80,23 +80,23 @@ class Resolver:
         self._slots = asyncio.Semaphore(_SLOTS)
 
     async def watch(
-        self, name: str, on_resolution: Callable[[Resolution], None], known: Iterable[str] = ()
+        self, name: str, on_resolution: Callable[[Resolution], None], known_addresses: Iterable[str] = ()
     ) -> None:
-        """Report the result of each lookup until cancelled. `known` lists the addresses so far."""
+        """Report the result of each lookup until cancelled. `known_addresses` lists the addresses so far."""
         backoff = Backoff(first_s=RESOLVE_EVERY_S / 10, cap_s=RESOLVE_EVERY_S)
-        known = _bounded(filter(is_address, known))
+        known_addresses = _bounded(filter(is_address, known_addresses))
         was_missing = False
         while True:
             async with self._slots:
-                lookup = asyncio.wrap_future(self._start(name, known))
+                lookup = asyncio.wrap_future(self._start(name, known_addresses))
                 await asyncio.wait([lookup], timeout=_SLOT_S)
             if not lookup.done() and not (await asyncio.wait([lookup], timeout=RESOLVE_TIMEOUT_S))[0]:
-                on_resolution(Resolution(known, "name resolution timed out"))
+                on_resolution(Resolution(known_addresses, "name resolution timed out"))
             addresses, error = await lookup
             is_missing = not addresses and not error
             if was_missing or not is_missing:  # one negative answer is not enough
-                known = _bounded(addresses)
-                on_resolution(Resolution(known, error))
+                known_addresses = _bounded(addresses)
+                on_resolution(Resolution(known_addresses, error))
             was_missing = is_missing
             if addresses and not error:
                 backoff.reset()

@@ -94,14 +94,17 @@ class CheckScheduler(Generic[Key]):
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        error_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
         self._running = False
         for key in self._targets:
             self._stop(key)
         self._drop_unused_names()
         try:
-            await self._group.__aexit__(kind, error, trace)
+            await self._group.__aexit__(error_type, error, traceback)
         finally:
             self._group = asyncio.TaskGroup()
 
@@ -113,11 +116,11 @@ class CheckScheduler(Generic[Key]):
     def update(
         self,
         targets: Mapping[Key, CheckTarget],
-        known: Mapping[Key, Mapping[str, AddressHealth]] | None = None,
+        saved_health: Mapping[Key, Mapping[str, AddressHealth]] | None = None,
     ) -> None:
         """Start and stop checks to match `targets`. An address keeps its health if only its check changes.
 
-        New keys start from their `known` results, so that a failed address must pass `rise` checks even
+        New keys start from their `saved_health` results, so that a failed address must pass `rise` checks even
         after a restart.
         """
         for key in self._targets.keys() - targets.keys():
@@ -127,7 +130,7 @@ class CheckScheduler(Generic[Key]):
         for key, spec in targets.items():
             target = self._targets.get(key)
             if target is None:
-                saved = known.get(key, {}) if known else {}
+                saved = saved_health.get(key, {}) if saved_health else {}
                 before = {address: self._restore(health) for address, health in saved.items()}
             elif target.spec is spec or target.spec == spec:
                 continue

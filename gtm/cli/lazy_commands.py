@@ -72,7 +72,7 @@ class FileListCommand(TyperCommand):
         return super().parse_args(ctx, expanded)
 
 
-def group_of(verbs: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[TyperGroup]:
+def group_of(command_table: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[TyperGroup]:
     """Return a group class with these commands, in this order. Its help lists them under `sections`."""
 
     class Group(TyperGroup):
@@ -82,17 +82,19 @@ def group_of(verbs: Verbs, sections: Mapping[str, Verbs] | None = None) -> type[
 
         def __init__(self, **arguments: Any) -> None:
             super().__init__(**{**arguments, "rich_markup_mode": None})
-            self.commands = _Commands(verbs)
+            self.commands = _Commands(command_table)
 
         def list_commands(self, _context: _TyperObject) -> list[str]:
-            return list(verbs)
+            return list(command_table)
 
         def get_command(self, _context: _TyperObject, name: str) -> _TyperObject:
-            return _LazyCommand(name, verbs[name][2], self.commands) if name in verbs else None
+            return (
+                _LazyCommand(name, command_table[name][2], self.commands) if name in command_table else None
+            )
 
         def format_commands(self, _context: _TyperObject, formatter: _TyperObject) -> None:
-            width = max(map(len, verbs))
-            for title, members in (sections or {"Commands": verbs}).items():
+            width = max(map(len, command_table))
+            for title, members in (sections or {"Commands": command_table}).items():
                 with formatter.section(title):
                     formatter.write_dl([(name.ljust(width), entry[2]) for name, entry in members.items()])
 

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from gtm.cli.output import remark
+from gtm.cli.output import print_stderr
 from gtm.model.errors import ConfigError
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, read_text
 
@@ -45,20 +45,20 @@ def is_namespaced(kind: str) -> bool:
     return kind in KINDS and issubclass(KINDS[kind], NamespacedBase)
 
 
-def read_file(path: Path, limit: int = MAX_BYTES) -> str:
+def read_file(path: Path, max_bytes: int = MAX_BYTES) -> str:
     """Return the text of a manifest; `-` is standard input. Raises ConfigError."""
     try:
         if str(path) == "-":
-            text = sys.stdin.read(limit + 1)
+            text = sys.stdin.read(max_bytes + 1)
         else:
             with path.open(encoding="utf-8") as file:
-                text = file.read(limit + 1)
+                text = file.read(max_bytes + 1)
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}; name a file that exists and can be read"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: isn't UTF-8 text ({error.reason}); name a YAML or JSON file"]) from error
-    if len(text) > limit:
-        raise ConfigError([f"{path}: the text is larger than {limit} bytes; split it"])
+    if len(text) > max_bytes:
+        raise ConfigError([f"{path}: the text is larger than {max_bytes} bytes; split it"])
     return text
 
 
@@ -88,7 +88,7 @@ def _read_directory(directory: Path) -> Iterator[tuple[Path, str]]:
         if path.name.startswith("."):
             continue
         if path.is_dir():
-            remark(f"{path}: subdirectories are not read")
+            print_stderr(f"{path}: subdirectories are not read")
         elif path.suffix.lower() in _SUFFIXES:
             text = read_file(path)
             if not all(_NO_CONTENT.fullmatch(line) for line in text.splitlines()):

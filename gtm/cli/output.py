@@ -21,12 +21,18 @@ from rich.table import Table
 from rich.text import Text
 
 from gtm.cli.terminal import TextConsole, write_rendered
-from gtm.lab.context import default_folder, read_context
+from gtm.lab.context import default_lab_dir, read_context
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
 from gtm.model.syntax.printable import escape_controls
 from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.address import DialAddress
-from gtm.standalone.discovery import Instance, instance_at, nearby, only, running_instances
+from gtm.standalone.discovery import (
+    Instance,
+    instance_at,
+    nearby_instances,
+    running_instances,
+    single_instance,
+)
 from gtm.standalone.orphans import describe_orphans
 
 if TYPE_CHECKING:
@@ -102,8 +108,8 @@ BreakGlassOption = Annotated[
 
 
 def api_client(
-    api: Sequence[str] | None,
-    identity: Path | None,
+    api_addresses: Sequence[str] | None,
+    identity_dir: Path | None,
     token_file: Path | None = None,
     *,
     break_glass: bool = False,
@@ -115,14 +121,14 @@ def api_client(
     from gtm.api.client import ApiClient  # lazy: offline commands need no HTTP client
 
     if break_glass:
-        return _break_glass_client(identity)
-    addresses: list[str] = [dial_address("--api", text) for text in split_addresses(api)]
-    if identity is None and (instance := local_instance(addresses)):
+        return _break_glass_client(identity_dir)
+    addresses: list[str] = [dial_address("--api", text) for text in split_addresses(api_addresses)]
+    if identity_dir is None and (instance := local_instance(addresses)):
         return ApiClient([instance.api], None, token_file, token=instance.token)
-    context = read_context(default_folder())
+    context = read_context(default_lab_dir())
     if not addresses and context:
         addresses = list(context.managers)
-    directory = identity_folder(identity)
+    directory = resolve_identity_dir(identity_dir)
     errors = []
     if not addresses:
         state_dir = os.environ.get("GTM_STATE_DIR")
@@ -158,14 +164,14 @@ def local_instance(addresses: Sequence[str] = ()) -> Instance | None:
             (instance for instance in [*instances, *running_instances()] if [instance.api] == normalized),
             None,
         )
-    if state_dir or not read_context(default_folder()):
-        return only(nearby(instances) or instances)
-    return only(nearby(instances))
+    if state_dir or not read_context(default_lab_dir()):
+        return single_instance(nearby_instances(instances) or instances)
+    return single_instance(nearby_instances(instances))
 
 
 def local_dns_servers() -> tuple[str, ...]:
     """Return the DNS addresses of the running `gtm up` or lab, or nothing."""
-    running = local_instance() or read_context(default_folder())
+    running = local_instance() or read_context(default_lab_dir())
     return running.dns if running else ()
 
 
@@ -173,7 +179,7 @@ def _break_glass_client(identity: Path | None) -> "ApiClient":
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
     text = os.environ.get("GTM_ETCD", "")
-    directory = identity_folder(identity)
+    directory = resolve_identity_dir(identity)
     if not text or directory is None:
         raise ConfigError(
             [
@@ -192,12 +198,12 @@ def _break_glass_client(identity: Path | None) -> "ApiClient":
     return BreakGlassClient(endpoints, directory, plain=is_plaintext)
 
 
-def identity_folder(identity: Path | None) -> Path | None:
+def resolve_identity_dir(identity_dir: Path | None) -> Path | None:
     """Return the given identity directory, or else the running lab's."""
-    context = read_context(default_folder())
-    if identity is None and context and local_instance():
+    context = read_context(default_lab_dir())
+    if identity_dir is None and context and local_instance():
         return None
-    return identity or (Path(context.identity) if context else None)
+    return identity_dir or (Path(context.identity) if context else None)
 
 
 def split_addresses(values: Sequence[str] | None) -> list[str]:
@@ -236,16 +242,16 @@ def make_console() -> Console:
     return TextConsole(width=None if should_wrap else _UNWRAPPED_WIDTH)
 
 
-def show(value: Any, output: Output, table: Callable[[Console], None]) -> bool:
-    """Print `value` as JSON or YAML, or call `table`. Return False if the reader closed the pipe."""
-    return write_rendered(render(value, output, table))
+def show(value: Any, output: Output, print_table: Callable[[Console], None]) -> bool:
+    """Print `value` as JSON or YAML, or call `print_table`. Return False if the reader closed the pipe."""
+    return write_rendered(render(value, output, print_table))
 
 
 def show_line(value: object, output: Output, line: str) -> None:
     show(value, output, lambda console: console.print(line))
 
 
-def render(value: Any, output: Output, table: Callable[[Console], None]) -> str:
+def render(value: Any, output: Output, print_table: Callable[[Console], None]) -> str:
     match output:
         case Output.JSON:
             return escape_controls(msgspec.json.format(msgspec.json.encode(value), indent=2).decode()) + "\n"
@@ -258,7 +264,7 @@ def render(value: Any, output: Output, table: Callable[[Console], None]) -> str:
         case Output.TABLE:
             console = make_console()
             with console.capture() as captured:
-                table(console)
+                print_table(console)
             return "".join(f"{line.rstrip()}\n" for line in captured.get().splitlines())
 
 
@@ -311,11 +317,11 @@ def make_grid(*rows: Sequence[Any]) -> Table:
 
 def fail(code: int, *lines: str) -> NoReturn:
     for line in lines:
-        remark(line)
+        print_stderr(line)
     raise typer.Exit(code)
 
 
-def remark(line: str) -> None:
+def print_stderr(line: str) -> None:
     sys.stderr.write(f"gtm: {escape_controls(line)}\n")
 
 

@@ -16,7 +16,7 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
-from gtm.cli.output import Output, remark, render
+from gtm.cli.output import Output, print_stderr, render
 from gtm.cli.terminal import write_rendered
 from gtm.model.errors import GtmError
 from gtm.model.syntax.printable import escape_controls
@@ -40,12 +40,12 @@ Value = TypeVar("Value")
 async def watch(
     client: ApiClient,
     path: str,
-    table: Callable[[Value, Console], None],
-    lines: Callable[[Value], dict[str, str]],
+    print_table: Callable[[Value, Console], None],
+    to_lines: Callable[[Value], dict[str, str]],
     output: Output,
     select: Callable[[Value], Value] = lambda value: value,
 ) -> None:
-    """Print the response of `path` on every change. `lines` turns a response into one line per named item.
+    """Print the response of `path` on every change. `to_lines` turns a response into one line per named item.
 
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
@@ -60,12 +60,12 @@ async def watch(
             text = ""
             try:
                 value = select(await client.get(path))
-                text = _frame(value, table, lines(value), previous_lines, output)
-                previous_lines = lines(value)
+                text = _frame(value, print_table, to_lines(value), previous_lines, output)
+                previous_lines = to_lines(value)
                 last_error = ""
             except ApiUnreachable as error:
                 if str(error) != last_error:
-                    remark(str(error))
+                    print_stderr(str(error))
                 last_error = str(error)
             if text and not write_rendered(text):
                 raise typer.Exit
@@ -110,10 +110,10 @@ def _frame(
     )
 
 
-def changed_lines(before: dict[str, str], now: dict[str, str]) -> list[str]:
+def changed_lines(before: dict[str, str], after: dict[str, str]) -> list[str]:
     """Return one line for each item that was added, changed or removed."""
-    lines = [_format_line(name, text) for name, text in now.items() if before.get(name) != text]
-    return lines + [f"gone: {name}" for name in before if name not in now]
+    lines = [_format_line(name, text) for name, text in after.items() if before.get(name) != text]
+    return lines + [f"gone: {name}" for name in before if name not in after]
 
 
 def print_lines(console: Console, lines: dict[str, str]) -> None:
@@ -126,28 +126,28 @@ def _format_line(name: str, text: str) -> str:
     return f"{name}: {text}" if text else name
 
 
-def status_lines(value: Row) -> dict[str, str]:
+def status_lines(status: Row) -> dict[str, str]:
     """Return lines for etcd, alerts, clusters, gateways and active overrides."""
     gateways = {
         f"gateway {row['gateway']}": "; ".join([row["state"], *(nack["message"] for nack in row["nacks"])])
-        for row in value["gateways"]
+        for row in status["gateways"]
     }
     overrides = {
         f"override {row['id']}": f"{row.get('service') or 'all services'}, by {row['owner']}: {row['reason']}"
-        for row in value["overrides"]
+        for row in status["overrides"]
         if row["remaining_s"] != 0
     }
-    etcd = {"etcd": "ok" if value["etcd_connected"] else "unreachable"}
-    if (value.get("etcd_database") or {}).get("nospace"):
+    etcd = {"etcd": "ok" if status["etcd_connected"] else "unreachable"}
+    if (status.get("etcd_database") or {}).get("nospace"):
         etcd = {"etcd": "full"}
-    alarms = {f"! {alarm}": "" for alarm in value["alarms"]}
-    if value.get("incidents"):
+    alarms = {f"! {alarm}": "" for alarm in status["alarms"]}
+    if status.get("incidents"):
         alarms = {
-            f"! {row['id']}": alarm for row, alarm in zip(value["incidents"], value["alarms"], strict=True)
+            f"! {row['id']}": alarm for row, alarm in zip(status["incidents"], status["alarms"], strict=True)
         }
-    rollouts = [row for row in value.get("activity", ()) if row["kind"] == "rollout"]
+    rollouts = [row for row in status.get("activity", ()) if row["kind"] == "rollout"]
     activity = {f"rollout of {row['services'][0]}": row["summary"] for row in rollouts}
-    return {**etcd, **alarms, **activity, **cluster_lines(value["clusters"]), **gateways, **overrides}
+    return {**etcd, **alarms, **activity, **cluster_lines(status["clusters"]), **gateways, **overrides}
 
 
 def describe_agent(cluster: Row) -> str:

@@ -49,56 +49,56 @@ class Secrets:
     """The server's own settings and keys, which responses depend on in addition to the answer table.
 
     `nsid` is the server identifier (RFC 5001), or empty for none. `cookies` is None if cookies (RFC 7873) are
-    off. With `strict`, a COOKIE option over UDP must hold a valid server cookie. `nocookie_size` limits UDP
+    off. With `require_cookie`, a COOKIE option over UDP must hold a valid server cookie. `nocookie_size` limits UDP
     responses to clients without one; 0 means no extra limit. `keepalive_s` is the advertised TCP idle timeout
-    (RFC 7828). `signer` is None without DNSSEC keys. `keys` are the TSIG keys (RFC 8945).
+    (RFC 7828). `signer` is None without DNSSEC keys. `tsig_keys` are the TSIG keys (RFC 8945).
     """
 
     nsid: bytes = b""
     cookies: CookieSecrets | None = None
-    strict: bool = False
+    require_cookie: bool = False
     nocookie_size: int = 0
     keepalive_s: float = KEEPALIVE_S
     signer: Signer | None = None
-    keys: TsigKeys = field(default_factory=dict)
+    tsig_keys: TsigKeys = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A response with metadata for caching and metrics. `outcome` is None if there was no lookup.
-    `repeatable` means that an identical query with another ID gets the same response for the same draw.
+    """A response with metadata for caching and metrics. `lookup_result` is None if there was no lookup.
+    `is_repeatable` means that an identical query with another ID gets the same response for the same draw.
     """
 
     wire: bytes
     rcode: int
     qtype: int = 0
-    outcome: LookupResult | None = None
-    repeatable: bool = False
+    lookup_result: LookupResult | None = None
+    is_repeatable: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class _Query:
-    """The part of a query that could be parsed. `key` names its TSIG key; `room` is reserved for our TSIG."""
+    """The part of a query that could be parsed. `tsig_key_name` names its TSIG key; `tsig_size` is reserved for our TSIG."""
 
-    ident: int
+    message_id: int
     flags: int
     transport: str
     secrets: Secrets
     question: Question | None = None
     edns: Edns | None = None
     cookie: CookieCheck | None = None
-    key: bytes = b""
-    room: int = 0
+    tsig_key_name: bytes = b""
+    tsig_size: int = 0
 
     @property
-    def limit(self) -> int:
+    def max_size(self) -> int:
         if self.transport != "udp":
-            return 65535 - self.room
+            return 65535 - self.tsig_size
         limit = min(max(self.edns.udp_size, 512), UDP_SIZE) if self.edns else 512
         nocookie_size = self.secrets.nocookie_size
-        if nocookie_size and not (self.cookie and self.cookie.valid):
+        if nocookie_size and not (self.cookie and self.cookie.is_valid):
             limit = min(limit, max(nocookie_size, 512))
-        return limit - self.room
+        return limit - self.tsig_size
 
 
 def answer(
@@ -148,19 +148,21 @@ def _respond_signed(
         signed_query = read_tsig(query)
         if signed_query is None:
             return _respond(header, query, client, table, now, draw)
-        error = verify_tsig(signed_query, secrets.keys, now)
+        error = verify_tsig(signed_query, secrets.tsig_keys, now)
         header = replace(header, question=read_question(query))
     except MalformedMessageError:
         return _empty_response(header, Rcode.NOTIMP if header.flags & _OPCODE_MASK else Rcode.FORMERR)
     if error is not TsigError.NOERROR:
         response = _empty_response(header, Rcode.NOTAUTH)
         return replace(
-            response, wire=append_tsig_error(response.wire, signed_query, error, secrets.keys, now)
+            response, wire=append_tsig_error(response.wire, signed_query, error, secrets.tsig_keys, now)
         )
-    signer = TsigSigner(secrets.keys[signed_query.key], signed_query.mac)
-    header = replace(header, question=None, key=signed_query.key, room=signer.room)
+    signer = TsigSigner(secrets.tsig_keys[signed_query.key_name], signed_query.mac)
+    header = replace(
+        header, question=None, tsig_key_name=signed_query.key_name, tsig_size=signer.signature_size
+    )
     response = _respond(header, query[:2] + signed_query.message[2:], client, table, now, draw)
-    return replace(response, wire=signer.sign(response.wire, now), repeatable=False)
+    return replace(response, wire=signer.sign(response.wire, now), is_repeatable=False)
 
 
 def _respond(
@@ -187,7 +189,7 @@ def _respond(
     parsed = replace(parsed, question=None if opcode else parsed.question, edns=edns, cookie=cookie)
     if opcode:
         return _empty_response(parsed, Rcode.NOTIMP, Ede.NOT_SUPPORTED)
-    if end != len(query) or (edns is not None and edns.fault):
+    if end != len(query) or (edns is not None and edns.error):
         return _empty_response(parsed, Rcode.FORMERR)
     return _validate_and_answer(parsed, client, table, draw, now)
 
@@ -201,7 +203,12 @@ def _validate_and_answer(
         return _empty_response(query, Rcode.BADVERS)
     if question is None:
         return _cookie_only(query)
-    if query.cookie and not query.cookie.valid and query.secrets.strict and query.transport == "udp":
+    if (
+        query.cookie
+        and not query.cookie.is_valid
+        and query.secrets.require_cookie
+        and query.transport == "udp"
+    ):
         return _empty_response(query, Rcode.BADCOOKIE)
     if question.qtype == Type.NXNAME:
         return _empty_response(query, Rcode.FORMERR, Ede.INVALID_QUERY_TYPE)
@@ -229,7 +236,7 @@ def _answer_transfer_query(
     if question.qtype == Type.AXFR:
         return _empty_response(query, Rcode.FORMERR)
     zone = table.zones.get(question.name.lower())
-    if zone is None or zone.transfer is None or not zone.transfer.allows(client, query.key):
+    if zone is None or zone.transfer is None or not zone.transfer.allows(client, query.tsig_key_name):
         return _empty_response(query, Rcode.REFUSED, Ede.PROHIBITED)
     writer = MessageWriter(question)
     count = writer.rrset(table.soas[question.name.lower()])
@@ -241,8 +248,8 @@ def _answer_from_lookup(
     query: _Query, question: Question, client: IPAddress, table: AnswerTable, draw: int, now: float
 ) -> Response:
     edns = query.edns
-    subnet = edns.subnet if edns is not None and table.hears(question.name.lower()) else None
-    client_address = subnet.client() if subnet is not None and subnet.source else client
+    subnet = edns.subnet if edns is not None and table.uses_ecs(question.name.lower()) else None
+    client_address = subnet.client() if subnet is not None and subnet.source_prefixlen else client
     result = lookup(
         table,
         question.name,
@@ -259,14 +266,14 @@ def _answer_from_lookup(
         )
     if result.rcode == Rcode.REFUSED:
         return _empty_response(query, Rcode.REFUSED, Ede.NOT_AUTHORITATIVE)
-    if table.signed and edns is not None and edns.dnssec_ok:
+    if table.has_signed_zone and edns is not None and edns.dnssec_ok:
         failure = _sign_or_fail(query, question, table, result, now)
         if failure is not None:
             return failure
-    scope = ecs_scope(table, result, client_address) if subnet is not None and subnet.source else 0
-    has_affinity = result.use is not None and result.use.prefix is not None
-    is_repeatable = not has_affinity and (edns is None or edns.repeatable)
-    is_compact_denial = result.sealed and result.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
+    scope = ecs_scope(table, result, client_address) if subnet is not None and subnet.source_prefixlen else 0
+    has_affinity = result.selection is not None and result.selection.affinity_prefixlen is not None
+    is_repeatable = not has_affinity and (edns is None or edns.is_repeatable)
+    is_compact_denial = result.is_signed and result.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
     rcode = Rcode.NOERROR if is_compact_denial else result.rcode  # RFC 9824 section 5.1
     wire = _render(query, question, result, scope, rcode)
     return Response(wire, rcode, question.qtype, result, is_repeatable)
@@ -300,25 +307,25 @@ def _sign_or_fail(
     return None
 
 
-def ecs_scope(table: AnswerTable, outcome: LookupResult, location: IPAddress) -> int:
+def ecs_scope(table: AnswerTable, result: LookupResult, client_address: IPAddress) -> int:
     """Return the ECS scope: the widest prefix around the client with this answer, or 0 if not steered."""
-    if outcome.use is None:
+    if result.selection is None:
         return 0
-    scope = table.localities.scope(location)
-    if outcome.use.prefix is None:
+    scope = table.localities.scope(client_address)
+    if result.selection.affinity_prefixlen is None:
         return scope
-    mapped_prefixlen = location.max_prefixlen - unmapped(location).max_prefixlen
-    return max(scope, mapped_prefixlen + outcome.use.prefix)
+    mapped_prefixlen = client_address.max_prefixlen - unmapped(client_address).max_prefixlen
+    return max(scope, mapped_prefixlen + result.selection.affinity_prefixlen)
 
 
 def _opt_record(
     query: _Query,
     *,
-    scope: int = 0,
+    scope_prefixlen: int = 0,
     rcode: int = 0,
     ede: Ede | None = None,
     text: str = "",
-    sealed: bool = False,
+    is_signed: bool = False,
 ) -> bytes:
     """Return the response's OPT record, or empty bytes if the query had none."""
     if query.edns is None:
@@ -326,13 +333,13 @@ def _opt_record(
     return write_opt(
         query.edns,
         extended_rcode=rcode >> 4,
-        scope=scope,
+        scope_prefixlen=scope_prefixlen,
         ede=ede,
         ede_text=text,
         nsid=query.secrets.nsid,
         keepalive_s=query.secrets.keepalive_s if query.transport == "tcp" else None,
-        server_cookie=query.cookie.server if query.cookie else b"",
-        sealed=sealed,
+        server_cookie=query.cookie.server_cookie if query.cookie else b"",
+        is_signed=is_signed,
     )
 
 
@@ -342,7 +349,7 @@ def _cookie_only(query: _Query) -> Response:
         return _empty_response(query, Rcode.FORMERR)
     has_only_client_cookie = len(query.edns.cookie) == CLIENT_SIZE
     return _empty_response(
-        query, Rcode.NOERROR if has_only_client_cookie or query.cookie.valid else Rcode.BADCOOKIE
+        query, Rcode.NOERROR if has_only_client_cookie or query.cookie.is_valid else Rcode.BADCOOKIE
     )
 
 
@@ -352,21 +359,25 @@ def _empty_response(query: _Query, rcode: Rcode, ede: Ede | None = None) -> Resp
     """
     writer = MessageWriter(query.question)
     opt = _opt_record(query, rcode=rcode, ede=ede, text=EDE_TEXTS[ede] if ede is not None else "")
-    if len(writer.buffer) + len(opt) > query.limit:
+    if len(writer.buffer) + len(opt) > query.max_size:
         opt = _opt_record(query, rcode=rcode, ede=ede)
     wire = _to_wire_with_header(query, writer, rcode, 0, (0, 0, 0), opt)
     return Response(wire, rcode, query.question.qtype if query.question else 0)
 
 
-def _render(query: _Query, question: Question, result: LookupResult, scope: int, rcode: int) -> bytes:
+def _render(
+    query: _Query, question: Question, result: LookupResult, scope_prefixlen: int, rcode: int
+) -> bytes:
     """Write the response, reserving space for OPT and never splitting an RRset. If it is too large, drop the
     extended error text (RFC 8914 section 3), then the additional data, then truncate.
     """
     flags = AA if result.authoritative else 0
     code, text = CAVEATS.get(result.caveat, (None, ""))
-    opt = _opt_record(query, scope=scope, ede=code, sealed=result.sealed)
+    opt = _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, is_signed=result.is_signed)
     opt_with_text = (
-        _opt_record(query, scope=scope, ede=code, text=text, sealed=result.sealed) if text and opt else opt
+        _opt_record(query, scope_prefixlen=scope_prefixlen, ede=code, text=text, is_signed=result.is_signed)
+        if text and opt
+        else opt
     )
     for options, additional in ((opt_with_text, result.additional), (opt, result.additional), (opt, [])):
         writer = MessageWriter(question)
@@ -375,7 +386,7 @@ def _render(query: _Query, question: Question, result: LookupResult, scope: int,
             writer.rrsets(result.authority),
             writer.rrsets(result.glue) + writer.rrsets(additional),
         )
-        if len(writer.buffer) + len(options) <= query.limit:
+        if len(writer.buffer) + len(options) <= query.max_size:
             return _to_wire_with_header(query, writer, rcode, flags, counts, options)
     return _to_wire_with_header(query, MessageWriter(question), rcode, flags | TC, (0, 0, 0), opt)
 
@@ -387,7 +398,7 @@ def _to_wire_with_header(
     flags |= QR | (query.flags & _OPCODE_MASK) | (query.flags & (RD | CD)) | (rcode & 0xF)
     answers, authorities, additionals = counts
     HEADER.pack_into(
-        writer.buffer, 0, query.ident, flags, 1 if query.question else 0,
+        writer.buffer, 0, query.message_id, flags, 1 if query.question else 0,
         answers, authorities, additionals + (1 if opt else 0),
     )  # fmt: skip
     return bytes(writer.buffer) + opt

@@ -106,12 +106,12 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerOptions:
-    """A worker's command line. With `stale`, it answers SERVFAIL until a table is published."""
+    """A worker's command line. With `is_stale`, it answers SERVFAIL until a table is published."""
 
     listen: tuple[tuple[str, int], ...]
     state_dir: Path
-    slot: int
-    stale: bool
+    worker_index: int
+    is_stale: bool
     server: ServerOptions = ServerOptions()
 
     @classmethod
@@ -127,8 +127,8 @@ class WorkerOptions:
         return cls(
             listen=tuple(arguments.listen),
             state_dir=arguments.state_dir,
-            slot=arguments.slot,
-            stale=arguments.stale,
+            worker_index=arguments.slot,
+            is_stale=arguments.stale,
             server=arguments.options,
         )
 

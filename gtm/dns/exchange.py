@@ -9,14 +9,14 @@ _OPCODE_MASK = 0x7800
 
 
 async def exchange(
-    server: tuple[str, int], request: bytes, *, transport: str = "auto", source: str | None = None
+    server: tuple[str, int], request: bytes, *, transport: str = "auto", source_address: str | None = None
 ) -> tuple[bytes, str]:
     """Return the response and the transport that carried it. Raises OSError.
 
-    `transport` is udp, tcp or auto, which falls back to TCP if the response is truncated. `source` is the
+    `transport` is udp, tcp or auto, which falls back to TCP if the response is truncated. `source_address` is the
     local address to send from.
     """
-    local_address = (source, 0) if source else None
+    local_address = (source_address, 0) if source_address else None
     if transport != "tcp":
         endpoint, receiver = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: _Receiver(request), remote_addr=server, local_addr=local_address

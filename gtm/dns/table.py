@@ -77,12 +77,12 @@ def compile_table(
     findings: tuple[str, ...] = ()
     if plan:
         inputs = compile_steered_sets(
-            plan, localities, resolved_services, previous.sources if previous else None
+            plan, localities, resolved_services, previous.inputs if previous else None
         )
         if previous is not None:
             tables = _update_zone_tables(previous, sorted_zones, inputs, outside or {})
-        if tables is not None and previous is not None and previous.sources is not None:
-            layout = previous.sources.layout
+        if tables is not None and previous is not None and previous.inputs is not None:
+            layout = previous.inputs.layout
             inputs = replace(inputs, layout=layout)
             findings = layout.findings if layout else ()
     if tables is None:
@@ -119,7 +119,7 @@ def _with_transfers(
             )
             rules = TransferRules(
                 tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
-                tuple([(*server.pair, _key_name(server.key)) for server in transfer.notify]),
+                tuple([(*server.host_and_port, _key_name(server.key)) for server in transfer.notify]),
                 localities.index(locality),
             )
         if updated_tables[zone.key].transfer != rules:
@@ -136,8 +136,8 @@ def _build_zone_tables(
     plan: RoutingPlan | None,
     services: Mapping[str, ServiceDns],
     inputs: TableInputs | None,
-    localities: int,
-    outside: Mapping[bytes, Outside],
+    locality_count: int,
+    external_addresses: Mapping[bytes, Outside],
 ) -> tuple[dict[bytes, ZoneTable], TableInputs | None, tuple[str, ...]]:
     """Build every zone table from scratch."""
     tables = {zone.key: _zone_table(zone) for zone in zones}
@@ -147,64 +147,67 @@ def _build_zone_tables(
     steered_names: Mapping[bytes, str] = {}
     if plan and inputs:
         claims = HostClaims(tables, zones_by_key, inputs, services)
-        findings, steered_names = claims.settle(plan), claims.taken
+        findings, steered_names = claims.assign(plan), claims.steered_names
     for table in tables.values():
         _fill_empty_non_terminals(table)
-    aliases = AliasFlattener(tables, zones_by_key, steered_names, localities, outside)
-    findings += aliases.settle()
+    aliases = AliasFlattener(tables, zones_by_key, steered_names, locality_count, external_addresses)
+    findings += aliases.flatten()
     if plan and inputs:
         names_by_service: dict[str, tuple[bytes, ...]] = {}
-        for key, service in (*steered_names.items(), *aliases.followers.items()):
+        for key, service in (*steered_names.items(), *aliases.alias_services.items()):
             names_by_service[service] = (*names_by_service.get(service, ()), key)
-        cnames = CnameTargets(AliasChains(tables, zones_by_key, steered_names), inputs, outside)
+        cnames = CnameTargets(AliasChains(tables, zones_by_key, steered_names), inputs, external_addresses)
         for key, service in steered_names.items():
-            cnames.fit(key, service)
-        for key, service in aliases.followers.items():
+            cnames.rewrite(key, service)
+        for key, service in aliases.alias_services.items():
             if service:
-                cnames.fit(key, service, flatten=True)
+                cnames.rewrite(key, service, flatten=True)
         findings += tuple(dict.fromkeys(cnames.findings))
         layout = NameLayout(
             zones=tuple(zones),
-            names=names_by_service,
-            outside=outside,
+            names_by_service=names_by_service,
+            external_addresses=external_addresses,
             findings=findings,
-            cname_services=frozenset(cnames.involved),
-            external=frozenset(cnames.external),
-            unresolved=cnames.unresolved,
+            cname_services=frozenset(cnames.involved_services),
+            external_names=frozenset(cnames.external_names),
+            unresolved_targets=cnames.unresolved_targets,
         )
         inputs = replace(inputs, layout=layout)
     return {key: _sort_nodes(table) for key, table in tables.items()}, inputs, findings
 
 
 def _update_zone_tables(
-    previous: AnswerTable, zones: Sequence[Zone], inputs: TableInputs, outside: Mapping[bytes, Outside]
+    previous: AnswerTable,
+    zones: Sequence[Zone],
+    inputs: TableInputs,
+    external_addresses: Mapping[bytes, Outside],
 ) -> dict[bytes, ZoneTable] | None:
     """Update the changed steered sets in the previous zone tables. Return None if names may have changed."""
-    previous_inputs = previous.sources
+    previous_inputs = previous.inputs
     if (
         previous_inputs is None
         or previous_inputs.layout is None
         or not inputs.has_same_claims(previous_inputs)
     ):
         return None
-    if previous_inputs.layout.outside != outside:
+    if previous_inputs.layout.external_addresses != external_addresses:
         return None
     if len(zones) != len(previous_inputs.layout.zones) or any(
         map(is_not, zones, previous_inputs.layout.zones)
     ):
         return None
     tables = dict(previous.zones)
-    for service in changed_keys(inputs.steered, previous_inputs.steered):
-        if service in previous_inputs.layout.cname_services or inputs.steered[service].cnames:
+    for service in changed_keys(inputs.steered_sets, previous_inputs.steered_sets):
+        if service in previous_inputs.layout.cname_services or inputs.steered_sets[service].cnames:
             return None
         ttl = inputs.plans[service].ttl_s
-        for key in previous_inputs.layout.names.get(service, ()):
+        for key in previous_inputs.layout.names_by_service.get(service, ()):
             apex = apex_of(tables, key)
             assert apex is not None
             if tables[apex] is previous.zones[apex]:  # unchanged zones keep their cached encoding
                 tables[apex] = msgspec.structs.replace(tables[apex], nodes=dict(tables[apex].nodes))
             nodes = tables[apex].nodes
-            nodes[key] = Node(nodes[key].sets, inputs.steered[service].sets, ttl)
+            nodes[key] = Node(nodes[key].sets, inputs.steered_sets[service].encoded_sets, ttl)
     return tables
 
 

@@ -79,14 +79,14 @@ class Worker:
         try:
             saved_table = load_table(options.state_dir)
             if saved_table is not None:
-                table = saved_table.with_servfail() if options.stale else saved_table
+                table = saved_table.with_servfail() if options.is_stale else saved_table
         except AnswerTableError as error:
             self._table_error = str(error)
         rng = random.SystemRandom()
         server = options.server
         secrets = Secrets(
             nsid=server.nsid.encode(),
-            strict=server.cookies.strict,
+            require_cookie=server.cookies.strict,
             nocookie_size=server.cookies.nocookie_size,
             keepalive_s=server.tcp.idle_s,
         )
@@ -113,7 +113,7 @@ class Worker:
         tls = server.tls
         self._certificate = Certificate(tls.certificate, tls.key) if tls.certificate else None
         self._supervisors: dict[int, socket.socket] = {}
-        self._control = bind_control(options.state_dir, options.slot)
+        self._control = bind_control(options.state_dir, options.worker_index)
         self._poller.register(self._control.fileno(), select.EPOLLIN)
 
     def open(self) -> None:
@@ -141,7 +141,7 @@ class Worker:
             self._asyncio_thread = import_module("gtm.dns.transport.asyncio_thread").AsyncioTransportThread(
                 quic, https, (tls.certificate, tls.key), limits
             )
-            self._asyncio_thread.use(self._cache.table, self._cache.secrets)
+            self._asyncio_thread.set_table(self._cache.table, self._cache.secrets)
             self._asyncio_thread.start()
 
     def _listen(
@@ -208,8 +208,8 @@ class Worker:
         if not (cookie_paths or key_paths) or not self._secret_files.needs_reload():
             return
         try:
-            secrets = replace(self._cache.secrets, keys=load_keys(key_paths))
-            self._cache.use(
+            secrets = replace(self._cache.secrets, tsig_keys=load_keys(key_paths))
+            self._cache.set_secrets(
                 replace(secrets, cookies=load_cookie_secrets(cookie_paths)) if cookie_paths else secrets
             )
             self._secrets_error = ""
@@ -218,20 +218,20 @@ class Worker:
 
     def _install_table(self, table: AnswerTable) -> None:
         """Switch to this table, and to a new signer if the hour has changed."""
-        self._journal.note(table)
+        self._journal.record_table(table)
         secrets = self._cache.secrets
         signer = self._signer_loader.signer(table, time.time()) if self._signer_loader is not None else None
         if signer is not secrets.signer:
-            self._cache.use(replace(secrets, signer=signer), table)
+            self._cache.set_secrets(replace(secrets, signer=signer), table)
         elif table is not self._cache.table:
-            self._cache.swap(table)
+            self._cache.set_table(table)
         if self._asyncio_thread is not None:
-            self._asyncio_thread.use(self._cache.table, self._cache.secrets)
+            self._asyncio_thread.set_table(self._cache.table, self._cache.secrets)
 
     def _answer_tcp(self, query: bytes, host: str) -> bytes | Iterator[bytes] | None:
         """Answer a TCP query. Only a zone transfer returns several messages."""
         response_cache = self._cache
-        if query[2:3] < b"\x08" and self._journal.holds():
+        if query[2:3] < b"\x08" and self._journal.has_zones():
             client = ip_address(host.partition("%")[0])
             messages = transfer(
                 query,
@@ -249,7 +249,7 @@ class Worker:
     def _drain(self, sock: Datagrams, max_queries: int) -> None:
         """Answer up to `max_queries` queries waiting on a UDP socket. This loop is performance-critical."""
         receive, send, response_cache = sock.recvfrom, sock.sendto, self._cache
-        single_cache = response_cache.alone()
+        single_cache = response_cache.single_locality_cache()
         find = None if single_cache is None else single_cache.get
         answer, caches = response_cache.answer, response_cache.caches
         try:
@@ -263,8 +263,8 @@ class Worker:
                 if entry is None:
                     reply = answer(query, peer[0]) if peer[1] else None
                 else:
-                    index = entry.step()
-                    variant = entry.variants[index] or response_cache.rendered(entry, index)
+                    index = entry.next_index()
+                    variant = entry.variants[index] or response_cache.render_variant(entry, index)
                     if variant is None:
                         reply = None
                     else:
@@ -398,9 +398,9 @@ class Worker:
             if command.serial != self._cache.table.serial:
                 self._install_table(self._cache.table.with_serial(command.serial))
         elif command.op == "watch":
-            self._cache.removed = dict.fromkeys(command.names, 0)
+            self._cache.removed_name_queries = dict.fromkeys(command.names, 0)
             if self._compiled_loop is not None:
-                self._compiled_loop.pass_on(command.names)
+                self._compiled_loop.set_removed_names(command.names)
         elif command.op == "quit":
             self._is_running = False
 
@@ -411,10 +411,10 @@ class Worker:
         return counts
 
     def _status(self) -> WorkerStatus:
-        signer, removed = self._cache.secrets.signer, self._cache.removed
-        self._cache.removed = dict.fromkeys(removed, 0)
+        signer, removed = self._cache.secrets.signer, self._cache.removed_name_queries
+        self._cache.removed_name_queries = dict.fromkeys(removed, 0)
         compiled_dropped = self._compiled_loop.dropped if self._compiled_loop is not None else 0
-        is_loop_outdated = self._compiled_loop is not None and self._compiled_loop.refused
+        is_loop_outdated = self._compiled_loop is not None and self._compiled_loop.table_rejected
         return WorkerStatus(
             protocol=PROTOCOL,
             pid=os.getpid(),
@@ -423,18 +423,18 @@ class Worker:
             serial=self._cache.table.serial,
             fault=self._table_error,
             options=self._options.server.to_text(),
-            secrets_fault=self._secrets_error or (self._certificate.fault if self._certificate else ""),
+            secrets_fault=self._secrets_error or (self._certificate.error if self._certificate else ""),
             dropped=self._cache.dropped + compiled_dropped,
             counts=tuple((*labels, count) for labels, count in self._counts().items()),
             limited=self._rate_limited_responder.counts() if self._rate_limited_responder is not None else (),
             connections=len(self._tcp),
             accepted=self._tcp.accepted,
             loop=_OUTDATED_LOOP_MESSAGE if is_loop_outdated else self._loop_status,
-            ended=tuple(self._tcp.endings.items()),
-            signatures=(signer.kept.made, signer.kept.used) if signer else (0, 0),
-            signing_s=self._signer_loader.seconds if self._signer_loader is not None else 0.0,
-            unsigned=sum(budget.refused for budget in signer.allowances) if signer else 0,
-            signing_fault=self._signer_loader.fault if self._signer_loader is not None else "",
+            ended=tuple(self._tcp.close_counts.items()),
+            signatures=(signer.cache.created_count, signer.cache.hit_count) if signer else (0, 0),
+            signing_s=self._signer_loader.signing_s if self._signer_loader is not None else 0.0,
+            unsigned=sum(budget.rejections for budget in signer.budgets) if signer else 0,
+            signing_fault=self._signer_loader.error if self._signer_loader is not None else "",
             removed=tuple(removed.items()),
         )
 
@@ -443,14 +443,14 @@ class Worker:
         for sock in self._udp_sockets.values():
             self._select_drain()(sock, 10000)
             sock.close()
-        self._cache.use(replace(self._cache.secrets, keepalive_s=0.0))
+        self._cache.set_secrets(replace(self._cache.secrets, keepalive_s=0.0))
         self._tcp.finish(time.monotonic())
         if self._asyncio_thread is not None:
             self._asyncio_thread.close()
         listeners = [listener for listener, _, _ in self._listeners.values()]
         for sock in (*listeners, *self._proxied_sockets.values(), *self._supervisors.values(), self._control):
             sock.close()
-        slot, state_dir = self._options.slot, self._options.state_dir
+        slot, state_dir = self._options.worker_index, self._options.state_dir
         if read_worker_pid(state_dir, slot) == os.getpid():
             socket_path(state_dir, slot).unlink(missing_ok=True)
             pid_path(state_dir, slot).unlink(missing_ok=True)
@@ -472,7 +472,7 @@ def main() -> int:
     tune_interpreter_for_latency()
     worker = Worker(options)
     with contextlib.suppress(OSError):  # a full disk; only a replacement supervisor needs this file
-        pid_path(options.state_dir, options.slot).write_text(str(os.getpid()))
+        pid_path(options.state_dir, options.worker_index).write_text(str(os.getpid()))
     try:
         worker.open()
     except OSError as error:

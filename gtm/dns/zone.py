@@ -80,12 +80,12 @@ def parse_zone(text: str, origin: str, *, include: Include | None = None) -> Zon
     return _build(origin_wire, records, errors)
 
 
-def zone_from_document(doc: DnsZone) -> Zone:
+def zone_from_document(resource: DnsZone) -> Zone:
     """Build a zone from a DnsZone resource. The serial is derived unless the zone file has the SOA.
 
     Raises ZoneError with every error.
     """
-    spec = doc.spec
+    spec = resource.spec
     errors: list[str] = []
     origin = name_from_text(spec.origin + ".")
     records: list[ZoneRecord] = []
@@ -111,7 +111,7 @@ def zone_from_document(doc: DnsZone) -> Zone:
     zone = _build(origin, records, errors)
     return replace(
         zone,
-        warnings=(*zone.warnings, *islice(_record_warnings(doc, zone), _MAX_RECORD_WARNINGS)),
+        warnings=(*zone.warnings, *islice(_record_warnings(resource, zone), _MAX_RECORD_WARNINGS)),
         namespaces=spec.namespaces,
         serial_derived=spec.soa is not None,
         multicluster=spec.multicluster,
@@ -172,8 +172,8 @@ def _build(origin: bytes, records: Sequence[ZoneRecord], errors: Iterable[str]) 
 def _can_ignore(out_of_zone: Sequence[ZoneRecord], in_zone: Sequence[ZoneRecord]) -> bool:
     """Return whether out-of-zone records are stray lines of a zone file, such as glue, which BIND ignores
     too. A file that belongs to another zone must not replace this one."""
-    are_stray_lines = all(record.place and record.rtype != Type.SOA for record in out_of_zone)
-    return not out_of_zone or (are_stray_lines and any(record.place for record in in_zone))
+    are_stray_lines = all(record.location and record.rtype != Type.SOA for record in out_of_zone)
+    return not out_of_zone or (are_stray_lines and any(record.location for record in in_zone))
 
 
 def _record_set(values: Collection[tuple[bytes, int]]) -> RecordSet:

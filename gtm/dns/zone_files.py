@@ -22,9 +22,9 @@ def zone_file_text(path: Path) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def includes_from(folder: Path) -> Include:
-    """Return a reader that rejects files outside `folder`. It resolves symbolic links first."""
-    root = folder.resolve()
+def includes_from(directory: Path) -> Include:
+    """Return a reader that rejects files outside `directory`. It resolves symbolic links first."""
+    root = directory.resolve()
 
     def read(name: str) -> str:
         try:

@@ -5,10 +5,10 @@ import asyncio
 import time
 from contextlib import suppress
 
-from gtm.drill.manager_api import ANSWER_S, Control, ManagerStatus
+from gtm.drill.manager_api import MANAGER_TIMEOUT_S, Control, ManagerStatus
 from gtm.model.errors import GtmError
 
-LOOK_EVERY_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
 class Watch:
@@ -20,9 +20,9 @@ class Watch:
     def __init__(self, control: Control) -> None:
         self.status: ManagerStatus | None = None
         self.seen_at = 0.0
-        self.detected: float | None = None
-        self.decided: float | None = None
-        self.gateways: dict[str, float] = {}
+        self.detected_s: float | None = None
+        self.decided_s: float | None = None
+        self.gateway_synced_s: dict[str, float] = {}
         self._control = control
         self._fault_start: tuple[float, ManagerStatus] | None = None
 
@@ -31,8 +31,8 @@ class Watch:
         now = time.monotonic()
         if self.status is not None:
             self._fault_start = (now, self.status)
-            self.detected = self.decided = None
-            self.gateways = {}
+            self.detected_s = self.decided_s = None
+            self.gateway_synced_s = {}
         return now
 
     def release(self) -> None:
@@ -43,10 +43,10 @@ class Watch:
         """Poll until cancelled, ignoring failed requests."""
         while True:
             with suppress(GtmError, TimeoutError):
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(MANAGER_TIMEOUT_S):
                     status = await self._control.status()
                 self._record_status(status)
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _record_status(self, status: ManagerStatus) -> None:
         now = time.monotonic()
@@ -57,11 +57,11 @@ class Watch:
         fault_at, before = self._fault_start
         elapsed_s = round(now - fault_at, 3)
         has_new_plan = status.digests.get("plan") != before.digests.get("plan")
-        if self.detected is None and (has_new_plan or status.alarms != before.alarms):
-            self.detected = elapsed_s
-        if self.decided is None and has_new_plan:
-            self.decided = elapsed_s
+        if self.detected_s is None and (has_new_plan or status.alarms != before.alarms):
+            self.detected_s = elapsed_s
+        if self.decided_s is None and has_new_plan:
+            self.decided_s = elapsed_s
         applied = {gateway.gateway: gateway.applied for gateway in before.gateways}
         for gateway in status.gateways:
             if gateway.state == "SYNCED" and gateway.applied != applied.get(gateway.gateway, gateway.applied):
-                self.gateways.setdefault(gateway.gateway, elapsed_s)
+                self.gateway_synced_s.setdefault(gateway.gateway, elapsed_s)

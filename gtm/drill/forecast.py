@@ -32,7 +32,7 @@ from gtm.routing.forecast.scenarios import mark_cluster_lost, mark_links_down, s
 
 Shares = dict[str, dict[str, int]]
 """Percent by `service from source` and cluster."""
-MOST_KEPT = 500
+MAX_STORED_ROWS = 500
 """The maximum number of forecast rows in the drill's state record, which is written every second."""
 
 
@@ -48,7 +48,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
 
 
 def overrides_of(
-    spec: DrillPlanSpec, share: float, *, owner: str, now: float, lasts_s: float
+    spec: DrillPlanSpec, share: float, *, owner: str, now: float, duration_s: float
 ) -> list[Override]:
     """Return the overrides for the scenario's drains and withdrawals, moving `share` of the traffic."""
     overrides = []
@@ -62,7 +62,7 @@ def overrides_of(
             owner=owner,
             reason=f"drill: {spec.title}",
             created_at=now,
-            expires_at=now + lasts_s,
+            expires_at=now + duration_s,
             service=fault.service,
             step=share,
             # One step, and no second one while the phase holds.
@@ -73,12 +73,12 @@ def overrides_of(
     return overrides
 
 
-def world_during(world: World, spec: DrillPlanSpec, *, lab: bool) -> World:
+def world_during(world: World, spec: DrillPlanSpec, *, is_lab: bool) -> World:
     """Return the state with all faults and overrides applied. In a lab, a cut also affects agents."""
     for action in spec.method:
-        world = _after_fault(world, action.provider, lab=lab)
+        world = _after_fault(world, action.provider, lab=is_lab)
     overrides = world.overrides
-    drill_overrides = overrides_of(spec, 1.0, owner="forecast", now=world.clock, lasts_s=1e9)
+    drill_overrides = overrides_of(spec, 1.0, owner="forecast", now=world.clock, duration_s=1e9)
     for number, override in enumerate([*drill_overrides, *_expected_shifts(world, spec)]):
         overrides = overrides.set(f"forecast-{number}", override)
     return world.evolve(overrides=overrides)
@@ -114,9 +114,9 @@ def _expected_shifts(world: World, spec: DrillPlanSpec) -> Iterator[Override]:
 class DrillBaseline:
     """The current plan and baseline, computed once and shared by several forecasts."""
 
-    planned: Replanned
-    now: ForecastBaseline
-    returning: float
+    replanned: Replanned
+    baseline: ForecastBaseline
+    returning_percent: float
 
 
 def drill_baseline(world: World) -> DrillBaseline:
@@ -125,38 +125,38 @@ def drill_baseline(world: World) -> DrillBaseline:
     return DrillBaseline(planned, baseline, _returning_percent(baseline, planned))
 
 
-def forecast(world: World, spec: DrillPlanSpec, *, lab: bool = False) -> Forecast:
-    return forecast_from(drill_baseline(world), spec, lab=lab)
+def forecast(world: World, spec: DrillPlanSpec, *, is_lab: bool = False) -> Forecast:
+    return forecast_from(drill_baseline(world), spec, is_lab=is_lab)
 
 
-def forecast_from(start: DrillBaseline, spec: DrillPlanSpec, *, lab: bool) -> Forecast:
+def forecast_from(start: DrillBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
     after, replanned = settle_and_plan(
-        start.planned.memory, world_during(start.now.ground.world, spec, lab=lab)
+        start.replanned.memory, world_during(start.baseline.comparison.world, spec, is_lab=is_lab)
     )
     plan = replanned.plan
-    changes = compare_with_baseline(start.now.ground, after, plan)
+    changes = compare_with_baseline(start.baseline.comparison, after, plan)
     return Forecast(
-        **asdict(compute_impact(start.now, after, plan, changes)),
+        **asdict(compute_impact(start.baseline, after, plan, changes)),
         changes=changes,
         shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
-        returning=start.returning,
+        returning=start.returning_percent,
     )
 
 
-def trim_forecast(found: Forecast) -> Forecast:
+def trim_forecast(full_forecast: Forecast) -> Forecast:
     """Trim the forecast to fit in a record: keep cluster totals, and service shares if there are few."""
-    has_few_shares = len(found.shares) <= MOST_KEPT
+    has_few_shares = len(full_forecast.shares) <= MAX_STORED_ROWS
     return replace(
-        found,
-        changes=Comparison(totals=found.changes.totals),
-        shares=found.shares if has_few_shares else {},
-        over_limit=found.over_limit[:MOST_KEPT],
+        full_forecast,
+        changes=Comparison(totals=full_forecast.changes.totals),
+        shares=full_forecast.shares if has_few_shares else {},
+        over_limit=full_forecast.over_limit[:MAX_STORED_ROWS],
     )
 
 
 def _returning_percent(baseline: ForecastBaseline, planned: Replanned) -> float:
     """Return the percentage of all traffic that will move before every ramp-up ends."""
-    world = baseline.ground.world
+    world = baseline.comparison.world
     ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
     changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
     if not changed:
@@ -164,7 +164,7 @@ def _returning_percent(baseline: ForecastBaseline, planned: Replanned) -> float:
     later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
     plan = replan(planned.memory, later).plan
     return compute_impact(
-        baseline, later, plan, compare_with_baseline(baseline.ground, later, plan)
+        baseline, later, plan, compare_with_baseline(baseline.comparison, later, plan)
     ).moved.percent
 
 
@@ -186,8 +186,8 @@ def _after_fault(world: World, fault: FaultPart, *, lab: bool) -> World:
     if isinstance(fault, CutFault):
         if lab and fault.peer is None:
             return mark_cluster_lost(world, fault.cluster)  # its agent is cut off as well
-        peers = fault.others(fault.cluster, active(world))
-        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], public=lab)
+        peers = fault.clusters_cut_off(fault.cluster, active_agent_clusters(world))
+        return mark_links_down(world, [(fault.cluster, peer) for peer in peers], includes_public=lab)
     if (
         not isinstance(fault, ProcessFault)
         or fault.count != "all"
@@ -236,16 +236,16 @@ def _without_callers(all_shares: Shares, clusters: frozenset[str]) -> Shares:
     return {label: shares for label, shares in all_shares.items() if not label.endswith(suffixes)}
 
 
-def active(world: World) -> list[str]:
+def active_agent_clusters(world: World) -> list[str]:
     """Return the active clusters that have an agent."""
     return [name for name, view in view_fleet(world).items() if view.active and not view.is_agentless]
 
 
-def serving(world: World) -> list[str]:
+def serving_clusters(world: World) -> list[str]:
     """Return the clusters that may take traffic, with or without an agent."""
     return [name for name, view in view_fleet(world).items() if view.active]
 
 
-def touched(spec: DrillPlanSpec) -> frozenset[str]:
+def affected_clusters(spec: DrillPlanSpec) -> frozenset[str]:
     """Return the clusters that the drill moves traffic away from."""
     return frozenset(spec.clusters)

@@ -15,7 +15,7 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider, ProbePart
 from gtm.xds.resources.names import CLUSTER_HEADER
 
-EVERY_S = 0.1
+REQUEST_INTERVAL_S = 0.1
 
 
 class Visits:
@@ -42,7 +42,7 @@ class Visits:
         while True:
             sample, _ = await visit(session, probe, "visit")
             self.samples.append(sample)
-            await asyncio.sleep(max(0.0, sample.at + EVERY_S - time.monotonic()))
+            await asyncio.sleep(max(0.0, sample.at + REQUEST_INTERVAL_S - time.monotonic()))
 
 
 async def visit(session: aiohttp.ClientSession, probe: ProbePart, kind: str) -> tuple[Sample, str]:

@@ -16,9 +16,9 @@ from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, Pr
 from gtm.model.incident import Incident
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
 
-MOVED_POINTS = 3
+RESTORED_TOLERANCE_POINTS = 3
 """A share counts as restored within this many percentage points of its original value."""
-ANSWER_S = 4.0
+MANAGER_TIMEOUT_S = 4.0
 """Timeout for a manager request, after which the drill tries another manager."""
 Targets = Mapping[str, Mapping[str, int]]
 """Percent by `service from source` and cluster."""
@@ -61,12 +61,12 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
             if not incident or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, accepted))
         ]
 
-    def accepted_incidents(self, spec: DrillPlanSpec, *, lab: bool) -> list[Incident]:
+    def accepted_incidents(self, spec: DrillPlanSpec, *, is_lab: bool) -> list[Incident]:
         """Return the incidents that count as the steady state of a drill that starts now.
 
         A drill that disrupts gtm's own processes needs all of them to run.
         """
-        needs_all_processes = may_silence(spec, lab=lab) or _stops_dns(spec)
+        needs_all_processes = may_disrupt_managers(spec, is_lab=is_lab) or _stops_dns(spec)
         return [
             incident
             for incident in self.incidents
@@ -136,8 +136,8 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
     return sources
 
 
-def incidents(
-    status: ManagerStatus, spec: DrillPlanSpec, *, lab: bool, accepted: Sequence[Incident] = ()
+def unexplained_alerts(
+    status: ManagerStatus, spec: DrillPlanSpec, *, is_lab: bool, accepted: Sequence[Incident] = ()
 ) -> list[str]:
     """Return the active alerts that the drill cannot have caused.
 
@@ -160,7 +160,9 @@ def incidents(
         kind, subjects = (
             (incident.kind, _subjects(incident, words)) if incident else (_kind_from(words), words)
         )
-        is_silence_expected = may_silence(spec, lab=lab) or (_stops_dns(spec) and kind == "process-down")
+        is_silence_expected = may_disrupt_managers(spec, is_lab=is_lab) or (
+            _stops_dns(spec) and kind == "process-down"
+        )
         is_explained = (
             bool(subjects & affected_clusters)
             or (kind in _PROCESS_KINDS and is_silence_expected)
@@ -184,23 +186,23 @@ def _kind_from(words: set[str]) -> str:
     return next((kind for word, kind in kinds.items() if word in words), "")
 
 
-def may_silence(spec: DrillPlanSpec, *, lab: bool) -> bool:
+def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:
     """Return whether the drill may make managers unreachable. Outside a lab, cuts affect only gateways."""
     faults = (action.provider for action in spec.method)
     return any(
-        (lab and isinstance(fault, CutFault))
+        (is_lab and isinstance(fault, CutFault))
         or (isinstance(fault, ProcessFault | ClockFault) and fault.process in {"etcd", "manager"})
         for fault in faults
     )
 
 
-def unrestored_shares(before: Targets, now: Targets, clusters: Iterable[str]) -> list[str]:
+def unrestored_shares(before: Targets, current: Targets, clusters: Iterable[str]) -> list[str]:
     """Describe each share of `clusters` that has not returned to its value in `before`."""
     descriptions = []
     for label, shares in before.items():
         for name in clusters:
             percent_before = shares.get(name, 0)
-            percent_now = now.get(label, {}).get(name, 0)
-            if abs(percent_before - percent_now) > MOVED_POINTS:
+            percent_now = current.get(label, {}).get(name, 0)
+            if abs(percent_before - percent_now) > RESTORED_TOLERANCE_POINTS:
                 descriptions.append(f"{label} sends {percent_now} % to {name}, was {percent_before} %")
     return descriptions

@@ -88,15 +88,15 @@ class Probes:
     """Runs a scenario's probes and records each HTTP probe as a sample."""
 
     def __init__(
-        self, probes: Sequence[ProbePart], session: aiohttp.ClientSession, unserved: Unserved
+        self, probes: Sequence[ProbePart], session: aiohttp.ClientSession, get_unserved_sources: Unserved
     ) -> None:
         self.samples: list[Sample] = []
         self._probes = tuple(probes)
         self._session = session
-        self._get_unserved_sources = unserved
+        self._get_unserved_sources = get_unserved_sources
         self._consecutive_failures: Counter[str] = Counter()
 
-    async def broken(self) -> list[str]:
+    async def run_all(self) -> list[str]:
         """Run all probes concurrently. Describe those that reached their limit of consecutive failures."""
         failures = await asyncio.gather(*(self._run_probe(probe) for probe in self._probes))
         broken = []

@@ -15,7 +15,7 @@ from gtm.store import keys
 LOCK = keys.drill("_lock")
 STOP = keys.DRILLS_STOPPED
 HEAD = keys.drill("_head")
-LASTS_S = 30.0
+DRILL_TTL_S = 30.0
 """A drill expires this long after its runner's last heartbeat."""
 
 
@@ -118,13 +118,13 @@ class ReportChainLink(msgspec.Struct, frozen=True):
     digest: str = ""
 
 
-def link_of(value: bytes) -> ReportChainLink | str:
+def link_of(encoded_report: bytes) -> ReportChainLink | str:
     """A stored report's place in the chain, or the reason why it is unreadable."""
     try:
-        link = msgspec.json.decode(value, type=ReportChainLink)
+        link = msgspec.json.decode(encoded_report, type=ReportChainLink)
     except msgspec.DecodeError as error:
         return str(error)
-    return ReportChainLink(link.sequence, link.previous, _digest(value))
+    return ReportChainLink(link.sequence, link.previous, _digest(encoded_report))
 
 
 def check_history(records: Mapping[str, bytes]) -> list[str]:

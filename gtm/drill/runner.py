@@ -17,7 +17,14 @@ from msgspec.structs import replace
 
 from gtm.drill.detection_times import Watch
 from gtm.drill.http_traffic import Visits
-from gtm.drill.manager_api import ANSWER_S, Control, Targets, incidents, may_silence, unrestored_shares
+from gtm.drill.manager_api import (
+    MANAGER_TIMEOUT_S,
+    Control,
+    Targets,
+    may_disrupt_managers,
+    unexplained_alerts,
+    unrestored_shares,
+)
 from gtm.drill.probes import Faults, Probes, Traffic, Unserved
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
@@ -34,12 +41,12 @@ T = TypeVar("T")
 TICK_S = 1.0
 STEADY_WITHIN_S = 15.0
 RESTORED_WITHIN_S = 300.0
-STAYS_S = 3.0
+STABLE_FOR_S = 3.0
 """The restored state must last this long, because a fault can hide problems that appear later."""
-SHOWN = 5
+MAX_REPORTED_ITEMS = 5
 """The maximum number of unrestored items in a report."""
 APPROVED_WITHIN_S = 1800.0
-SILENT_S = 8.0
+MAX_SILENCE_S = 8.0
 """The drill aborts if no manager responds for this long."""
 _UNDO_TIMEOUT_S = 60.0
 
@@ -47,8 +54,8 @@ _UNDO_TIMEOUT_S = 60.0
 class Ended(Exception):
     """Ends the drill early with an outcome and a reason."""
 
-    def __init__(self, outcome: Outcome, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, outcome: Outcome, reason: str) -> None:
+        super().__init__(reason)
         self.outcome = outcome
 
 
@@ -63,17 +70,17 @@ class Runner:
         control: Control,
         faults: Faults,
         traffic: Traffic | None,
-        tell: Callable[[str], None],
-        stand: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
+        on_event: Callable[[str], None],
+        on_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
         *,
-        approval: bool = False,
+        needs_approval: bool = False,
     ) -> None:
         self._control = control
         self._faults = faults
         self._traffic = traffic
-        self._on_event = tell
-        self._needs_approval = approval
-        self._on_progress = stand
+        self._on_event = on_event
+        self._needs_approval = needs_approval
+        self._on_progress = on_progress
         self._watch = Watch(control)
         self._traffic_task: asyncio.Task[None] | None = None
         self._events: list[Event] = []
@@ -188,10 +195,10 @@ class Runner:
         status = self._watch.status
         if status is None:
             return ["no manager has answered yet"]
-        self._accepted_incidents = status.accepted_incidents(drill.spec, lab=self._faults.lab)
+        self._accepted_incidents = status.accepted_incidents(drill.spec, is_lab=self._faults.lab)
         violations = [
             *(alert for alert, _ in status.blocking_alerts(self._accepted_incidents)),
-            *await drill.probes.broken(),
+            *await drill.probes.run_all(),
         ]
         return violations if status.settled or violations else ["the managers have not converged"]
 
@@ -227,7 +234,7 @@ class Runner:
     async def _inject(self, drill: "_Drill") -> None:
         for action in drill.spec.method:
             fault = action.provider
-            is_agent_fault = agent_fault_name(fault, lab=self._faults.lab) is not None
+            is_agent_fault = agent_fault_name(fault, in_lab=self._faults.lab) is not None
             if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
                 self._record_event(await self._faults.inject(fault))
                 await self._send_heartbeat(drill)  # it may have taken a while
@@ -238,13 +245,15 @@ class Runner:
         deadline = time.monotonic() + seconds
         while (remaining_s := deadline - time.monotonic()) > 0:
             started = time.monotonic()
-            broken, _ = await asyncio.gather(drill.probes.broken(), self._send_heartbeat(drill))
+            broken, _ = await asyncio.gather(drill.probes.run_all(), self._send_heartbeat(drill))
             if broken:
                 raise Ended(Outcome.ABORTED, f"a probe failed: {'; '.join(broken)}")
             status = self._watch.status
             is_lab = self._faults.lab
             alerts = (
-                incidents(status, drill.spec, lab=is_lab, accepted=self._accepted_incidents) if status else []
+                unexplained_alerts(status, drill.spec, is_lab=is_lab, accepted=self._accepted_incidents)
+                if status
+                else []
             )
             if alerts:
                 raise Ended(Outcome.ABORTED, f"an incident: {alerts[0]}")
@@ -255,11 +264,11 @@ class Runner:
         progress = self._progress(drill)
         self._on_progress(self.phase, progress)
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(MANAGER_TIMEOUT_S):
                 abort_reason = await self._control.beat(drill.state.id, self.phase, self._events, progress)
         except (GtmError, TimeoutError) as error:
             silent_s = time.monotonic() - self._last_response_at
-            if silent_s > SILENT_S and not may_silence(drill.spec, lab=self._faults.lab):
+            if silent_s > MAX_SILENCE_S and not may_disrupt_managers(drill.spec, is_lab=self._faults.lab):
                 raise Ended(
                     Outcome.ABORTED, f"no manager has responded for {silent_s:.0f} s: {error}"
                 ) from error
@@ -273,10 +282,10 @@ class Runner:
 
         async def get_unserved_sources(service: str) -> Sequence[str]:
             try:
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(MANAGER_TIMEOUT_S):
                     return await self._control.unserved(service)
             except (GtmError, TimeoutError):
-                if self.phase.isdigit() and may_silence(spec, lab=self._faults.lab):
+                if self.phase.isdigit() and may_disrupt_managers(spec, is_lab=self._faults.lab):
                     return ()
                 raise
 
@@ -327,7 +336,7 @@ class Runner:
         """
         limit_s = max(RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
         stable_since_s = None
-        while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STAYS_S:
+        while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STABLE_FOR_S:
             with suppress(GtmError, Ended):
                 reasons = await self._steady_state_violations(drill)
                 reasons += unrestored_shares(
@@ -335,10 +344,10 @@ class Runner:
                 )
                 if reasons:
                     stable_since_s = None
-                    self._restore_error = f"not fully restored: {'; '.join(reasons[:SHOWN])}"
+                    self._restore_error = f"not fully restored: {'; '.join(reasons[:MAX_REPORTED_ITEMS])}"
                 elif stable_since_s is None:
                     stable_since_s = elapsed_s
-                elif elapsed_s - stable_since_s >= STAYS_S:
+                elif elapsed_s - stable_since_s >= STABLE_FOR_S:
                     self._record_event(f"fully restored after {stable_since_s:.1f} s")
                     return round(stable_since_s, 3)
                 await self._send_heartbeat(drill)
@@ -375,9 +384,9 @@ class Runner:
     ) -> Report:
         watch = self._watch
         times = Times(
-            detected=watch.detected,
-            decided=watch.decided,
-            gateways=dict(sorted(watch.gateways.items())),
+            detected=watch.detected_s,
+            decided=watch.decided_s,
+            gateways=dict(sorted(watch.gateway_synced_s.items())),
             restored=restored_s,
         )
         observations = DrillObservations(

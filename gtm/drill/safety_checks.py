@@ -7,7 +7,7 @@ A drill's overrides go through the same checks as an operator's overrides.
 from collections.abc import Collection, Sequence
 from math import ceil
 
-from gtm.drill.forecast import Forecast, overrides_of, serving, touched
+from gtm.drill.forecast import Forecast, affected_clusters, overrides_of, serving_clusters
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import RANDOM, DrainFault, WithdrawFault
 from gtm.model.override import DRILL_PREFIX, Override
@@ -17,7 +17,7 @@ from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_drill_wait
 from gtm.settings.validation_errors import suggest_name
 
-MOVING_PERCENT = 3.0
+MAX_RETURNING_PERCENT = 3.0
 """Forecasts have a tolerance of 3 points, so no more traffic than that may already be shifting."""
 
 
@@ -68,7 +68,7 @@ def check_fresh(world: World, plan: RoutingPlan, clusters: Collection[str] | Non
 
 def check_returned(forecast: Forecast) -> list[str]:
     """Reject a drill during failback, which would distort its measurements."""
-    if forecast.returning <= MOVING_PERCENT:
+    if forecast.returning <= MAX_RETURNING_PERCENT:
         return []
     problem = f"{forecast.returning:g} % of all traffic is still failing back to recovered clusters"
     return [f"{problem}; wait until the ramp-up ends (`gtm status`)"]
@@ -82,7 +82,7 @@ def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[s
     ]
     rejections += check_drill_wait(world)
     rejections += _check_overrides(world, spec) + _check_agentless_clusters(world, spec)
-    untouched = [name for name in serving(world) if name not in touched(spec)]
+    untouched = [name for name in serving_clusters(world) if name not in affected_clusters(spec)]
     guards = spec.guards
     if len(untouched) < guards.minimum_clusters:
         names = f" ({', '.join(untouched)})" if untouched else ""
@@ -94,7 +94,7 @@ def check_drill(world: World, spec: DrillPlanSpec, forecast: Forecast) -> list[s
         f"{total.cluster} would carry {total.after:.0f}/s of {total.limit:.0f}/s, more than maxUtilisation "
         f"{guards.max_utilisation:.0%}"
         for total in forecast.changes.totals
-        if total.cluster not in touched(spec)
+        if total.cluster not in affected_clusters(spec)
         and total.after > total.before
         and total.after > total.limit * guards.max_utilisation
     ]
@@ -145,7 +145,7 @@ def _check_overrides(world: World, spec: DrillPlanSpec) -> list[str]:
         overrides = overrides if key in unrelated else overrides.delete(key)
     world = world.evolve(overrides=overrides)
     rejections = []
-    drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, lasts_s=1e9)
+    drill_overrides = overrides_of(spec, 1.0, owner="drill", now=world.clock, duration_s=1e9)
     for number, override in enumerate(drill_overrides):
         rejections += check_override(world, override)
         world = world.evolve(overrides=world.overrides.set(f"{DRILL_PREFIX}{number}", override))

@@ -9,20 +9,20 @@ DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _LOOKAHEAD_DAYS = 400
 
 
-def is_due(schedule: SchedulePart, now: dt.datetime, last: dt.date | None) -> bool:
+def is_due(schedule: SchedulePart, now: dt.datetime, last_run_day: dt.date | None) -> bool:
     """Return whether `now` is in the window of a scheduled day on which the drill has not run."""
     return (
-        last != now.date()
+        last_run_day != now.date()
         and _is_scheduled_on(schedule, now.date())
         and schedule.earliest <= now.strftime("%H:%M") <= schedule.latest
     )
 
 
-def next_run(schedule: SchedulePart, now: dt.datetime, last: dt.date | None) -> dt.datetime | None:
+def next_run(schedule: SchedulePart, now: dt.datetime, last_run_day: dt.date | None) -> dt.datetime | None:
     """Return the next start time: `now` if the drill is due, or None if not within the next year."""
     for days_ahead in range(_LOOKAHEAD_DAYS):
         day = now.date() + dt.timedelta(days=days_ahead)
-        if day == last or not _is_scheduled_on(schedule, day):
+        if day == last_run_day or not _is_scheduled_on(schedule, day):
             continue
         begins, ends = (
             _datetime_at(day, time_of_day) for time_of_day in (schedule.earliest, schedule.latest)

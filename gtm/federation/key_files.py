@@ -38,37 +38,37 @@ def replace_files(files: Sequence[tuple[Path, bytes, int]]) -> None:
             temporary.unlink(missing_ok=True)
 
 
-def replace_files_atomically(folder: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
-    """Atomically replace a set of files in `folder`, given as name: (content, mode). Raises OSError.
+def replace_files_atomically(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
+    """Atomically replace a set of files in `directory`, given as name: (content, mode). Raises OSError.
 
     Each name is a symlink through `..data`, which is swapped by a rename. A reader that resolves it first
     with `resolve_data_directory` never sees a mix of versions. One previous version is kept.
     """
-    new_version = folder / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
+    new_version = directory / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
     new_version.mkdir(mode=0o700)
     try:
         for name, (content, mode) in files.items():
             _write_new(new_version / name, content, mode)
-        previous_version = os.path.realpath(folder / DATA)
-        _relink(folder / DATA, new_version.name)
+        previous_version = os.path.realpath(directory / DATA)
+        _relink(directory / DATA, new_version.name)
     except BaseException:
         shutil.rmtree(new_version, ignore_errors=True)
         raise
     for name in files:
-        if not (folder / name).is_symlink():
-            _relink(folder / name, f"{DATA}/{name}")
-    for old in folder.glob("..[0-9]*"):
+        if not (directory / name).is_symlink():
+            _relink(directory / name, f"{DATA}/{name}")
+    for old in directory.glob("..[0-9]*"):
         if old != new_version and str(old) != previous_version and os.path.realpath(old) != previous_version:
             shutil.rmtree(old, ignore_errors=True)
 
 
 @contextmanager
-def lock_directory(folder: Path) -> Iterator[None]:
+def lock_directory(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on the directory. Raises ConfigError if it cannot be opened."""
     try:
-        descriptor = os.open(folder, os.O_RDONLY)
+        descriptor = os.open(directory, os.O_RDONLY)
     except OSError as error:
-        raise ConfigError([f"{folder}: {error.strerror}"]) from error
+        raise ConfigError([f"{directory}: {error.strerror}"]) from error
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
@@ -85,11 +85,11 @@ def file_change_stamp(path: Path) -> tuple[int, int, int]:
     return (status.st_mtime_ns, status.st_ino, status.st_size)
 
 
-def resolve_data_directory(folder: Path, names: Sequence[str]) -> Path:
+def resolve_data_directory(directory: Path, file_names: Sequence[str]) -> Path:
     """Return the directory for a consistent read: the target of `..data` if all files link through it."""
-    if all(os.path.dirname(_target(folder / name)) == DATA for name in names):
-        return Path(os.path.realpath(folder / DATA))
-    return folder
+    if all(os.path.dirname(_target(directory / name)) == DATA for name in file_names):
+        return Path(os.path.realpath(directory / DATA))
+    return directory
 
 
 def _target(path: Path) -> str:
@@ -118,8 +118,8 @@ def _write_new(path: Path, content: bytes, mode: int) -> None:
         os.fsync(file.fileno())
 
 
-def require_private(path: Path, mode: int) -> None:
-    """Raise ConfigError unless `path` exists and has no permissions beyond `mode`.
+def require_private(path: Path, max_mode: int) -> None:
+    """Raise ConfigError unless `path` exists and has no permissions beyond `max_mode`.
 
     A file owned by another user may be group-readable, because root owns a mounted Kubernetes Secret.
     """
@@ -129,8 +129,8 @@ def require_private(path: Path, mode: int) -> None:
         raise ConfigError([f"{path}: missing"]) from error
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}"]) from error
-    granted = mode if status.st_uid == os.geteuid() else mode | (mode & 0o400) >> 3
+    granted = max_mode if status.st_uid == os.geteuid() else max_mode | (max_mode & 0o400) >> 3
     actual = status.st_mode & 0o777
     if actual & ~granted:
-        advice = f"run `chmod {mode:04o} {path}`, or set `defaultMode: 0440` on the Secret volume"
+        advice = f"run `chmod {max_mode:04o} {path}`, or set `defaultMode: 0440` on the Secret volume"
         raise ConfigError([f"{path}: mode {actual:04o} is too permissive; {advice}"])

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-WRITER_S = 30.0
+MAX_WRITER_WAIT_S = 30.0
 """A program that keeps a file open and unchanged for this long is unusually slow, or will never close it."""
 _NETWORK_FILE_SYSTEMS = {"nfs", "nfs4", "cifs", "smb3"}
 """These deny a lease whenever the server has not delegated the file, even if nobody writes it."""
@@ -75,7 +75,7 @@ def is_open_for_writing(path: Path) -> bool | None:
 
 def _has_active_writer(path: Path) -> bool:
     with suppress(OSError):
-        return abs(time.time() - path.stat().st_mtime) < WRITER_S and bool(is_open_for_writing(path))
+        return abs(time.time() - path.stat().st_mtime) < MAX_WRITER_WAIT_S and bool(is_open_for_writing(path))
     return False
 
 

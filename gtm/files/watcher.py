@@ -9,7 +9,7 @@ from typing import AnyStr
 
 import structlog
 
-from gtm.files.changes import WRITER_S, Stamp, file_stamp, is_another_file, is_open_for_writing
+from gtm.files.changes import MAX_WRITER_WAIT_S, Stamp, file_stamp, is_another_file, is_open_for_writing
 from gtm.files.write_events import WriteEvents
 from gtm.waiting import wait_for_event
 
@@ -51,9 +51,9 @@ class FileWatcher:
         while not (await self.stays_for(QUIET_S) and await self._writer_finishes()):
             pass
 
-    async def stays_for(self, seconds: float) -> bool:
+    async def stays_for(self, duration_s: float) -> bool:
         """Wait, at most until `request`, and return whether the file is the same as at the last call."""
-        await wait_for_event(self._requested, seconds)
+        await wait_for_event(self._requested, duration_s)
         before = self._last_stamp
         self._last_stamp, self._has_unfinished_write = await asyncio.to_thread(self._poll)
         if before != self._last_stamp:
@@ -91,7 +91,7 @@ class FileWatcher:
                 return False
             if not is_open or self._requested.is_set():
                 break
-            if polls == round(WRITER_S / POLL_S):
+            if polls == round(MAX_WRITER_WAIT_S / POLL_S):
                 _log.warning(
                     "file_still_open_for_writing", file=str(self._path), kept="the last good version"
                 )

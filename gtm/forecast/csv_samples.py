@@ -28,10 +28,12 @@ _NUMBERS = {
 """The form of a number, by decimal separator."""
 
 
-def read_samples(data: bytes, *, column: str = "", zone: tzinfo = UTC) -> list[tuple[float, float]]:
+def read_samples(
+    data: bytes, *, rate_title: str = "", default_timezone: tzinfo = UTC
+) -> list[tuple[float, float]]:
     """Return (Unix time, rate) for each row with a rate. Raises ConfigError.
 
-    `column` is the title of the rates, and `zone` applies to times without an offset.
+    `rate_title` is the title of the rates, and `default_timezone` applies to times without an offset.
     """
     rows = _rows(_decode(data))
     start = next(number for number, (_, cells) in enumerate(rows) if _is_data(cells))
@@ -44,7 +46,7 @@ def read_samples(data: bytes, *, column: str = "", zone: tzinfo = UTC) -> list[t
     for line, cells in rows:
         if any(cells[width:]):
             raise ConfigError([f"line {line}: has more than {width} cells; quote numbers that have a comma"])
-    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(column))
+    rate_column = _rate_column(titles, rows, time_column, _ascii_digits(rate_title))
     rows = [(line, [*cells, *[""] * width]) for line, cells in rows]
     rows = [(line, cells) for line, cells in rows if cells[rate_column].lower() not in _MISSING]
     if not rows:
@@ -52,7 +54,10 @@ def read_samples(data: bytes, *, column: str = "", zone: tzinfo = UTC) -> list[t
     day_first = _is_day_first([(line, cells[time_column]) for line, cells in rows])
     decimal = _decimal_separator([(line, cells[rate_column]) for line, cells in rows])
     return [
-        (_time(line, cells[time_column], zone, day_first=day_first), _rate(line, cells[rate_column], decimal))
+        (
+            _time(line, cells[time_column], default_timezone, day_first=day_first),
+            _rate(line, cells[rate_column], decimal),
+        )
         for line, cells in rows
     ]
 

@@ -25,17 +25,19 @@ class Headroom:
 
     service: str
     routes: Mapping[str, Route]
-    rates: Mapping[str, float]
+    demand_by_source: Mapping[str, float]
     limits: Mapping[str, float] | None
 
     @property
     def demand(self) -> float:
         """The current demand of all sources."""
-        return sum(self.rates.values())
+        return sum(self.demand_by_source.values())
 
-    def mix(self) -> dict[str, float]:
+    def demand_fractions(self) -> dict[str, float]:
         """Return each source's fraction of the demand. Without demand, all clusters count equally."""
-        rates = {source: rate for source, rate in self.rates.items() if rate and source in self.routes}
+        rates = {
+            source: rate for source, rate in self.demand_by_source.items() if rate and source in self.routes
+        }
         callers = [name for name, route in self.routes.items() if route.source.kind is SourceKind.CLUSTER]
         rates = rates or dict.fromkeys(callers or self.routes, 1.0)
         total = sum(rates.values())
@@ -56,7 +58,9 @@ class Headroom:
         Limits are ignored, because the result tells an autoscaler which limits are needed.
         """
         routes = [
-            (rate, self.routes[name]) for name, rate in self.rates.items() if rate and name in self.routes
+            (rate, self.routes[name])
+            for name, rate in self.demand_by_source.items()
+            if rate and name in self.routes
         ]
         routes = [(rate, route) for rate, route in routes if route.targets]
         names = {target.cluster for _, route in routes for target in route.targets}
@@ -96,7 +100,7 @@ def _limits(service: ServiceInputs, routes: Mapping[str, Route]) -> dict[str, fl
     usable |= {fallback.cluster for route in routes.values() for fallback in route.fallbacks}
     limits = {
         name: round(load_limits_of(service, capacity, rates[name], name, 100).limit, 3)
-        for name in service.names
-        if name in usable and not service.intents[name].drains
+        for name in service.cluster_names
+        if name in usable and not service.active_overrides[name].drains
     }
     return {name: limit for name, limit in limits.items() if limit > 0}

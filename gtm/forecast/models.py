@@ -59,7 +59,7 @@ def predict(series: Series, steps: Steps) -> Prediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
     models = _Models(series.values)
     end = len(series.values) - 1
-    steps_ahead = np.maximum(steps - series.last, 1)
+    steps_ahead = np.maximum(steps - series.last_step, 1)
     horizons = _HORIZONS[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
     candidates = models.run(np.full(len(steps), end), steps_ahead)
     expected, low, high = np.empty((3, len(steps)))
@@ -73,9 +73,9 @@ def predict(series: Series, steps: Steps) -> Prediction:
         expected[at_horizon] = _blend(candidates[:, at_horizon], weights)
         best[at_horizon] = np.argmax(weights[:, None] * ~np.isnan(candidates[:, at_horizon]), axis=0)
         low[at_horizon], high[at_horizon] = _interval(
-            expected[at_horizon], _blend(tested.past, weights), tested.actual
+            expected[at_horizon], _blend(tested.predicted, weights), tested.actual
         )
-    known = steps <= series.last
+    known = steps <= series.last_step
     expected[known] = low[known] = high[known] = series.values[-1]
     best[known] = 0
     return Prediction(steps, expected, low, high, [MODELS[number] for number in best])
@@ -85,7 +85,7 @@ def predict(series: Series, steps: Steps) -> Prediction:
 class _Backtest:
     """The models' predictions for the last week, the actual values, and each model's mean errors."""
 
-    past: Values
+    predicted: Values
     actual: Values
     recent_error: Values
     usual_error: Values
@@ -100,16 +100,18 @@ class _Models:
             window: _moving_mean(values, window) for window in {*_AVERAGES.values(), *_LEVELS.values()}
         }
 
-    def run(self, origins: Steps, ahead: Steps) -> Values:
+    def run(self, origins: Steps, steps_ahead: Steps) -> Values:
         """Return one row for each of `MODELS`, with NaN where a model lacks data."""
         rows = [self._means[window][origins] for window in _AVERAGES.values()]
         recent = self._means[HOUR // 2]
         slope = (recent[origins] - recent[np.maximum(origins - HOUR // 2, 0)]) / (HOUR // 2)
-        rows.append(np.maximum(0.0, recent[origins] + slope * (np.minimum(ahead, 6 * HOUR) + HOUR // 4)))
+        rows.append(
+            np.maximum(0.0, recent[origins] + slope * (np.minimum(steps_ahead, 6 * HOUR) + HOUR // 4))
+        )
         for period, count in _SEASONS.values():
-            earlier = origins - period * (np.arange(1, count + 1)[:, None] + (ahead - 1) // period)
+            earlier = origins - period * (np.arange(1, count + 1)[:, None] + (steps_ahead - 1) // period)
             seasonal_values = np.where(
-                earlier + ahead >= 0, self._values[np.maximum(earlier + ahead, 0)], np.nan
+                earlier + steps_ahead >= 0, self._values[np.maximum(earlier + steps_ahead, 0)], np.nan
             )
             rows.append(_median(seasonal_values))
             for window in _LEVELS.values():
@@ -155,7 +157,7 @@ def _median(rows: Values) -> Values:
         return rows.ravel()
     ranked = np.sort(rows, axis=0)  # NaN sorts last
     known = np.sum(~np.isnan(rows), axis=0)
-    columns = np.arange(rows.shape[1])
+    columns = np.arange(rows.object_type[1])
     median: Values = (ranked[(known - 1) // 2, columns] + ranked[known // 2, columns]) / 2
     return median
 

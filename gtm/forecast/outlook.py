@@ -18,16 +18,20 @@ def steps_between(start_s: float, end_s: float) -> Steps:
     return np.arange(step_at(start_s), step_at(end_s) + 1)
 
 
-def source_fractions(room: Headroom, histories: Mapping[str, Series], steps: Steps) -> dict[str, Values]:
+def source_fractions(headroom: Headroom, histories: Mapping[str, Series], steps: Steps) -> dict[str, Values]:
     """Return each source's fraction of the demand in these steps, because regions peak at different times.
 
     Today's fractions apply unless every source with demand has a history.
     """
-    today = {source: np.full(len(steps), fraction) for source, fraction in room.mix().items()}
+    today = {
+        source: np.full(len(steps), fraction) for source, fraction in headroom.demand_fractions().items()
+    }
     if not today.keys() <= histories.keys():
         return today
     rates = {
-        name: predict(history, steps).expected for name, history in histories.items() if name in room.routes
+        name: predict(history, steps).expected
+        for name, history in histories.items()
+        if name in headroom.routes
     }
     total = np.sum(list(rates.values()), axis=0)
     return {
@@ -36,75 +40,84 @@ def source_fractions(room: Headroom, histories: Mapping[str, Series], steps: Ste
     }
 
 
-def fleet_overloads(room: Headroom, total: Prediction, now_s: float) -> list[PredictedOverload]:
+def fleet_overloads(headroom: Headroom, prediction: Prediction, now_s: float) -> list[PredictedOverload]:
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
-    if not room.limits:
+    if not headroom.limits:
         return []
-    total_limit = sum(room.limits.values())
-    largest = max(room.limits, key=room.limits.__getitem__)
-    overloads = [PredictedOverload("fleet", "", total_limit, *_crossings(total, 1.0, total_limit, now_s))]
-    if len(room.limits) > 1:
-        remaining_limit = total_limit - room.limits[largest]
+    total_limit = sum(headroom.limits.values())
+    largest = max(headroom.limits, key=headroom.limits.__getitem__)
+    overloads = [
+        PredictedOverload("fleet", "", total_limit, *_crossings(prediction, 1.0, total_limit, now_s))
+    ]
+    if len(headroom.limits) > 1:
+        remaining_limit = total_limit - headroom.limits[largest]
         overloads.append(
             PredictedOverload(
-                "without-largest", largest, remaining_limit, *_crossings(total, 1.0, remaining_limit, now_s)
+                "without-largest",
+                largest,
+                remaining_limit,
+                *_crossings(prediction, 1.0, remaining_limit, now_s),
             )
         )
     return overloads
 
 
 def forecast_demand(
-    room: Headroom, history: Series, sources: Mapping[str, Series], now_s: float, for_s: float
+    headroom: Headroom,
+    history: Series,
+    source_histories: Mapping[str, Series],
+    now_s: float,
+    horizon_s: float,
 ) -> DemandForecast:
     """Forecast one service from the history of its total demand and those of its sources."""
-    total = predict(history, steps_between(now_s, now_s + for_s))
-    shares = room.loads(source_fractions(room, sources, total.steps))
+    total = predict(history, steps_between(now_s, now_s + horizon_s))
+    shares = headroom.loads(source_fractions(headroom, source_histories, total.steps))
     clusters = [
         PredictedOverload("cluster", name, limit, *_crossings(total, shares.get(name, 0.0), limit, now_s))
-        for name, limit in (room.limits or {}).items()
+        for name, limit in (headroom.limits or {}).items()
     ]
     rows = np.round([total.steps * STEP_S, total.expected, total.low, total.high], 3).T.tolist()
     return DemandForecast(
-        service=room.service,
-        history_from=history.first * STEP_S,
-        history_until=history.last * STEP_S,
+        service=headroom.service,
+        history_from=history.first_step * STEP_S,
+        history_until=history.last_step * STEP_S,
         interval_percent=INTERVAL_PERCENT,
         points=[
             ForecastPoint(at, expected, _none_if_nan(low), _none_if_nan(high), model)
             for (at, expected, low, high), model in zip(rows, total.models, strict=True)
         ],
-        overloads=[*fleet_overloads(room, total, now_s), *clusters],
+        overloads=[*fleet_overloads(headroom, total, now_s), *clusters],
     )
 
 
-def drain_warning(room: Headroom, total: Prediction, cluster: str, now_s: float) -> str | None:
+def drain_warning(headroom: Headroom, prediction: Prediction, cluster: str, now_s: float) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
-    remaining_limit = sum(limit for name, limit in (room.limits or {}).items() if name != cluster)
-    expected_at, earliest_at = _crossings(total, 1.0, remaining_limit, now_s)
+    remaining_limit = sum(limit for name, limit in (headroom.limits or {}).items() if name != cluster)
+    expected_at, earliest_at = _crossings(prediction, 1.0, remaining_limit, now_s)
     limit = f"the limit of {remaining_limit:.0f}/s without {cluster}"
     if expected_at is not None:
-        peak = f"peak at {total.expected.max():.0f}/s"
-        return f"{room.service}: demand is expected to exceed {limit} from {utc(expected_at)}, and {peak}"
+        peak = f"peak at {prediction.expected.max():.0f}/s"
+        return f"{headroom.service}: demand is expected to exceed {limit} from {utc(expected_at)}, and {peak}"
     if earliest_at is not None:
-        peak = f"reach {np.nanmax(total.high):.0f}/s"
-        return f"{room.service}: demand may exceed {limit} from {utc(earliest_at)}, and {peak}"
+        peak = f"reach {np.nanmax(prediction.high):.0f}/s"
+        return f"{headroom.service}: demand may exceed {limit} from {utc(earliest_at)}, and {peak}"
     return None
 
 
-def overload_alert(room: Headroom, overloads: list[PredictedOverload]) -> str | None:
+def overload_alert(headroom: Headroom, overloads: list[PredictedOverload]) -> str | None:
     """Return the alert for a service's most severe predicted overload.
 
     A fleet may run without a spare cluster on purpose, so that limit alerts only until demand reaches it.
     """
     for overload in overloads:
-        if overload.expected_at is None or (overload.scope != "fleet" and room.demand > overload.limit):
+        if overload.expected_at is None or (overload.scope != "fleet" and headroom.demand > overload.limit):
             continue
         clusters = (
             "all its clusters" if overload.scope == "fleet" else f"its clusters if {overload.cluster} is lost"
         )
         return (
-            f"{room.service}: demand is forecast to overload {clusters} from {utc(overload.expected_at)} "
-            f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {room.service}`"
+            f"{headroom.service}: demand is forecast to overload {clusters} from {utc(overload.expected_at)} "
+            f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {headroom.service}`"
         )
     return None
 

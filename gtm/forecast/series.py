@@ -17,42 +17,44 @@ Steps = NDArray[np.int64]
 class Series:
     """Mean requests per second in each step, from step number `first_step` on. NaN means no data."""
 
-    first: int
+    first_step: int
     values: Values
 
     @property
-    def last(self) -> int:
+    def last_step(self) -> int:
         """The number of the last step."""
-        return self.first + len(self.values) - 1
+        return self.first_step + len(self.values) - 1
 
-    def window(self, first: int, last: int) -> Values:
+    def window(self, start_step: int, end_step: int) -> Values:
         """Return the values of these steps, both included, with NaN outside the series."""
-        values = np.full(last - first + 1, np.nan)
-        start, end = max(first, self.first), min(last, self.last) + 1
+        values = np.full(end_step - start_step + 1, np.nan)
+        start, end = max(start_step, self.first_step), min(end_step, self.last_step) + 1
         if start < end:
-            values[start - first : end - first] = self.values[start - self.first : end - self.first]
+            values[start - start_step : end - start_step] = self.values[
+                start - self.first_step : end - self.first_step
+            ]
         return values
 
 
-def merge(parts: Sequence[Series], now: int) -> Series | None:
-    """Combine series into the history up to step `now`, from its first value to its last. Later parts win."""
-    first = now - HISTORY_STEPS + 1
+def merge(histories: Sequence[Series], now_step: int) -> Series | None:
+    """Combine series into the history up to step `now_step`, from its first value to its last. Later parts win."""
+    first = now_step - HISTORY_STEPS + 1
     values = np.full(HISTORY_STEPS, np.nan)
-    for series in parts:
-        window = series.window(first, now)
+    for series in histories:
+        window = series.window(first, now_step)
         np.copyto(values, window, where=~np.isnan(window))
     known = np.flatnonzero(~np.isnan(values))
     return Series(first + int(known[0]), values[known[0] : known[-1] + 1]) if len(known) else None
 
 
-def resample(samples: Sequence[tuple[float, float]], now: int) -> Series | None:
-    """Return the history up to step `now` from (Unix time, rate) samples in any order.
+def resample(samples: Sequence[tuple[float, float]], now_step: int) -> Series | None:
+    """Return the history up to step `now_step` from (Unix time, rate) samples in any order.
 
     The samples of one step are averaged. If samples are further apart than a step, each one lasts for their
     usual spacing. Longer gaps stay empty.
     """
     times, rates = np.array(samples, dtype=np.float64).reshape(-1, 2).T
-    first = now - HISTORY_STEPS + 1
+    first = now_step - HISTORY_STEPS + 1
     steps = times // STEP_S - first
     inside = (steps >= 0) & (steps < HISTORY_STEPS)
     index = steps[inside].astype(np.int64)
@@ -62,4 +64,6 @@ def resample(samples: Sequence[tuple[float, float]], now: int) -> Series | None:
     steps_per_sample = max(1, np.ceil(np.median(spacings) / STEP_S)) if len(spacings) else 1
     all_steps = np.arange(HISTORY_STEPS)
     latest = np.maximum.accumulate(np.where(counts, all_steps, 0))
-    return merge([Series(first, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now)
+    return merge(
+        [Series(first, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now_step
+    )

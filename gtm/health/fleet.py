@@ -20,9 +20,9 @@ from gtm.model.world import World
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterView:
-    """One cluster. `stands_at` is the plan time at which its ramps paused, or None if they run.
+    """One cluster. `ramps_paused_at` is the plan time at which its ramps paused, or None if they run.
 
-    `self_probe_out` holds the listeners that its own agent cannot reach on any gateway.
+    `self_probe_failed_listeners` holds the listeners that its own agent cannot reach on any gateway.
     """
 
     name: str
@@ -35,18 +35,24 @@ class ClusterView:
     coordinates: Coordinates | None
     ledger: ClusterLedger
     verdict: ClusterVerdict
-    stands_at: float | None
-    self_probe_out: tuple[str, ...]
-    offered_sides: tuple[Side, ...]
+    ramps_paused_at: float | None
+    self_probe_failed_listeners: tuple[str, ...]
+    offered_listeners: tuple[Side, ...]
 
     @property
     def is_fully_healthy(self) -> bool:
         """Return whether it is active and FRESH, has both listeners, and has no known failure."""
         ledger, verdict = self.ledger, self.verdict
-        if ledger.lost is not None or ledger.sides or ledger.links or self.self_probe_out or not self.active:
+        if (
+            ledger.lost is not None
+            or ledger.sides
+            or ledger.links
+            or self.self_probe_failed_listeners
+            or not self.active
+        ):
             return False
         usable = bool(verdict.ingress_gateways and verdict.public_gateways)
-        return usable and verdict.liveness is Liveness.FRESH and self.stands_at is None
+        return usable and verdict.liveness is Liveness.FRESH and self.ramps_paused_at is None
 
     @property
     def is_agentless(self) -> bool:
@@ -54,7 +60,7 @@ class ClusterView:
         return self.verdict.agentless is True
 
     def offers(self, side: Side) -> bool:
-        return side in self.offered_sides
+        return side in self.offered_listeners
 
     def gateways(self, side: Side) -> tuple[str, ...]:
         """Return the names of the gateways that are usable on this listener."""
@@ -81,9 +87,9 @@ def without_agent(view: ClusterView) -> ClusterView:
         state="active" if active else view.state,
         ledger=ClusterLedger(),
         verdict=ClusterVerdict(liveness=Liveness.FRESH, active=active, agentless=True),
-        stands_at=None,
-        self_probe_out=(),
-        offered_sides=(),
+        ramps_paused_at=None,
+        self_probe_failed_listeners=(),
+        offered_listeners=(),
     )
 
 
@@ -99,9 +105,9 @@ def _implicit_view(name: str) -> ClusterView:
         coordinates=None,
         ledger=ClusterLedger(),
         verdict=ClusterVerdict(liveness=Liveness.FRESH, active=True, agentless=True),
-        stands_at=None,
-        self_probe_out=(),
-        offered_sides=(),
+        ramps_paused_at=None,
+        self_probe_failed_listeners=(),
+        offered_listeners=(),
     )
 
 
@@ -110,12 +116,12 @@ def gateways_with_listener(gateways: Sequence[Gateway], side: Side) -> tuple[str
     return tuple(gateway.name for gateway in gateways if _port(gateway, side) > 0)
 
 
-def reachable(vantage: Vantage | None, names: tuple[str, ...], side: Side) -> bool | None:
+def reachable(vantage: Vantage | None, gateway_names: tuple[str, ...], side: Side) -> bool | None:
     """Return whether a witness reaches this listener on any of these gateways, or None without results."""
     if vantage is None:
         return None
     results = []
-    for name in names:
+    for name in gateway_names:
         probe = vantage.gateways.get(name)
         if probe is None:
             continue
@@ -156,9 +162,9 @@ def _view(world: World, name: str, cluster: Cluster) -> ClusterView:
             ingress_gateways=usable[Side.INGRESS],
             public_gateways=usable[Side.PUBLIC],
         ),
-        offered_sides=tuple(side for side in Side if gateways_with_listener(profile.gateways, side)),
-        stands_at=_ramps_paused_at(world, ledger, state),
-        self_probe_out=tuple(
+        offered_listeners=tuple(side for side in Side if gateways_with_listener(profile.gateways, side)),
+        ramps_paused_at=_ramps_paused_at(world, ledger, state),
+        self_probe_failed_listeners=tuple(
             side.value
             for side in Side
             if reachable(own_vantage, gateways_with_listener(profile.gateways, side), side) is False

@@ -38,13 +38,15 @@ class TrafficHealth(Enum):
     HEALTHY = auto()
 
 
-def wilson_interval(count: float, total: float, z: float) -> tuple[float, float]:
-    """Return the Wilson score interval of a proportion, `z` standard deviations wide on each side."""
+def wilson_interval(count: float, total: float, z_score: float) -> tuple[float, float]:
+    """Return the Wilson score interval of a proportion, `z_score` standard deviations wide on each side."""
     if total <= 0:
         return 0.0, 1.0
     count = max(0.0, min(count, total))
-    spread = z * math.sqrt(count * (total - count) / total + z * z / 4)
-    return (count + z * z / 2 - spread) / (total + z * z), (count + z * z / 2 + spread) / (total + z * z)
+    spread = z_score * math.sqrt(count * (total - count) / total + z_score * z_score / 4)
+    return (count + z_score * z_score / 2 - spread) / (total + z_score * z_score), (
+        count + z_score * z_score / 2 + spread
+    ) / (total + z_score * z_score)
 
 
 def pool(signals: Iterable[Signal]) -> Signal:
@@ -52,14 +54,14 @@ def pool(signals: Iterable[Signal]) -> Signal:
     return add_signals(signals)
 
 
-def evidence_of(own: Signal, peers: Signal, symptom: Symptom) -> ImpairmentEvidence:
+def evidence_of(signal: Signal, peers: Signal, symptom: Symptom) -> ImpairmentEvidence:
     """Return the rounded numbers of a comparison."""
-    latency, peer_latency = own.latency_ms(QUANTILE), peers.latency_ms(QUANTILE)
+    latency, peer_latency = signal.latency_ms(QUANTILE), peers.latency_ms(QUANTILE)
     return ImpairmentEvidence(
         symptom=symptom,
-        attempts=own.attempts,
-        requests_per_second=round(own.requests_per_second, 3),
-        error_ratio=round(own.error_ratio, 4),
+        attempts=signal.attempts,
+        requests_per_second=round(signal.requests_per_second, 3),
+        error_ratio=round(signal.error_ratio, 4),
         latency_ms=latency and round(latency, 1),
         peer_attempts=peers.attempts,
         peer_error_ratio=round(peers.error_ratio, 4),
@@ -74,12 +76,15 @@ class GrayFailureDetector:
     settings: GrayFailurePart
     past_latency_ms: float | None = None
 
-    def error_limit(self, usual: float) -> float:
-        """Return the error ratio above which a cluster is impaired, if `usual` is the normal ratio.
+    def error_limit(self, usual_error_ratio: float) -> float:
+        """Return the error ratio above which a cluster is impaired, if `usual_error_ratio` is the normal ratio.
 
-        The limit is at most halfway from `usual` to 100 %, so that a cluster can always exceed it.
+        The limit is at most halfway from `usual_error_ratio` to 100 %, so that a cluster can always exceed it.
         """
-        return max(self.settings.error_rate, min(self.settings.factor * usual, (1 + usual) / 2))
+        return max(
+            self.settings.error_rate,
+            min(self.settings.factor * usual_error_ratio, (1 + usual_error_ratio) / 2),
+        )
 
     def latency_limit_ms(self, usual_ms: float | None) -> float:
         """Return the 90th percentile above which a cluster is impaired. It is infinite without `usual_ms`."""
@@ -109,25 +114,27 @@ class GrayFailureDetector:
         healthy_peers = [peer for peer in peers if self.exceeds(peer, 0.0, typical_ms, STRICT_Z) is None]
         return pool(healthy_peers if 2 * len(healthy_peers) >= len(peers) else peers)
 
-    def exceeds(self, own: Signal, usual: float, usual_ms: float | None, z: float) -> Symptom | None:
+    def exceeds(
+        self, signal: Signal, usual_error_ratio: float, usual_ms: float | None, z_score: float
+    ) -> Symptom | None:
         """Return how a sample is, with confidence, above the limits that follow from the usual numbers."""
-        if own.attempts < min(MIN_SAMPLE, self.settings.min_requests):
+        if signal.attempts < min(MIN_SAMPLE, self.settings.min_requests):
             return None
-        if wilson_interval(own.errors, own.attempts, z)[0] > self.error_limit(usual):
+        if wilson_interval(signal.errors, signal.attempts, z_score)[0] > self.error_limit(usual_error_ratio):
             return Symptom.ERRORS
-        slow_interval = _slow_interval(own, self.latency_limit_ms(usual_ms), z)
+        slow_interval = _slow_interval(signal, self.latency_limit_ms(usual_ms), z_score)
         return Symptom.LATENCY if slow_interval[0] > 1 - QUANTILE else None
 
-    def compare(self, own: Signal, peers: Signal) -> Symptom | None:
+    def compare(self, signal: Signal, peers: Signal) -> Symptom | None:
         """Return how a cluster is impaired, or None if it is not or if the samples cannot show it."""
-        if own.attempts < self.settings.min_requests or not peers.attempts:
+        if signal.attempts < self.settings.min_requests or not peers.attempts:
             return None
-        lower_bound = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
+        lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
         peers_upper_bound = wilson_interval(peers.errors, peers.attempts, STRICT_Z)[1]
         if lower_bound > max(self.error_limit(peers.error_ratio), peers_upper_bound):
             return Symptom.ERRORS
         limit = self.latency_limit_ms(peers.latency_ms(QUANTILE))
-        lower_bound = _slow_interval(own, limit, STRICT_Z)[0]
+        lower_bound = _slow_interval(signal, limit, STRICT_Z)[0]
         # The second term keeps a slow mode that all clusters have from counting when it is near a tenth.
         usual_slow_ratio = (
             self.settings.factor * count_slower(peers.latency, limit) / max(1, sum(peers.latency))
@@ -135,46 +142,46 @@ class GrayFailureDetector:
         is_slow = lower_bound > max(1 - QUANTILE, usual_slow_ratio, _slow_interval(peers, limit, STRICT_Z)[1])
         return Symptom.LATENCY if is_slow else None
 
-    def is_marginal(self, own: Signal, peers: Signal) -> bool:
+    def is_marginal(self, signal: Signal, peers: Signal) -> bool:
         """Return whether a sample fails to show twice the allowed errors or slow requests with confidence."""
-        errors = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
-        slow = _slow_interval(own, self.latency_limit_ms(peers.latency_ms(QUANTILE)), STRICT_Z)[0]
+        errors = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
+        slow = _slow_interval(signal, self.latency_limit_ms(peers.latency_ms(QUANTILE)), STRICT_Z)[0]
         return errors <= 2 * self.error_limit(peers.error_ratio) and slow <= 2 * (1 - QUANTILE)
 
-    def recheck(self, own: Signal, peers: Signal, before: ImpairmentEvidence) -> TrafficHealth:
+    def recheck(self, signal: Signal, peers: Signal, evidence: ImpairmentEvidence) -> TrafficHealth:
         """Evaluate a cluster that was impaired. Without a sample of the peers, their old numbers apply.
 
         Peers that get worse can make the result unsure, but never healthy.
         """
-        usual_error_ratio, usual_ms = before.peer_error_ratio, before.peer_latency_ms
+        usual_error_ratio, usual_ms = evidence.peer_error_ratio, evidence.peer_latency_ms
         if peers.attempts >= self.settings.min_requests:
             usual_error_ratio, usual_ms = peers.error_ratio, peers.latency_ms(QUANTILE) or usual_ms
-        if self.exceeds(own, usual_error_ratio, usual_ms, LENIENT_Z) is not None:
+        if self.exceeds(signal, usual_error_ratio, usual_ms, LENIENT_Z) is not None:
             return TrafficHealth.BAD
-        peer_errors = before.peer_error_ratio * before.peer_attempts
+        peer_errors = evidence.peer_error_ratio * evidence.peer_attempts
         usual_error_ratio = min(
-            usual_error_ratio, wilson_interval(peer_errors, before.peer_attempts, LENIENT_Z)[1]
+            usual_error_ratio, wilson_interval(peer_errors, evidence.peer_attempts, LENIENT_Z)[1]
         )
-        usual_ms = min(filter(None, (usual_ms, before.peer_latency_ms)), default=None)
-        latency, error_ratio = own.latency_ms(QUANTILE), own.error_ratio
-        if before.symptom is Symptom.LATENCY:
+        usual_ms = min(filter(None, (usual_ms, evidence.peer_latency_ms)), default=None)
+        latency, error_ratio = signal.latency_ms(QUANTILE), signal.error_ratio
+        if evidence.symptom is Symptom.LATENCY:
             is_better = latency is not None
             # The cluster did not fail requests, so a few errors in its small sample are chance.
-            error_ratio = wilson_interval(own.errors, own.attempts, STRICT_Z)[0]
+            error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
         else:
             # A trickle gives small samples, and one of many will have no errors by chance.
-            upper_bound = wilson_interval(own.errors, own.attempts, STRICT_Z)[1]
-            earlier_lower_bound = wilson_interval(before.error_ratio * before.attempts, before.attempts, 1.0)[
-                0
-            ]
+            upper_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[1]
+            earlier_lower_bound = wilson_interval(
+                evidence.error_ratio * evidence.attempts, evidence.attempts, 1.0
+            )[0]
             is_better = upper_bound < max(earlier_lower_bound, self.error_limit(usual_error_ratio))
-            if own.after_recovery and own.attempts < PARTIAL_RECOVERY_SAMPLE:
+            if signal.after_recovery and signal.attempts < PARTIAL_RECOVERY_SAMPLE:
                 # One error can be a leftover of the failure, such as a late timeout.
-                lower_bound = wilson_interval(max(0, own.errors - 1), own.attempts, LENIENT_Z)[0]
+                lower_bound = wilson_interval(max(0, signal.errors - 1), signal.attempts, LENIENT_Z)[0]
                 is_better &= lower_bound <= wilson_interval(peers.errors, peers.attempts, LENIENT_Z)[1]
         is_healthy = (
             is_better
-            and own.attempts >= MIN_SAMPLE
+            and signal.attempts >= MIN_SAMPLE
             and error_ratio <= CLEAR_BELOW * self.error_limit(usual_error_ratio)
             and (latency or 0.0) <= CLEAR_BELOW * self.latency_limit_ms(usual_ms)
         )
@@ -221,9 +228,9 @@ class GrayFailureDetector:
             and wilson_interval(errors, attempts, LENIENT_Z)[1] < worst_ratio
         )
 
-    def have_degraded(self, receivers: Collection[Signal], before: ImpairmentEvidence) -> bool:
+    def have_degraded(self, receivers: Collection[Signal], evidence: ImpairmentEvidence) -> bool:
         """Return whether the clusters that took shifted traffic became bad, weighted by their traffic."""
-        usual_error_ratio, usual_ms = before.peer_error_ratio, before.peer_latency_ms
+        usual_error_ratio, usual_ms = evidence.peer_error_ratio, evidence.peer_latency_ms
         degraded = [
             receiver
             for receiver in receivers
@@ -232,21 +239,23 @@ class GrayFailureDetector:
         return 2 * pool(degraded).requests_per_second > pool(receivers).requests_per_second
 
 
-def errors_followed(receivers: Collection[Signal], before: ImpairmentEvidence, moved: float) -> bool:
+def errors_followed(
+    receivers: Collection[Signal], evidence: ImpairmentEvidence, moved_fraction: float
+) -> bool:
     """Return whether half of the errors that a shift should have avoided now occur in the receiving clusters.
 
-    `moved` is the shifted fraction of the traffic. This catches errors that a large cluster dilutes.
+    `moved_fraction` is the shifted fraction of the traffic. This catches errors that a large cluster dilutes.
     """
-    avoided = moved * before.error_ratio * before.requests_per_second
-    return before.symptom is Symptom.ERRORS and 2 * added_error_rate(receivers, before) > avoided
+    avoided = moved_fraction * evidence.error_ratio * evidence.requests_per_second
+    return evidence.symptom is Symptom.ERRORS and 2 * added_error_rate(receivers, evidence) > avoided
 
 
-def added_error_rate(receivers: Collection[Signal], before: ImpairmentEvidence) -> float:
+def added_error_rate(receivers: Collection[Signal], evidence: ImpairmentEvidence) -> float:
     """Return the receiving clusters' errors per second beyond their usual ones, or 0 if it may be chance."""
     pooled = pool(receivers)
     lower_bound = wilson_interval(pooled.errors, pooled.attempts, STRICT_Z)[0]
-    has_risen = lower_bound > max(2 * before.peer_error_ratio, before.peer_error_ratio + 0.01)
-    return (pooled.error_ratio - before.peer_error_ratio) * pooled.requests_per_second if has_risen else 0.0
+    has_risen = lower_bound > max(2 * evidence.peer_error_ratio, evidence.peer_error_ratio + 0.01)
+    return (pooled.error_ratio - evidence.peer_error_ratio) * pooled.requests_per_second if has_risen else 0.0
 
 
 def _slow_interval(signal: Signal, limit_ms: float, z_score: float) -> tuple[float, float]:

@@ -23,7 +23,7 @@ def baseline(usual_ms: float | None, now: float) -> Impairment:
 
 
 def next_baseline(
-    detector: GrayFailureDetector, record: Impairment | None, own: Signal, now: float
+    detector: GrayFailureDetector, record: Impairment | None, signal: Signal, now: float
 ) -> Impairment | None:
     """Return a `baseline` or `recovered` record after a new sample.
 
@@ -31,8 +31,8 @@ def next_baseline(
     repeated at once. They are dropped when the traffic improves.
     """
     settings = detector.settings
-    has_latency = sum(own.latency) >= settings.min_requests
-    latency_ms = round(own.latency_ms(QUANTILE) or 0.0, 1) if has_latency else None
+    has_latency = sum(signal.latency) >= settings.min_requests
+    latency_ms = round(signal.latency_ms(QUANTILE) or 0.0, 1) if has_latency else None
     if record is None:
         return baseline(latency_ms, now) if has_latency else None
     usual_ms, evidence = record.usual_latency_ms, record.evidence
@@ -40,7 +40,7 @@ def next_baseline(
         return replace(record, usual_latency_ms=latency_ms)
     if record.state is not ImpairmentState.BASELINE:
         return record
-    if own.error_ratio < CLEAR_BELOW * settings.error_rate < evidence.error_ratio:
+    if signal.error_ratio < CLEAR_BELOW * settings.error_rate < evidence.error_ratio:
         return baseline(usual_ms, now)
     if usual_ms is None or latency_ms is None:
         return record

@@ -127,25 +127,25 @@ class ClockWatch:
     heartbeats agree on the wall time to within `agreement_s`.
     """
 
-    def __init__(self, standing_s: float = 1.0, agreement_s: float = 10.0) -> None:
-        self._interval_s = standing_s
-        self._clock_tolerance_s = agreement_s
+    def __init__(self, interval_s: float = 1.0, clock_tolerance_s: float = 10.0) -> None:
+        self._interval_s = interval_s
+        self._clock_tolerance_s = clock_tolerance_s
         self._stopwatch = _Stopwatch()
         self._last_clock: tuple[float, int] | None = None
         self._unchanged_s = 0.0
         self._last_proposal: tuple[float, float] | None = None
 
     def observe(
-        self, world: World, monotonic_s: float, connected: bool = True, *, later_s: float = 0.0
+        self, world: World, monotonic_s: float, connected: bool = True, *, extra_delay_s: float = 0.0
     ) -> ClockAdvance | None:
-        """Propose an advance at most every `standing_s`, waiting `later_s` longer to let others go first."""
+        """Propose an advance at most every `standing_s`, waiting `extra_delay_s` longer to let others go first."""
         elapsed_s = self._stopwatch.lap(monotonic_s, connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s
         if self._last_clock != (world.clock, revision):
             self._restart_timer(world.clock, revision)
         proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        if not connected or self._unchanged_s - proposed_at_s < self._interval_s + later_s:
+        if not connected or self._unchanged_s - proposed_at_s < self._interval_s + extra_delay_s:
             return None
         agreed = agreed_wall_time(world, self._clock_tolerance_s)
         plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
@@ -165,17 +165,17 @@ class ClockWatch:
         self._last_proposal = None
 
 
-def caught_up_plan_time(world: World, agreement_s: float = 10.0) -> float:
+def caught_up_plan_time(world: World, clock_tolerance_s: float = 10.0) -> float:
     """Return plan time, or the wall time to which it is about to jump after a start or an outage.
 
     An expiry must count from this time, or the jump would end it at once.
     """
-    agreed = agreed_wall_time(world, agreement_s)
-    return agreed if agreed is not None and agreed > world.clock + agreement_s else world.clock
+    agreed = agreed_wall_time(world, clock_tolerance_s)
+    return agreed if agreed is not None and agreed > world.clock + clock_tolerance_s else world.clock
 
 
-def agreed_wall_time(world: World, agreement_s: float = 10.0) -> float | None:
-    """Return the lowest wall time in the largest group of planners that agree within `agreement_s`.
+def agreed_wall_time(world: World, clock_tolerance_s: float = 10.0) -> float | None:
+    """Return the lowest wall time in the largest group of planners that agree within `clock_tolerance_s`.
 
     Returns None unless that group is a majority of the declared planners (the Witness resources).
     """
@@ -188,7 +188,8 @@ def agreed_wall_time(world: World, agreement_s: float = 10.0) -> float | None:
         and liveness(world, name) is Liveness.FRESH
     )
     groups = [
-        (sum(start <= wall_time <= start + agreement_s for wall_time in times), start) for start in times
+        (sum(start <= wall_time <= start + clock_tolerance_s for wall_time in times), start)
+        for start in times
     ]
     size, start = max(groups, key=lambda group: (group[0], -group[1]), default=(0, 0.0))
     return start if 2 * size > len(declared) else None

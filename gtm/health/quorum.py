@@ -40,17 +40,17 @@ class Electorate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tally:
-    """The result of one vote. `carried` means that a quorum voted unreachable."""
+    """The result of one vote. `has_quorum` means that a quorum voted unreachable."""
 
     unreachable: tuple[str, ...]
     reachable: tuple[str, ...]
     counted: int
-    carried: bool
+    has_quorum: bool
 
     @property
     def ends_withdrawal(self) -> bool:
         """Return whether valid votes, not just missing ones, show that the subject is reachable again."""
-        return not self.carried and bool(self.reachable) and len(self.reachable) >= len(self.unreachable)
+        return not self.has_quorum and bool(self.reachable) and len(self.reachable) >= len(self.unreachable)
 
 
 def electorate(world: World) -> Electorate:
@@ -111,12 +111,12 @@ def isolated_by(world: World, lost: Collection[str]) -> frozenset[str]:
     return frozenset(witness.name for witness in witnesses if reachable <= {witness.site})
 
 
-def probers(everyone: Electorate, cluster: str, site: str) -> tuple[RegisteredWitness, ...]:
+def probers(electorate: Electorate, cluster: str, site: str) -> tuple[RegisteredWitness, ...]:
     """Return up to 15 witnesses at other sites to probe a cluster, by rendezvous hash across regions."""
-    registered = everyone.registered
+    registered = electorate.registered
     queues = [
-        (name for name in _ranked(everyone.regions[region], cluster) if registered[name].site != site)
-        for region in _ranked(frozenset(everyone.regions), cluster)
+        (name for name in _ranked(electorate.regions[region], cluster) if registered[name].site != site)
+        for region in _ranked(frozenset(electorate.regions), cluster)
     ]
     interleaved = filter(None, chain.from_iterable(zip_longest(*queues)))
     return tuple(registered[name] for name in sorted(islice(interleaved, MAX_COUNTED_WITNESSES)))
@@ -134,36 +134,36 @@ def probed_by(world: World, witness: str) -> tuple[str, ...]:
 
 
 def counted_witnesses(
-    everyone: Electorate, cluster: str, site: str, region: str
+    electorate: Electorate, cluster: str, site: str, region: str
 ) -> tuple[RegisteredWitness, ...]:
     """Return the witnesses whose votes on a cluster are counted."""
-    chosen = probers(everyone, cluster, site)
-    if len(everyone.regions) < 3:
+    chosen = probers(electorate, cluster, site)
+    if len(electorate.regions) < 3:
         return chosen
     return tuple(
-        witness for witness in chosen if not (witness.region == region and witness.name in everyone.silent)
+        witness for witness in chosen if not (witness.region == region and witness.name in electorate.silent)
     )
 
 
 def tally(
-    everyone: Electorate,
-    jury: Sequence[RegisteredWitness],
-    sight: Callable[[str], bool | None],
+    electorate: Electorate,
+    witnesses: Sequence[RegisteredWitness],
+    probe_result_of: Callable[[str], bool | None],
     *,
-    stale: bool,
+    is_stale: bool,
     silence: HeartbeatLoss | None,
 ) -> Tally:
-    """Count one vote. `sight` returns a witness's probe result, or None if it has none.
+    """Count one vote. `probe_result_of` returns a witness's probe result, or None if it has none.
 
     For a silent cluster, only probe rounds that began after the silence was recorded count.
     """
     unreachable: list[RegisteredWitness] = []
     reachable: list[str] = []
-    for witness in jury:
-        completed_round = everyone.rounds.get(witness.name)
-        if completed_round is None or (stale and not _begun_after(silence, witness.name, completed_round)):
+    for witness in witnesses:
+        completed_round = electorate.rounds.get(witness.name)
+        if completed_round is None or (is_stale and not _begun_after(silence, witness.name, completed_round)):
             continue
-        is_reachable = sight(witness.name)
+        is_reachable = probe_result_of(witness.name)
         if is_reachable is False:
             unreachable.append(witness)
         elif is_reachable:
@@ -171,8 +171,8 @@ def tally(
     return Tally(
         unreachable=tuple(witness.name for witness in unreachable),
         reachable=tuple(reachable),
-        counted=len(jury),
-        carried=2 * len(unreachable) > len(jury) and _spans_failure_domains(everyone, unreachable),
+        counted=len(witnesses),
+        has_quorum=2 * len(unreachable) > len(witnesses) and _spans_failure_domains(electorate, unreachable),
     )
 
 

@@ -40,13 +40,13 @@ class RotationStatus:
     `only_unreachable`: they are out only because their public gateways fail health checks.
     """
 
-    is_in: bool
+    is_in_rotation: bool
     addressable: bool
     because: Because | None = None
     only_unreachable: bool = False
 
 
-IN = RotationStatus(is_in=True, addressable=True)
+IN = RotationStatus(is_in_rotation=True, addressable=True)
 
 
 # | liveness / votes                                            | result                             |
@@ -68,7 +68,7 @@ def evaluate_rotation(
     view: ClusterView,
     report: ServiceReport | None,
     access: Access,
-    intent: ActiveOverrides,
+    overrides: ActiveOverrides,
     source: str | None = None,
 ) -> RotationStatus:
     """Apply the first matching row, then overrides. `source` is the calling cluster for `ingress` access."""
@@ -76,50 +76,54 @@ def evaluate_rotation(
     out_reason = _nothing_to_address(view, report, side)
     if out_reason is None and side is not None and report is not None:
         out_reason = _by_votes(view, side, source) or _unserved(view, report, side)
-    if out_reason is None and (down := intent.down(side)) is not None:
+    if out_reason is None and (down := overrides.down(side)) is not None:
         out_reason = _forced(Reason.FORCED_DOWN, view, down)
     if out_reason is not None or report is None:
-        is_last_resort = side is Side.PUBLIC and _is_only_unreachable(view, report, intent)
+        is_last_resort = side is Side.PUBLIC and _is_only_unreachable(view, report, overrides)
         return RotationStatus(
-            is_in=False, addressable=False, because=out_reason, only_unreachable=is_last_resort
+            is_in_rotation=False, addressable=False, because=out_reason, only_unreachable=is_last_resort
         )
-    if intent.force_up is not None:
+    if overrides.force_up is not None:
         return RotationStatus(
-            is_in=True, addressable=True, because=_forced(Reason.FORCED_UP, view, intent.force_up)
+            is_in_rotation=True, addressable=True, because=_forced(Reason.FORCED_UP, view, overrides.force_up)
         )
     if report.healthy <= 0 and report.degraded <= 0:
         out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(report.total)})
-        return RotationStatus(is_in=False, addressable=True, because=out_reason)
+        return RotationStatus(is_in_rotation=False, addressable=True, because=out_reason)
     if view.verdict.liveness is Liveness.FRESH:
         return IN
-    return RotationStatus(is_in=True, addressable=True, because=Because(Reason.STALE, {"cluster": view.name}))
+    return RotationStatus(
+        is_in_rotation=True, addressable=True, because=Because(Reason.STALE, {"cluster": view.name})
+    )
 
 
 def evaluate_targets(
-    view: ClusterView, found: ClusterDestinations, intent: ActiveOverrides
+    view: ClusterView, destinations: ClusterDestinations, overrides: ActiveOverrides
 ) -> RotationStatus:
     """Decide whether DNS may return a cluster's targets. `view` is the cluster without its agent."""
     details = {"cluster": view.name}
-    addressable = any(address.value for address in found.all)
+    addressable = any(address.value for address in destinations.all)
     if not view.active:
         out_reason = Because(Reason.NOT_ACTIVE, details | {"state": view.state})
-    elif (down := intent.down(Side.PUBLIC)) is not None:
+    elif (down := overrides.down(Side.PUBLIC)) is not None:
         out_reason = _forced(Reason.FORCED_DOWN, view, down)
-    elif not addressable and not any(address.sites for address in found.all):
+    elif not addressable and not any(address.sites for address in destinations.all):
         out_reason = Because(Reason.UNRESOLVED, details)
-    elif addressable and intent.force_up is not None:
-        forced = _forced(Reason.FORCED_UP, view, intent.force_up)
-        return RotationStatus(is_in=True, addressable=True, because=forced)
+    elif addressable and overrides.force_up is not None:
+        forced = _forced(Reason.FORCED_UP, view, overrides.force_up)
+        return RotationStatus(is_in_rotation=True, addressable=True, because=forced)
     else:
-        return IN if found.healthy else all_failing(view, found)
-    return RotationStatus(is_in=False, addressable=False, because=out_reason)
+        return IN if destinations.healthy else all_failing(view, destinations)
+    return RotationStatus(is_in_rotation=False, addressable=False, because=out_reason)
 
 
-def all_failing(view: ClusterView, found: ClusterDestinations) -> RotationStatus:
+def all_failing(view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
-    out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(found.all))})
+    out_reason = Because(Reason.NO_HEALTHY, {"cluster": view.name, "total": str(len(destinations.all))})
     return RotationStatus(
-        is_in=False, addressable=any(address.value for address in found.all), because=out_reason
+        is_in_rotation=False,
+        addressable=any(address.value for address in destinations.all),
+        because=out_reason,
     )
 
 
@@ -156,7 +160,7 @@ def _served(report: ServiceReport, side: Side) -> tuple[str, ...]:
 
 
 def _by_votes(view: ClusterView, side: Side, source: str | None) -> Because | None:
-    ledger, self_probe = view.ledger, view.self_probe_out
+    ledger, self_probe = view.ledger, view.self_probe_failed_listeners
     if ledger.lost is None and not (ledger.sides or ledger.links or self_probe):
         return None
     details = {"cluster": view.name}
@@ -167,7 +171,7 @@ def _by_votes(view: ClusterView, side: Side, source: str | None) -> Because | No
         return Because(Reason.UNREACHABLE, details | {"voters": voters})
     if side is Side.INGRESS and source is not None and source in view.ledger.links:
         return Because(Reason.LINK_DOWN, details | {"source": source})
-    if side.value in view.self_probe_out:
+    if side.value in view.self_probe_failed_listeners:
         return Because(Reason.UNREACHABLE, details | {"voters": "its own agent"})
     return None
 

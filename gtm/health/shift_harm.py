@@ -31,17 +31,17 @@ CLEARLY_FASTER = 1.5
 
 
 def client_error_outliers(
-    detector: GrayFailureDetector, signals: Mapping[str, Signal], known: Collection[str] = ()
+    detector: GrayFailureDetector, signals: Mapping[str, Signal], known_outliers: Collection[str] = ()
 ) -> Iterator[tuple[str, Signal]]:
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
-    A `known` outlier needs no new proof, because any change of the traffic briefly shortens the samples.
+    A `known_outliers` outlier needs no new proof, because any change of the traffic briefly shortens the samples.
     """
     for name, own in signals.items():
         if own.client_error_ratio <= FAR_MORE:
             continue
         peers = pool(signal for cluster, signal in signals.items() if cluster != name and signal.by_outcome)
-        if name in known:
+        if name in known_outliers:
             is_outlier = own.client_error_ratio > peers.client_error_ratio + FAR_MORE / 2
         else:
             has_sample = own.attempts >= detector.settings.min_requests
@@ -50,14 +50,14 @@ def client_error_outliers(
             yield name, peers
 
 
-def with_all_failures(detector: GrayFailureDetector, own: Signal, other: Signal) -> Signal:
-    """Return a sample whose errors include the 4xx and hung attempts that `other` does not share."""
-    failures = own.errors
-    if _is_far_more(detector, (own.hung, own.attempts), (other.hung, other.attempts)):
-        failures = max(failures, own.hung)  # an attempt that times out is in both counts
-    if _has_far_more_client_errors(detector, own, other):
-        failures += own.client_errors
-    return replace(own, errors=min(own.attempts, failures))
+def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference: Signal) -> Signal:
+    """Return a sample whose errors include the 4xx and hung attempts that `reference` does not share."""
+    failures = signal.errors
+    if _is_far_more(detector, (signal.hung, signal.attempts), (reference.hung, reference.attempts)):
+        failures = max(failures, signal.hung)  # an attempt that times out is in both counts
+    if _has_far_more_client_errors(detector, signal, reference):
+        failures += signal.client_errors
+    return replace(signal, errors=min(signal.attempts, failures))
 
 
 def fails_more(detector: GrayFailureDetector, receiver: Signal, source: Signal) -> bool:
@@ -77,7 +77,7 @@ def fails_as_often(detector: GrayFailureDetector, receiver: Signal, source: Sign
 
 
 def fails_more_than_slow_source(
-    detector: GrayFailureDetector, receiver: Signal, source: Signal, before: ImpairmentEvidence
+    detector: GrayFailureDetector, receiver: Signal, source: Signal, evidence: ImpairmentEvidence
 ) -> bool:
     """Return whether `receiver` fails even slightly more requests than a source that is only slow.
 
@@ -85,7 +85,10 @@ def fails_more_than_slow_source(
     """
     if receiver.attempts < MIN_SAMPLE:
         return False
-    errors, attempts = source.errors + before.error_ratio * before.attempts, source.attempts + before.attempts
+    errors, attempts = (
+        source.errors + evidence.error_ratio * evidence.attempts,
+        source.attempts + evidence.attempts,
+    )
     source_at_most = max(source.error_ratio, wilson_interval(errors, attempts, LENIENT_Z)[1])
     failures = max(receiver.errors, receiver.hung if receiver.window_s >= HANG_WINDOW_S else 0)
     if wilson_interval(failures, receiver.attempts, STRICT_Z)[0] > source_at_most + SLIGHTLY_MORE:

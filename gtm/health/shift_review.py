@@ -51,11 +51,16 @@ class ShiftReview:
     """The reasons against one cluster's shift. `others` holds the other clusters' records."""
 
     def __init__(
-        self, context: ShiftContext, name: str, record: Impairment, others: Mapping[str, Impairment]
+        self, context: ShiftContext, cluster: str, record: Impairment, peer_records: Mapping[str, Impairment]
     ) -> None:
-        self._context, self._cluster, self._record, self._peer_records = context, name, record, others
+        self._context, self._cluster, self._record, self._peer_records = (
+            context,
+            cluster,
+            record,
+            peer_records,
+        )
         self._detector, self._settings = context.detector, context.detector.settings
-        self._signal = context.signals.get(name, NO_TRAFFIC)
+        self._signal = context.signals.get(cluster, NO_TRAFFIC)
 
     def reason_to_stop(self, headroom: float = 1.0) -> ShiftBlocker | None:
         """Return a reason that both prevents a shift and ends one."""

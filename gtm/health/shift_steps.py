@@ -93,20 +93,20 @@ def _retry_wait_s(undos: int) -> float:
     return RETRY_S[max(0, min(undos, len(RETRY_S) - 1))]
 
 
-def may_be_due(record: Impairment, earlier: float, now: float) -> bool:
-    """Return False if the time from `earlier` to `now` cannot by itself lead to a step."""
-    if record.blocker is ShiftBlocker.FOLLOWED and earlier < record.stepped_at + FOLLOW_S:
+def may_be_due(record: Impairment, last_checked_at: float, now: float) -> bool:
+    """Return False if the time from `last_checked_at` to `now` cannot by itself lead to a step."""
+    if record.blocker is ShiftBlocker.FOLLOWED and last_checked_at < record.stepped_at + FOLLOW_S:
         return True  # it holds back the other clusters' shifts
-    if record.retry_at is not None and earlier < record.retry_at <= now:
+    if record.retry_at is not None and last_checked_at < record.retry_at <= now:
         return True
     match record.state:
         case _State.BASELINE:
             return (
                 record.unsure_since is not None
-                and earlier - record.unsure_since < ADOPT_S <= now - record.unsure_since
+                and last_checked_at - record.unsure_since < ADOPT_S <= now - record.unsure_since
             )
         case _State.RECOVERED:
-            return earlier - record.since < REMEMBER_S <= now - record.since
+            return last_checked_at - record.since < REMEMBER_S <= now - record.since
         case _State.SUSPECT:
             return now - record.since >= CONFIRM_S
         case _State.COMPARING:

@@ -89,10 +89,12 @@ def _with_default_host(check: HealthCheck | None, host: str | None) -> HealthChe
     return check.model_copy(update={"host": host.replace("*", "www")})
 
 
-def undetected_loss(spec: GlobalServiceSpec, cluster: str, sites_left: int, sites: int) -> str | None:
+def undetected_loss(
+    spec: GlobalServiceSpec, cluster: str, surviving_site_count: int, site_count: int
+) -> str | None:
     """Return why DNS would keep returning a lost cluster's targets, or None if it would not.
 
-    Of the fleet's witness `sites`, `sites_left` survive the loss.
+    Of the fleet's witness `site_count`, `surviving_site_count` survive the loss.
     """
     if spec.health_check is None:
         return "the service has no healthCheck"
@@ -101,13 +103,13 @@ def undetected_loss(spec: GlobalServiceSpec, cluster: str, sites_left: int, site
     ]
     if unchecked:
         return f"{unchecked[0]} has check: false"
-    if sites == 0:
+    if site_count == 0:
         return "no witness runs the health check"
-    if sites_left >= QUORUM_SITES:
+    if surviving_site_count >= QUORUM_SITES:
         return None
     if spec.without_quorum == "hold":
         return (
-            f"a quorum needs witnesses at {QUORUM_SITES} surviving sites and there would be {sites_left}, "
+            f"a quorum needs witnesses at {QUORUM_SITES} surviving sites and there would be {surviving_site_count}, "
             "and withoutQuorum is hold"
         )
     return None

@@ -186,7 +186,7 @@ class ServiceVotes:
     spec: GlobalServiceSpec
     voters: TargetVoters = field(default_factory=TargetVoters)
     votes: Mapping[str, TargetVotes] = field(default_factory=dict)
-    recorded: Collection[str] = ()
+    recorded_failures: Collection[str] = ()
     drains: Mapping[str, Override] = field(default_factory=dict)
 
     def of_targets(self) -> dict[str, ClusterDestinations]:
@@ -261,7 +261,9 @@ class ServiceVotes:
             provisional = bool(self.voters.sites) and all(result.provisional for _, result in results)
         else:
             lenient = [(site, result.healthy or result.provisional) for site, result in results]
-            provisional = destination.id not in self.recorded and self._is_healthy(destination, lenient)
+            provisional = destination.id not in self.recorded_failures and self._is_healthy(
+                destination, lenient
+            )
         sites = len({site for site, _ in results})
         return msgspec.structs.replace(destination, healthy=healthy, sites=sites, provisional=provisional)
 
@@ -275,7 +277,7 @@ class ServiceVotes:
         decides_alone = self.voters.is_single_site and self.spec.without_quorum != "hold"
         fails = failing > passing and (failing >= QUORUM_SITES or decides_alone)
         has_recovered = passing > 0 and passing >= failing
-        stays_failed = destination.id in self.recorded and not has_recovered
+        stays_failed = destination.id in self.recorded_failures and not has_recovered
         return not (fails or stays_failed)
 
 

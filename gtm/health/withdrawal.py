@@ -42,14 +42,14 @@ def unreachable_reports(world: World, previous: UnreachableReports | None = None
 
 
 def cluster_writes(
-    world: World, fleet: Mapping[str, ClusterView], accused_by: UnreachableReports | None = None
+    world: World, fleet: Mapping[str, ClusterView], reports: UnreachableReports | None = None
 ) -> tuple[LedgerWrite, ...]:
     """Return one write for each active cluster whose ledger needs to change.
 
     Only reports from witnesses that may vote trigger a count, because an isolated witness reports every
     cluster as unreachable.
     """
-    current_reports = accused_by if accused_by is not None else unreachable_reports(world)
+    current_reports = reports if reports is not None else unreachable_reports(world)
     unreachable_by_witness = {
         witness: clusters for witness, (_, clusters) in current_reports.items() if clusters
     }
@@ -106,7 +106,7 @@ class _ClusterVote:
             self.electorate,
             self.counted_witnesses,
             lambda witness: self.probe_result(witness, names, side),
-            stale=self.is_stale,
+            is_stale=self.is_stale,
             silence=self.view.ledger.silent,
         )
 
@@ -179,7 +179,7 @@ def _update_withdrawals(
     after = {}
     for subject, count in tallies.items():
         withdrawal = before.get(subject)
-        if withdrawal is None and count.carried:
+        if withdrawal is None and count.has_quorum:
             after[subject] = vote.withdraw(subject, count.unreachable)
         elif withdrawal is not None and count.ends_withdrawal:
             vote.end(subject, count.reachable)
@@ -223,7 +223,7 @@ def _lost(vote: _ClusterVote, tallies: Mapping[Side, Tally]) -> Withdrawal | Non
             vote.end("LOST", (), "heartbeat resumed")
             return None
         return view.ledger.lost
-    if view.ledger.silent is None or not tallies or not all(count.carried for count in tallies.values()):
+    if view.ledger.silent is None or not tallies or not all(count.has_quorum for count in tallies.values()):
         return None
     voters = tuple(sorted({name for count in tallies.values() for name in count.unreachable}))
     return vote.withdraw("LOST", voters)

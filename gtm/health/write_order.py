@@ -16,9 +16,9 @@ def live_planners(world: World) -> frozenset[str]:
     return frozenset(name for name in world.planners() if name in world.heartbeats)
 
 
-def is_first_writer(name: str, key: str, there: frozenset[str]) -> bool:
+def is_first_writer(name: str, key: str, planners: frozenset[str]) -> bool:
     """Return whether it is this planner's turn to write a key. It always is if no planner is known."""
-    return not there or name == rank_by_affinity(there, key)[0]
+    return not planners or name == rank_by_affinity(planners, key)[0]
 
 
 def rank_by_affinity(names: Iterable[str], key: str) -> tuple[str, ...]:

@@ -85,7 +85,7 @@ def process_incidents(world: World, facts: ProcessFacts) -> Iterator[Incident]:
                 effect=effect,
                 next_step=next_step,
             )
-    for error in facts.faults:
+    for error in facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
         fix = (
             f"Correct {path}. gtm loads it when you save it." if is_file else f"See the log of {facts.name}."
@@ -119,9 +119,9 @@ def dead_process_incidents(world: World, plan: RoutingPlan, facts: ProcessFacts)
             )
 
 
-def unserved_s(beat: Heartbeat) -> float:
+def unserved_s(heartbeat: Heartbeat) -> float:
     """Return how long an agent has had no manager, by the agent's clock."""
-    return 0.0 if beat.unserved_since_s is UNSET else beat.wall_time_s - beat.unserved_since_s
+    return 0.0 if heartbeat.unserved_since_s is UNSET else heartbeat.wall_time_s - heartbeat.unserved_since_s
 
 
 def incident_from_text(kind: str, subject: str, text: str, next_step: str = "") -> Incident:

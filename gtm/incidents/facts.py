@@ -32,7 +32,7 @@ class ProcessFacts:
     ready: bool = True
     """Whether any state has been loaded."""
     etcd_shortage: EtcdShortage | None = None
-    faults: Sequence[str] = ()
+    errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""
     forecast_alerts: Sequence[str] = ()
     local_answers: Sequence[LocalAnswer] | None = None

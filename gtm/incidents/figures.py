@@ -115,7 +115,7 @@ def client_arrivals(demand: Demand, silent: SilentClusters) -> dict[tuple[str, s
     """Return the smoothed client request rates by service and source, and then by the receiving cluster."""
     arrivals = defaultdict[tuple[str, str], dict[str, float]](dict)
     for cluster, reports in demand_in_effect(demand, silent).items():
-        for service, rates in reports.clients.items():
+        for service, rates in reports.client_demand.items():
             for source, rate in rates.items():
                 if rate:
                     arrivals[service, source][cluster] = rate

@@ -21,7 +21,7 @@ def routing_findings(world: World) -> list[Finding]:
     keys = sorted(world.documents, key=lambda key: (world.created.get(key, 0), key))
     resources = build_document_set([world.documents[key] for key in keys])
     regions = known_regions(resources.clusters.values(), resources.client_maps)
-    policies = check_routing_policies(resources.services, resources.serving, regions)
+    policies = check_routing_policies(resources.services, resources.all_clusters, regions)
     return [
         *rules.hosts_claimed_twice(resources),
         *(finding_on(Severity.WARNING, *finding) for finding in policies),

@@ -32,12 +32,12 @@ JSON = "application/json"
 METADATA_ONLY = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"
 MERGE = "application/merge-patch+json"
 GONE, NOT_FOUND, CONFLICT, UNAUTHORIZED = 410, 404, 409, 401
-PAGE = 500
+PAGE_SIZE = 500
 _THROTTLED = (429, 503)
 _TIMEOUT_S = 30.0
 _MAX_REASON = 300
 
-Answer = TypeVar("Answer")
+Decoded = TypeVar("Answer")
 
 
 class ApiRefused(GtmError):
@@ -89,30 +89,30 @@ class KubernetesApi:
     async def close(self) -> None:
         await self._connections.close()
 
-    async def get(self, path: str, shape: type[Answer]) -> Answer:
-        return await self.send("GET", path, shape)
+    async def get(self, path: str, response_type: type[Decoded]) -> Decoded:
+        return await self.send("GET", path, response_type)
 
     async def list(
-        self, collection: str, shape: type[Answer], *, selector: str = ""
-    ) -> tuple[builtins.list[Answer], str]:
+        self, collection_path: str, item_type: type[Decoded], *, selector: str = ""
+    ) -> tuple[builtins.list[Decoded], str]:
         """Return all objects that match a label selector, and the list's resourceVersion."""
         items, revision = [], ""
-        async for page in list_pages(self, collection, selector):
-            items += [_decode(item, shape, 200, collection) for item in page.items or ()]
+        async for page in list_pages(self, collection_path, selector):
+            items += [_decode(item, item_type, 200, collection_path) for item in page.items or ()]
             revision = page.metadata.resource_version
         return items, revision
 
-    async def create(self, collection: str, shape: type[Answer], body: object) -> Answer:
+    async def create(self, collection_path: str, response_type: type[Decoded], body: object) -> Decoded:
         """Create an object. The code is CONFLICT if the name is taken."""
-        return await self.send("POST", collection, shape, body)
+        return await self.send("POST", collection_path, response_type, body)
 
-    async def update(self, path: str, shape: type[Answer], body: object) -> Answer:
+    async def update(self, path: str, response_type: type[Decoded], body: object) -> Decoded:
         """Replace an object. The code is CONFLICT if the body's resourceVersion is stale."""
-        return await self.send("PUT", path, shape, body)
+        return await self.send("PUT", path, response_type, body)
 
-    async def patch(self, path: str, shape: type[Answer], body: object) -> Answer:
+    async def patch(self, path: str, response_type: type[Decoded], body: object) -> Decoded:
         """Apply a JSON merge patch (RFC 7386)."""
-        return await self.send("PATCH", path, shape, body, form=MERGE)
+        return await self.send("PATCH", path, response_type, body, content_type=MERGE)
 
     async def delete(self, path: str, *, resource_version: str = "") -> bool:
         """Delete an object and return whether it existed. A stale `resource_version` is a CONFLICT."""
@@ -129,21 +129,21 @@ class KubernetesApi:
         self,
         method: str,
         path: str,
-        shape: type[Answer],
+        response_type: type[Decoded],
         body: object = None,
         *,
         accept: str = JSON,
-        form: str = JSON,
-    ) -> Answer:
-        """Send any request. `form` is the content type of the body."""
-        headers = {"Accept": accept, "Content-Type": form}
+        content_type: str = JSON,
+    ) -> Decoded:
+        """Send any request. `content_type` is the content type of the body."""
+        headers = {"Accept": accept, "Content-Type": content_type}
         async with self._request(method, path, headers, body, _TIMEOUT_S) as response:
-            return _decode(await response.read(), shape, response.status, path)
+            return _decode(await response.read(), response_type, response.status, path)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, longest_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield the lines of a watch. TCP keepalive detects a lost server within half a minute."""
-        async with self._request("GET", path, {"Accept": accept}, None, longest_s) as response:
+        async with self._request("GET", path, {"Accept": accept}, None, timeout_s) as response:
             _keep_alive(response)
             yield whole_lines(response.content.iter_any())
 
@@ -170,7 +170,7 @@ class KubernetesApi:
                     raise
                 await stack.enter_async_context(response)
                 if response.status != UNAUTHORIZED:
-                    self._connections.accepted()
+                    self._connections.record_accepted()
                 elif may_repeat and await self._connections.renew(access, unauthorized=True):
                     continue
                 await _raise_for_status(response)
@@ -179,25 +179,29 @@ class KubernetesApi:
 
 
 async def list_pages(
-    api: KubernetesApi, collection: str, selector: str = "", accept: str = JSON
+    api: KubernetesApi, collection_path: str, selector: str = "", accept: str = JSON
 ) -> AsyncIterator[RawList]:
     """Yield a list page by page, so that neither side holds all of it in memory."""
-    first_page_path = f"{collection}?limit={PAGE}" + (f"&labelSelector={quote(selector)}" if selector else "")
+    first_page_path = f"{collection_path}?limit={PAGE_SIZE}" + (
+        f"&labelSelector={quote(selector)}" if selector else ""
+    )
     path = first_page_path
     while True:
         page = await api.send("GET", path, RawList, accept=accept)
         if not page.metadata.resource_version:
-            raise ApiRefused(0, f"{collection}: the list has no resourceVersion")
+            raise ApiRefused(0, f"{collection_path}: the list has no resourceVersion")
         yield page
         if not page.metadata.continue_:
             return
         path = f"{first_page_path}&continue={quote(page.metadata.continue_)}"
 
 
-def watch_path(collection: str, selector: str, revision: str, timeout_s: int) -> str:
-    """Return the path of a watch that starts after `revision` and that the server ends after `timeout_s`."""
-    path = f"{collection}?watch=1&allowWatchBookmarks=true&timeoutSeconds={timeout_s}"
-    return f"{path}&resourceVersion={revision}" + (f"&labelSelector={quote(selector)}" if selector else "")
+def watch_path(collection_path: str, selector: str, resource_version: str, timeout_s: int) -> str:
+    """Return the path of a watch that starts after `resource_version` and that the server ends after `timeout_s`."""
+    path = f"{collection_path}?watch=1&allowWatchBookmarks=true&timeoutSeconds={timeout_s}"
+    return f"{path}&resourceVersion={resource_version}" + (
+        f"&labelSelector={quote(selector)}" if selector else ""
+    )
 
 
 async def _call(
@@ -218,7 +222,7 @@ async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
         raise ApiRefused(response.status, _message(await response.read()), parse_retry_after(header))
 
 
-def _decode(content: bytes | msgspec.Raw, response_type: type[Answer], status: int, path: str) -> Answer:
+def _decode(content: bytes | msgspec.Raw, response_type: type[Decoded], status: int, path: str) -> Decoded:
     try:
         return msgspec.json.decode(content, type=response_type)
     except msgspec.MsgspecError as error:
@@ -261,10 +265,10 @@ def _keep_alive(response: aiohttp.ClientResponse) -> None:
                 connection_socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
-async def whole_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+async def whole_lines(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
     """Yield each complete line without its line break. Unlike aiohttp's reader, this has no length limit."""
     partial_line: list[bytes] = []
-    async for chunk in pieces:
+    async for chunk in chunks:
         first, *more = chunk.split(b"\n")
         partial_line.append(first)
         for fragment in more:

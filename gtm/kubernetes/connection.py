@@ -89,17 +89,17 @@ class Connections:
         certificate = issued.certificate_and_key or static.certificate_and_key
         return config.server, Credential(issued.authorization, certificate)
 
-    async def renew(self, failed: Access, *, unauthorized: bool) -> bool:
-        """Reload after a 401 or a TLS error. Return whether another attempt would differ from `failed`."""
+    async def renew(self, failed_access: Access, *, unauthorized: bool) -> bool:
+        """Reload after a 401 or a TLS error. Return whether another attempt would differ from `failed_access`."""
         self.reload()
-        if unauthorized and await self.access() == failed and self._plugin:
+        if unauthorized and await self.access() == failed_access and self._plugin:
             await self._plugin.renew()
-        return await self.access() != failed
+        return await self.access() != failed_access
 
-    def accepted(self) -> None:
+    def record_accepted(self) -> None:
         """Record that the API server accepted the credential."""
         if self._plugin:
-            self._plugin.accepted()
+            self._plugin.record_accepted()
 
     @asynccontextmanager
     async def pool(self, access: Access) -> AsyncIterator["ApiClient"]:

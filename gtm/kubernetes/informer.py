@@ -39,7 +39,7 @@ WATCH_S = 300
 FIRST_WAIT_S, _MAX_WAIT_S = 0.1, 5.0
 
 
-MOST_GONE, FEW = 0.3, 3
+MAX_MISSING_FRACTION, MAX_MISSING_COUNT = 0.3, 3
 """A list is suspect if it lacks all known objects, or more than both this share and this number of them."""
 _RELIST_INTERVAL_S = 30
 
@@ -66,7 +66,7 @@ class InformerMetrics:
             "gtm_kubernetes_errors", "Requests and objects that failed", ["kind"], registry=registry
         )
         self.objects = Gauge("gtm_kubernetes_objects", "Objects held", ["kind"], registry=registry)
-        self.held = Gauge(
+        self.using_last_known = Gauge(
             "gtm_kubernetes_held",
             "1 while the last known state is kept without confirmation from the API server",
             ["kind"],
@@ -85,12 +85,12 @@ class WatchedResource(Generic[Shape]):
 
     name: str
     paths: tuple[str, ...]
-    shape: type[Shape]
+    object_type: type[Shape]
     metadata_only: bool = False
-    guarded: bool = False
-    always_some: bool = False
+    keep_on_mass_deletion: bool = False
+    never_empty: bool = False
     may_be_absent: bool = False
-    labelled: str = ""
+    label_selector: str = ""
     absent_poll_s: float = 0.0
 
 
@@ -111,7 +111,7 @@ class Informer(Generic[Shape]):
         self._resource = resource
         self._on_changes = on_changes
         self._undelivered: list[ObjectChange[Shape]] = []
-        self._decoder = msgspec.json.Decoder(resource.shape)
+        self._decoder = msgspec.json.Decoder(resource.object_type)
         self._versions: dict[ServiceKey, str] = {}
         self._paths = list(resource.paths)
         self._missing_versions = 0
@@ -122,14 +122,14 @@ class Informer(Generic[Shape]):
         self._events = metrics.events.labels(resource.name)
         self._lists = metrics.lists.labels(resource.name)
         self._errors = metrics.errors.labels(resource.name)
-        self._using_last_known = metrics.held.labels(resource.name)
+        self._using_last_known = metrics.using_last_known.labels(resource.name)
         metrics.objects.labels(resource.name).set_function(lambda: len(self._versions))
         self.state = InformerState.STARTING
         self.listed = asyncio.Event()
         """Set after the first complete list, or when the kind turns out to be absent."""
         self.responded = asyncio.Event()
         """Set with `listed`, or when the API server rejects the first list."""
-        self.served: bool | None = None
+        self.is_served: bool | None = None
         """Whether the cluster serves the kind; None until that is known. Errors do not change it."""
 
     @property
@@ -166,7 +166,7 @@ class Informer(Generic[Shape]):
         versions: dict[ServiceKey, str] = {}
         revision = ""
         accept = METADATA_ONLY.format("List") if resource.metadata_only else JSON
-        async for page in list_pages(self._api, self.path, resource.labelled, accept):
+        async for page in list_pages(self._api, self.path, resource.label_selector, accept):
             for item in page.items or ():
                 decoded = self._decode(item)
                 meta = decoded.metadata if isinstance(decoded, Object) else _meta_of(item)
@@ -175,7 +175,7 @@ class Informer(Generic[Shape]):
                 if decoded is not None or meta.key in self._versions:
                     versions[meta.key] = meta.resource_version
             revision = page.metadata.resource_version
-        if resource.always_some and not versions and not self._versions:
+        if resource.never_empty and not versions and not self._versions:
             self._wait(InformerState.DOUBTING, "the list is empty, but every working cluster has this kind")
             return
         self._apply_list(versions, changed, revision)
@@ -184,12 +184,14 @@ class Informer(Generic[Shape]):
         self, versions: dict[ServiceKey, str], changed: dict[ServiceKey, Shape], revision: str
     ) -> None:
         missing = self._versions.keys() - versions.keys()
-        is_suspect = len(missing) > max(FEW, MOST_GONE * len(self._versions)) or not versions
-        self._suspect_missing = set(missing) if self._resource.guarded and is_suspect else set()
+        is_suspect = (
+            len(missing) > max(MAX_MISSING_COUNT, MAX_MISSING_FRACTION * len(self._versions)) or not versions
+        )
+        self._suspect_missing = set(missing) if self._resource.keep_on_mass_deletion and is_suspect else set()
         deleted = missing - self._suspect_missing
         self._versions = {key: self._versions[key] for key in self._suspect_missing} | versions
         self._revision = revision
-        self.served = True
+        self.is_served = True
         self._missing_versions = 0
         self.responded.set()
         changes = [ObjectChange(key, decoded) for key, decoded in changed.items()]
@@ -208,7 +210,7 @@ class Informer(Generic[Shape]):
         """Watch from the last revision until the server ends the watch."""
         resource = self._resource
         duration_s = _RELIST_INTERVAL_S if self._suspect_missing else WATCH_S
-        path = watch_path(self.path, resource.labelled, self._revision, duration_s)
+        path = watch_path(self.path, resource.label_selector, self._revision, duration_s)
         accept = METADATA_ONLY.format("") if resource.metadata_only else JSON
         async with self._api.watch(path, accept, duration_s + 30) as lines:
             self._on_watch_started()
@@ -269,7 +271,7 @@ class Informer(Generic[Shape]):
             return None
         self._missing_versions = 0
         self._paths = list(self._resource.paths)
-        self.served = False
+        self.is_served = False
         self.responded.set()
         if self._versions:
             self._wait(InformerState.WAITING, "the cluster stopped serving this kind")

@@ -65,7 +65,7 @@ class CachedPlugin:
         if self._running:
             await asyncio.wait([self._running])  # a cancelled caller leaves the run to the others
 
-    def accepted(self) -> None:
+    def record_accepted(self) -> None:
         """Record that the API server accepted the credential, so the next 401 renews it at once."""
         if not self._error:
             self._backoff.reset()

@@ -84,7 +84,7 @@ class WorkQueue:
         self.behavior = behavior
         self._busy_until: list[float] = []
 
-    def book(self, now: float) -> float:
+    def enqueue(self, now: float) -> float:
         """Queue a request that arrives at `now`, and return the time at which it completes."""
         if not self.behavior.concurrency:
             return now + self.behavior.service_time_s
@@ -180,7 +180,7 @@ class Backend:
             None,
         ):
             now = time.monotonic()
-            await asyncio.sleep(queue.book(now) - now)
+            await asyncio.sleep(queue.enqueue(now) - now)
             if self._random.random() < queue.behavior.error_rate:
                 counters.failed += 1
                 status = queue.behavior.error_status
@@ -198,13 +198,13 @@ async def serve(
     zone: str,
     endpoints: list[tuple[str, int]],
     behaviors: Sequence[Behavior] = (),
-    control: Path | None = None,
+    control_socket: Path | None = None,
 ) -> None:
     """Serve all endpoints until cancelled."""
     backend = Backend(cluster, zone, *behaviors)
     try:
-        if control is not None:
-            await backend.start_control(control)
+        if control_socket is not None:
+            await backend.start_control(control_socket)
         for address, port in endpoints:
             await backend.start(address, port)
         await asyncio.Event().wait()

@@ -24,7 +24,7 @@ class Context(msgspec.Struct, frozen=True):
     dashboard: str = ""
 
 
-def started(pid: int) -> str:
+def process_start_time(pid: int) -> str:
     """Return a process's start time in ticks since boot, or an empty string if it does not exist."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
@@ -32,7 +32,7 @@ def started(pid: int) -> str:
         return ""
 
 
-def default_folder() -> Path:
+def default_lab_dir() -> Path:
     return Path(tempfile.gettempdir()) / f"gtm-lab-{os.getuid()}"
 
 
@@ -45,24 +45,24 @@ class ExitRecord(msgspec.Struct, frozen=True, kw_only=True):
     log: str
 
 
-def record_exit(folder: Path, record: ExitRecord) -> None:
+def record_exit(lab_dir: Path, record: ExitRecord) -> None:
     """Add an unexpected exit to the lab's directory, where `gtm lab status` finds it."""
-    with (folder / "exits.jsonl").open("ab") as file:
+    with (lab_dir / "exits.jsonl").open("ab") as file:
         file.write(msgspec.json.encode(record) + b"\n")
 
 
-def read_exits(folder: Path) -> list[ExitRecord]:
-    """Return the unexpected exits of the lab in `folder`, oldest first."""
+def read_exits(lab_dir: Path) -> list[ExitRecord]:
+    """Return the unexpected exits of the lab in `lab_dir`, oldest first."""
     try:
-        return msgspec.json.Decoder(ExitRecord).decode_lines((folder / "exits.jsonl").read_bytes())
+        return msgspec.json.Decoder(ExitRecord).decode_lines((lab_dir / "exits.jsonl").read_bytes())
     except FileNotFoundError:
         return []
 
 
-def read_context(folder: Path) -> Context | None:
-    """Return the context of the lab in `folder`, or None if no lab is running there."""
+def read_context(lab_dir: Path) -> Context | None:
+    """Return the context of the lab in `lab_dir`, or None if no lab is running there."""
     try:
-        context = msgspec.json.decode((folder / "context.json").read_bytes(), type=Context)
+        context = msgspec.json.decode((lab_dir / "context.json").read_bytes(), type=Context)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         return None
-    return context if context.owner_started == started(context.owner_pid) else None
+    return context if context.owner_started == process_start_time(context.owner_pid) else None

@@ -10,13 +10,13 @@ _TIMEOUT_S = 0.5
 _COUNTERS = ("downstream_rq_completed", "downstream_rq_5xx")
 
 
-async def count_requests(admin: str) -> GatewayCounts:
-    """Return the counts of all listeners of the Envoy at `admin` (host:port). May raise aiohttp errors."""
+async def count_requests(admin_address: str) -> GatewayCounts:
+    """Return the counts of all listeners of the Envoy at `admin_address` (host:port). May raise aiohttp errors."""
     query = {"filter": rf"^http\..*\.({'|'.join(_COUNTERS)})$"}
     timeout = aiohttp.ClientTimeout(total=_TIMEOUT_S)
     async with (
         aiohttp.ClientSession(timeout=timeout) as session,
-        session.get(f"http://{admin}/stats", params=query) as response,
+        session.get(f"http://{admin_address}/stats", params=query) as response,
     ):
         text = await response.text()
     sums = dict.fromkeys(_COUNTERS, 0)

@@ -11,7 +11,7 @@ from gtm.lab.lab import Lab
 from gtm.model.errors import ConfigError, GtmError
 
 
-async def keep(folder: Path, progress_fd: int, *, sidecars: bool = False) -> int:
+async def keep(lab_dir: Path, progress_fd: int, *, sidecars: bool = False) -> int:
     """Start the lab, write `ready` to the pipe and run until SIGTERM or SIGINT.
 
     Return the exit code, which is 2 for a configuration error.
@@ -29,7 +29,7 @@ async def keep(folder: Path, progress_fd: int, *, sidecars: bool = False) -> int
                 print(text, file=pipe)
 
         try:
-            async with Lab(folder, report, capacity=True, sidecars=sidecars):
+            async with Lab(lab_dir, report, with_capacity=True, sidecars=sidecars):
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
                 pipe.close()

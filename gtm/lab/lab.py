@@ -21,12 +21,12 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
-from gtm.lab.context import Context, ExitRecord, record_exit, started
+from gtm.lab.context import Context, ExitRecord, process_start_time, record_exit
 from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import Links
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
-from gtm.lab.reaper import Reaper, data_folder, start_reaper
+from gtm.lab.reaper import Reaper, data_dir, start_reaper
 from gtm.lab.setup.config_files import FreePorts, LabFolder, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
@@ -46,7 +46,7 @@ from gtm.store.etcd.rbac import bootstrap_etcd
 from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 
 Progress = Callable[[str], None]
-READY_S = 120.0
+READY_TIMEOUT_S = 120.0
 _RETRY_S = 0.25
 _EXPLAIN_TIMEOUT_S = 5.0
 
@@ -56,41 +56,41 @@ class LabStartError(LabError):
 
 
 class Lab:
-    """A lab in `folder`. Use it as an async context manager, which stops and removes everything on exit.
+    """A lab in `paths`. Use it as an async context manager, which stops and removes everything on exit.
 
     With `capacity`, its services declare a capacity. With `sidecars`, it also runs three sidecars.
     """
 
     gateway_memory_bytes = 2 << 30
     """The limit for each gateway's overload manager. It equals the Helm chart's default."""
-    ready_s = READY_S
+    ready_timeout_s = READY_TIMEOUT_S
     """How long each stage of the start may take."""
 
     def __init__(
-        self, folder: Path, progress: Progress, *, capacity: bool = False, sidecars: bool = False
+        self, directory: Path, on_progress: Progress, *, with_capacity: bool = False, sidecars: bool = False
     ) -> None:
-        folder = folder.absolute()  # The processes run in other directories.
-        self._with_capacity = capacity
+        directory = directory.absolute()  # The processes run in other directories.
+        self._with_capacity = with_capacity
         self._token = secrets.token_hex(8)
-        self.folder = LabFolder(root=folder, data=data_folder(self._token))
+        self.paths = LabFolder(root=directory, data=data_dir(self._token))
         ports = FreePorts()
         self.topology: Topology = make_topology(ports)
         if sidecars:
             self.topology = with_sidecars(self.topology, ports)
-        self.processes = ProcessTable(self._token, pid_dir=folder / "pids", on_exit=self._report_exit)
+        self.processes = ProcessTable(self._token, pid_dir=directory / "pids", on_exit=self._report_exit)
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
         self.links = Links(self.topology, self._token)
-        self._on_progress = progress
+        self._on_progress = on_progress
         self._reaper: Reaper | None = None
         self._faults = FaultServer(self)
 
     async def __aenter__(self) -> Self:
         check_binaries()
-        _create_lab_dir(self.folder.root)
-        self._reaper = start_reaper(self._token, self.folder.root)
+        _create_lab_dir(self.paths.root)
+        self._reaper = start_reaper(self._token, self.paths.root)
         try:
-            self.folder.data.mkdir(mode=0o700)
+            self.paths.data.mkdir(mode=0o700)
             await self._start()
         except (LabError, OSError) as error:
             try:
@@ -114,11 +114,11 @@ class Lab:
 
     def client(self) -> ApiClient:
         """Return an API client with the operator's identity."""
-        return ApiClient([manager.api for manager in self.topology.managers], self.folder.operator)
+        return ApiClient([manager.api for manager in self.topology.managers], self.paths.operator)
 
     def dashboard(self, manager: ManagerSite) -> str:
         """Return a link that logs a browser in to the manager's dashboard."""
-        return f"http://{manager.browser}/#token={self.folder.token.read_text().strip()}"
+        return f"http://{manager.dashboard_address}/#token={self.paths.token.read_text().strip()}"
 
     async def explain(self) -> None:
         """Update `explanation`. It keeps its last value if no manager responds."""
@@ -129,7 +129,7 @@ class Lab:
     async def keep_logs(self) -> Path:
         """Copy the logs, the request records and `explanation` to a new directory, and return it."""
         logs = [spec.log for spec in self.processes.specs.values()]
-        directory = await asyncio.to_thread(copy_logs, [*logs, self.folder.records])
+        directory = await asyncio.to_thread(copy_logs, [*logs, self.paths.records])
         if self.explanation:
             (directory / "explain.json").write_bytes(msgspec.json.encode(self.explanation))
         return directory
@@ -143,11 +143,11 @@ class Lab:
             log=str(process_exit.log),
         )
         with suppress(FileNotFoundError):  # `gtm lab down` removes a starting lab from outside.
-            record_exit(self.folder.root, record)
+            record_exit(self.paths.root, record)
 
     def write_files(self) -> None:
         """Write the identities, settings and manifests, before any process starts."""
-        write_lab(self.folder, self.topology, capacity=self._with_capacity)
+        write_lab(self.paths, self.topology, with_capacity=self._with_capacity)
 
     async def _start(self) -> None:
         self._on_progress("writing identities, settings and manifests")
@@ -157,7 +157,7 @@ class Lab:
         for cluster in self.topology.clusters:  # Backends load while etcd elects a leader.
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
-        await self._wait_until_ready("etcd", lambda: restrict_etcd(self.folder, self.topology))
+        await self._wait_until_ready("etcd", lambda: restrict_etcd(self.paths, self.topology))
         self._on_progress("starting 2 managers, 2 DNS nodes, 3 agents, 4 Envoys, 6 backends")
         for node in (*self.topology.managers, *self.topology.dns_nodes):
             await self.start_manager(node.name)
@@ -176,7 +176,7 @@ class Lab:
                     f"call as {caller.workload}: curl -x {caller.proxy} http://{PAYMENTS_HOST}/"
                 )
         await self.start_load()
-        await self._faults.start(self.folder.faults)
+        await self._faults.start(self.paths.faults)
         self._write_context()
 
     async def _shut_down(self) -> None:
@@ -188,7 +188,7 @@ class Lab:
         if self._reaper is not None:
             await asyncio.to_thread(self._reaper.end)
             self._reaper = None
-        for directory in (self.folder.root, self.folder.data):
+        for directory in (self.paths.root, self.paths.data):
             await asyncio.to_thread(shutil.rmtree, directory, True)
 
     # One process each.
@@ -196,7 +196,7 @@ class Lab:
     async def start_etcd(self, name: str) -> None:
         """Start an etcd member, with its existing data if it has run before."""
         member = {candidate.name: candidate for candidate in self.topology.etcd}[name]
-        command = etcd_command(self.folder, self.topology, member)
+        command = etcd_command(self.paths, self.topology, member)
         await self._launch(name, member.site, "etcd", command)
 
     async def start_manager(self, name: str) -> None:
@@ -211,19 +211,19 @@ class Lab:
             "gtm.cli.app",
             *subcommand,
             "--config",
-            str(self.folder.config(name)),
+            str(self.paths.config(name)),
         ]
         await self._launch(name, node.site, "manager" if node.xds else "dns", command)
 
     async def start_agent(self, cluster: ClusterSite) -> None:
         name = f"agent-{cluster.name}"
-        command = [sys.executable, "-m", "gtm_agent.app", "--config", str(self.folder.config(name))]
+        command = [sys.executable, "-m", "gtm_agent.app", "--config", str(self.paths.config(name))]
         await self._launch(name, cluster.name, "agent", command, agent_environment())
 
     async def start_gateway(self, cluster: ClusterSite, gateway: GatewaySite) -> None:
         """Start an Envoy; its configuration comes from the cluster's agent."""
-        identity = self.folder.identity(f"agent-{cluster.name}") / "gateway"
-        bootstrap = self.folder.config(gateway.name).with_suffix(".json")
+        identity = self.paths.identity(f"agent-{cluster.name}") / "gateway"
+        bootstrap = self.paths.config(gateway.name).with_suffix(".json")
         secrets_dir = bootstrap.with_suffix(".secrets")
         secrets_dir.mkdir(exist_ok=True)
         files = render_file_secrets(
@@ -239,7 +239,7 @@ class Lab:
                 locality=Locality(cluster.name, gateway.zone),
                 agent_address=cluster.agent_xds,
                 identity=identity,
-                admin=f"{gateway.address}:{gateway.admin}",
+                admin=f"{gateway.address}:{gateway.admin_port}",
                 secrets=secrets_dir,
                 memory_limit_bytes=self.gateway_memory_bytes,
             )
@@ -248,10 +248,10 @@ class Lab:
 
     async def _start_sidecars(self, cluster: ClusterSite) -> None:
         for sidecar in cluster.sidecars:
-            bootstrap = self.folder.identity(sidecar.name) / "bootstrap.json"
+            bootstrap = self.paths.identity(sidecar.name) / "bootstrap.json"
             await self._launch_envoy(sidecar.name, cluster.name, "sidecar", bootstrap)
-            if sidecar.inbound:
-                port = sidecar.application
+            if sidecar.inbound_port:
+                port = sidecar.application_port
                 app = BackendSite(name=sidecar.workload, zone="a", addresses=("127.0.0.1",), port=port)
                 await self.start_backend(cluster, app, role="workload")
 
@@ -270,13 +270,13 @@ class Lab:
     async def start_backend(self, cluster: ClusterSite, backend: BackendSite, role: str = "backend") -> None:
         endpoints = [f"{address}:{backend.port}" for address in backend.addresses]
         command = [sys.executable, "-m", "gtm.lab.backend", "--cluster", cluster.name, "--zone", backend.zone]
-        command += ["--control", str(self.folder.backend_control(backend.name))]
+        command += ["--control", str(self.paths.backend_control(backend.name))]
         await self._launch(backend.name, cluster.name, role, [*command, *endpoints])
 
     async def start_load(self) -> None:
         """Start the load process; its lines go to `folder.records`."""
-        self.folder.records.touch()
-        command = [sys.executable, "-m", "gtm.lab.load", str(self.folder.load_config)]
+        self.paths.records.touch()
+        command = [sys.executable, "-m", "gtm.lab.load", str(self.paths.load_config)]
         await self._launch("load", "outside", "load", command)
 
     async def _launch(
@@ -287,7 +287,7 @@ class Lab:
         command: Sequence[str],
         environment: Mapping[str, str] | None = None,
     ) -> None:
-        log = self.folder.log(name)
+        log = self.paths.log(name)
         group = self.links.group(site)
         await self.processes.start(
             ProcessSpec(
@@ -296,7 +296,7 @@ class Lab:
                 role=role,
                 command=command,
                 log=log,
-                group=group,
+                group_id=group,
                 environment=environment or {},
             )
         )
@@ -316,19 +316,19 @@ class Lab:
     async def kill_site(self, site: str) -> list[str]:
         """SIGKILL every process at a site, including DNS workers, and return their names."""
         names = self.names(site=site)
-        await self.processes.kill(*names, whole=True)
+        await self.processes.kill(*names, with_descendants=True)
         return names
 
-    async def replace_backends(self, cluster: ClusterSite, *, replaced: bool) -> None:
+    async def replace_backends(self, cluster: ClusterSite, *, use_replacements: bool) -> None:
         """Start the other set of backends and update the agent's services. The caller stops the old set."""
-        backends = cluster.replacements if replaced else cluster.backends
+        backends = cluster.replacement_backends if use_replacements else cluster.backends
         for backend in backends:
             await self.start_backend(cluster, backend)
-        await asyncio.to_thread(replace_services, self.folder, cluster, replaced=replaced)
+        await asyncio.to_thread(replace_services, self.paths, cluster, use_replacements=use_replacements)
 
     def pause_callers(self, site: str, *, paused: bool) -> None:
         """Pause or resume a cluster's callers, to simulate that they fail with the cluster."""
-        marker_file = self.folder.paused(site)
+        marker_file = self.paths.paused(site)
         if paused:
             marker_file.touch()
         else:
@@ -336,7 +336,7 @@ class Lab:
 
     async def gateway_serves(self, gateway: GatewaySite) -> bool:
         """Return whether the gateway's egress listener is ready."""
-        url = f"http://{gateway.address}:{gateway.egress}/.gtm/ready"
+        url = f"http://{gateway.address}:{gateway.egress_port}/.gtm/ready"
         try:
             async with aiohttp.ClientSession() as session, session.get(url) as response:
                 return response.status == 200
@@ -355,12 +355,12 @@ class Lab:
 
     async def etcd_leader(self) -> str:
         """Return the name of the etcd leader. Raise LabError if there is none."""
-        context = client_ssl_context(IdentityFiles(self.folder.identity("root")))
+        context = client_ssl_context(IdentityFiles(self.paths.identity("root")))
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session:
             for member in self.topology.etcd:
                 if self.processes.pid(member.name) is None:
                     continue
-                url = f"https://{member.address}:{member.client}/metrics"
+                url = f"https://{member.address}:{member.client_port}/metrics"
                 try:
                     async with session.get(url, timeout=aiohttp.ClientTimeout(total=2)) as response:
                         if "\netcd_server_is_leader 1" in await response.text():
@@ -374,7 +374,7 @@ class Lab:
     async def _apply_documents(self) -> None:
         async def apply() -> bool:
             async with self.client() as api:
-                body = {"text": self.folder.documents.read_text(), "reason": "the lab's documents"}
+                body = {"text": self.paths.documents.read_text(), "reason": "the lab's documents"}
                 await api.post("documents", body)
                 return True
 
@@ -393,7 +393,7 @@ class Lab:
                     for cluster in self.topology.clusters
                     if not _serves(service_plan["clusters"].get(cluster.name))
                 ]
-        problems += unsteady(status)
+        problems += unsteady_reasons(status)
         if problems:
             raise LabError("; ".join(problems[:3]))
         return bool(plan["services"]) and status.settled
@@ -410,7 +410,7 @@ class Lab:
         """Poll until `is_ready` is true. Raise LabError if a process exits or `ready_s` passes."""
         reason = ""
         try:
-            async with asyncio.timeout(self.ready_s):
+            async with asyncio.timeout(self.ready_timeout_s):
                 while True:
                     try:
                         if await is_ready():
@@ -421,27 +421,29 @@ class Lab:
                         raise LabError("\n".join(map(str, self.processes.unexpected_exits)))
                     await asyncio.sleep(_RETRY_S)
         except TimeoutError as error:
-            raise LabError(f"{component} didn't become ready in {self.ready_s:.0f} s: {reason}") from error
+            raise LabError(
+                f"{component} didn't become ready in {self.ready_timeout_s:.0f} s: {reason}"
+            ) from error
 
     def _write_context(self) -> None:
         context = Context(
             managers=tuple(manager.api for manager in self.topology.managers),
             dns=tuple(node.dns for node in self.topology.dns_nodes),
-            identity=str(self.folder.operator),
+            identity=str(self.paths.operator),
             owner_pid=os.getpid(),
-            owner_started=started(os.getpid()),
-            faults=str(self.folder.faults),
+            owner_started=process_start_time(os.getpid()),
+            faults=str(self.paths.faults),
             dashboard=self.dashboard(self.topology.managers[0]),
         )
-        (self.folder.root / "context.json").write_bytes(msgspec.json.encode(context))
+        (self.paths.root / "context.json").write_bytes(msgspec.json.encode(context))
 
 
-async def restrict_etcd(folder: LabFolder, topology: Topology) -> bool:
+async def restrict_etcd(paths: LabFolder, topology: Topology) -> bool:
     """Turn on authentication with one user and role for each kind of process, like `gtm bootstrap etcd`.
 
     Returns True when done, and is safe to repeat. Raises StoreUnavailable while etcd doesn't answer.
     """
-    credentials = grpc_channel_credentials(IdentityFiles(folder.identity("root")))
+    credentials = grpc_channel_credentials(IdentityFiles(paths.identity("root")))
     connection = EtcdChannel(topology.etcd_endpoints[0], credentials)
     try:
         await bootstrap_etcd(
@@ -454,7 +456,7 @@ async def restrict_etcd(folder: LabFolder, topology: Topology) -> bool:
     return True
 
 
-def unsteady(status: Status) -> list[str]:
+def unsteady_reasons(status: Status) -> list[str]:
     """Return the reasons why a new fleet is not yet steady.
 
     If witnesses probe a gateway before it listens, its cluster briefly leaves rotation. No drill can start

@@ -23,8 +23,8 @@ import msgspec
 
 from gtm.lab.stub_resolver import StubResolver
 
-FIRST_TRY_S = 0.3
-LAST_TRY_S = 5.0
+FIRST_ATTEMPT_TIMEOUT_S = 0.3
+LAST_ATTEMPT_TIMEOUT_S = 5.0
 AVOID_S = 1.0
 MAX_PENDING = 200
 
@@ -160,7 +160,12 @@ class Load:
             hops = [f"http://{gateway}{caller.path}" for gateway in gateways]
             hops = hops[:1] if caller.timeout_s else self._preferred(hops)
             await self._attempt_hops(
-                request, session, hops, authority, caller.timeout_s or LAST_TRY_S, caller.expected_status
+                request,
+                session,
+                hops,
+                authority,
+                caller.timeout_s or LAST_ATTEMPT_TIMEOUT_S,
+                caller.expected_status,
             )
             self._write(request)
 
@@ -197,8 +202,8 @@ class Load:
             host = self._config.dns_hosts[number // len(sources) % len(self._config.dns_hosts)]
             request = Request(at=time.monotonic(), kind="dns", source=source, target=host)
             resolver = self._resolver(address)
-            reply = await resolver.query(host, first=number % len(self._config.nameservers))
-            request.hops = reply.asked
+            reply = await resolver.query(host, first_server_index=number % len(self._config.nameservers))
+            request.hops = reply.tried_servers
             request.answers = sorted(reply.addresses)
             request.ok = reply.ok
             request.status = reply.rcode
@@ -221,14 +226,14 @@ class Load:
         session: aiohttp.ClientSession,
         hops: list[str],
         host: str,
-        last_timeout_s: float = LAST_TRY_S,
+        last_timeout_s: float = LAST_ATTEMPT_TIMEOUT_S,
         expected_status: int = HTTPStatus.OK,
     ) -> None:
         """Try the hops in order until a backend responds with the expected status.
 
         Only the last hop gets the long timeout. If it is down, a hop that was merely slow gets that timeout.
         """
-        attempts = deque((hop, FIRST_TRY_S) for hop in hops[:-1])
+        attempts = deque((hop, FIRST_ATTEMPT_TIMEOUT_S) for hop in hops[:-1])
         attempts.extend((hop, last_timeout_s) for hop in hops[-1:])
         slow_hops: list[str] = []
         while attempts:

@@ -16,8 +16,8 @@ from pathlib import Path
 from gtm.lab.core_files import allow_core, keep_core
 from gtm.model.errors import GtmError
 
-MARK = "GTM_LAB"
-NAME_MARK = "LAB_PROCESS"
+TOKEN_VARIABLE = "GTM_LAB"
+NAME_VARIABLE = "LAB_PROCESS"
 STOP_GRACE_S = 10.0
 _CRASH_LINES = 60
 """Enough lines of a log for Envoy's backtrace."""
@@ -37,7 +37,7 @@ class ProcessSpec:
     command: Sequence[str]
     log: Path
     environment: Mapping[str, str] = field(default_factory=dict)
-    group: int | None = None
+    group_id: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +48,7 @@ class ProcessExit:
     returncode: int
     log: Path
     last_lines: str
-    core: str = ""
+    core_file_note: str = ""
     """A clause that says where the core file is, if the process crashed."""
 
     @property
@@ -58,7 +58,9 @@ class ProcessExit:
             return f"{self.name} exited unexpectedly with status {self.returncode}"
         names = {number.value: number.name for number in signal.Signals}
         cause = names.get(-self.returncode, f"signal {-self.returncode}")
-        return f"{self.name} was killed by {cause}" + (f"; {self.core}" if self.core else "")
+        return f"{self.name} was killed by {cause}" + (
+            f"; {self.core_file_note}" if self.core_file_note else ""
+        )
 
     def __str__(self) -> str:
         ending = f"ends with:\n{self.last_lines}" if self.last_lines else "is empty"
@@ -97,11 +99,16 @@ class ProcessTable:
         """Start a process. Raise LabError if the program is missing."""
         self.specs[spec.name] = spec
         _working_directory(spec).mkdir(parents=True, exist_ok=True)
-        environment = {**os.environ, **spec.environment, MARK: self._token, NAME_MARK: spec.name}
+        environment = {
+            **os.environ,
+            **spec.environment,
+            TOKEN_VARIABLE: self._token,
+            NAME_VARIABLE: spec.name,
+        }
         command = spec.command
-        if spec.group is not None:
+        if spec.group_id is not None:
             # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
-            command = ("setpriv", f"--regid={spec.group}", "--keep-groups", "--", *command)
+            command = ("setpriv", f"--regid={spec.group_id}", "--keep-groups", "--", *command)
         with spec.log.open("ab") as log:
             try:
                 process = await asyncio.create_subprocess_exec(
@@ -136,7 +143,7 @@ class ProcessTable:
             returncode=returncode,
             log=spec.log,
             last_lines=log_tail(spec.log),
-            core=keep_core(returncode, _working_directory(spec)),
+            core_file_note=keep_core(returncode, _working_directory(spec)),
         )
         self.unexpected_exits.append(process_exit)
         self._on_exit(process_exit)
@@ -145,27 +152,27 @@ class ProcessTable:
         """Restart a process with its previous spec."""
         await self.start(self.specs[name])
 
-    def signal(self, name: str, number: signal.Signals, *, whole: bool = False) -> None:
+    def signal(self, name: str, signal_number: signal.Signals, *, with_descendants: bool = False) -> None:
         """Signal a process if it is running.
 
-        With `whole`, also signal its descendants, such as DNS workers, which outlive their parent.
+        With `with_descendants`, also signal its descendants, such as DNS workers, which outlive their parent.
         """
         pid = self.pid(name)
-        if pid is not None and number in {signal.SIGKILL, signal.SIGTERM}:
+        if pid is not None and signal_number in {signal.SIGKILL, signal.SIGTERM}:
             self._expected_exits.add(self._running[name])
         pids = []
-        if whole:
+        if with_descendants:
             pids = marked_pids(self._token, name)
         elif pid is not None:
             pids = [pid]
         for target_pid in pids:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(target_pid, number)
+                os.kill(target_pid, signal_number)
 
-    async def kill(self, *names: str, whole: bool = False) -> None:
-        """Send SIGKILL to all at once, then wait for each. See `signal` for `whole`."""
+    async def kill(self, *names: str, with_descendants: bool = False) -> None:
+        """Send SIGKILL to all at once, then wait for each. See `signal` for `with_descendants`."""
         for name in names:
-            self.signal(name, signal.SIGKILL, whole=whole)
+            self.signal(name, signal.SIGKILL, with_descendants=with_descendants)
         for name in names:
             await self._wait_for_exit(name)
 
@@ -186,20 +193,20 @@ class ProcessTable:
         if process is not None:
             await process.wait()
 
-    def tail(self, name: str, lines: int = 5) -> str:
+    def tail(self, name: str, line_count: int = 5) -> str:
         """The last lines of its log, for error messages."""
         spec = self.specs.get(name)
-        return log_tail(spec.log, lines) if spec else ""
+        return log_tail(spec.log, line_count) if spec else ""
 
     def dead(self) -> list[str]:
         """Names of processes that ended by themselves or were killed, and weren't started again."""
         return sorted(name for name in self.specs if self.pid(name) is None)
 
 
-def log_tail(log: Path, lines: int = _CRASH_LINES) -> str:
+def log_tail(log: Path, line_count: int = _CRASH_LINES) -> str:
     """Return the last lines of a log, or an empty string if it does not exist."""
     try:
-        return "\n".join(log.read_text(errors="replace").splitlines()[-lines:])
+        return "\n".join(log.read_text(errors="replace").splitlines()[-line_count:])
     except FileNotFoundError:
         return ""
 
@@ -214,7 +221,10 @@ def marked_pids(token: str, name: str = "") -> list[int]:
 
     With `name`, return only the process that was started under that name and its descendants.
     """
-    required_variables = {f"{MARK}={token}".encode(), *([f"{NAME_MARK}={name}".encode()] if name else [])}
+    required_variables = {
+        f"{TOKEN_VARIABLE}={token}".encode(),
+        *([f"{NAME_VARIABLE}={name}".encode()] if name else []),
+    }
     pids = []
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit() or int(entry.name) == os.getpid():

@@ -25,31 +25,31 @@ _PAUSE_S = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Reaper:
-    """The owner's handle on the reaper process. `pipe` stays open until the lab stops."""
+    """The owner's handle on the reaper process. `pipe_fd` stays open until the lab stops."""
 
     process: subprocess.Popen[bytes]
-    pipe: int
+    pipe_fd: int
 
     def end(self) -> None:
         """Trigger the cleanup and wait for it to finish."""
-        os.close(self.pipe)
+        os.close(self.pipe_fd)
         self.process.wait()
 
 
-def data_folder(token: str) -> Path:
+def data_dir(token: str) -> Path:
     """Return the directory for the lab's frequently written data, on tmpfs if available."""
     shared_memory = Path("/dev/shm")  # noqa: S108  # etcd on tmpfs where there is one
     base = shared_memory if os.access(shared_memory, os.W_OK) else Path(tempfile.gettempdir())
     return base / f"gtm-lab-{token}"
 
 
-def start_reaper(token: str, folder: Path) -> Reaper:
+def start_reaper(token: str, lab_dir: Path) -> Reaper:
     """Start the reaper and write the lab's token to its directory."""
-    (folder / _MARKER_FILE).write_text(token)
+    (lab_dir / _MARKER_FILE).write_text(token)
     read_end, write_end = os.pipe()
     os.set_inheritable(write_end, False)
     process = subprocess.Popen(
-        [sys.executable, "-m", "gtm.lab.reaper", token, str(folder)],
+        [sys.executable, "-m", "gtm.lab.reaper", token, str(lab_dir)],
         stdin=read_end,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -59,15 +59,15 @@ def start_reaper(token: str, folder: Path) -> Reaper:
     return Reaper(process, write_end)
 
 
-def end_remains(folder: Path) -> bool:
+def clean_up_leftovers(lab_dir: Path) -> bool:
     """Clean up a lab that is still starting or has lost its owner and reaper. Return False if none exists."""
     try:
-        token = (folder / _MARKER_FILE).read_text()
+        token = (lab_dir / _MARKER_FILE).read_text()
     except (OSError, UnicodeDecodeError):
         return False
     if not re.fullmatch("[0-9a-f]{16}", token):
         return False
-    _clean_up(token, folder)
+    _clean_up(token, lab_dir)
     return True
 
 
@@ -75,7 +75,7 @@ def _clean_up(token: str, lab_dir: Path) -> None:
     """Retry for a second: a forking process gets its token late, and a dying one may still write."""
     for _ in range(_CLEANUP_ATTEMPTS):
         kill_marked(token)
-        for directory in (lab_dir, data_folder(token)):
+        for directory in (lab_dir, data_dir(token)):
             shutil.rmtree(directory, ignore_errors=True)
         time.sleep(_PAUSE_S)
 

@@ -14,39 +14,39 @@ from dataclasses import dataclass, field
 from gtm.dns.protocol.message import Rcode
 from gtm.dns.tools.client import QueryFailed, query
 
-QUERY_S = 0.25
-RETRY_S = 2.0
+QUERY_TIMEOUT_S = 0.25
+RETRY_TIMEOUT_S = 2.0
 
 
 @dataclass(slots=True)
 class StubReply:
-    """The result of one query. `asked` lists the nameservers tried, in order."""
+    """The result of one query. `tried_servers` lists the nameservers tried, in order."""
 
     ok: bool = False
     rcode: int = -1
     addresses: list[str] = field(default_factory=list)
     ttl_s: int = 0
-    asked: list[str] = field(default_factory=list)
+    tried_servers: list[str] = field(default_factory=list)
     error: str = ""
 
 
 class StubResolver:
     """One client's resolver, bound to the client's source address."""
 
-    def __init__(self, source: str, nameservers: Sequence[str]) -> None:
-        self._source = source
+    def __init__(self, source_address: str, nameservers: Sequence[str]) -> None:
+        self._source = source_address
         self._nameservers = [
             (host, int(port)) for host, port in (server.rsplit(":", 1) for server in nameservers)
         ]
         self._cache: dict[str, tuple[float, list[str]]] = {}
-        self._random = random.Random(source)  # noqa: S311  # spreads load, decides nothing secret
+        self._random = random.Random(source_address)  # noqa: S311  # spreads load, decides nothing secret
 
     async def addresses(self, host: str) -> list[str]:
         """Resolve a name, caching it for its TTL. Serve a stale entry if no nameserver responds."""
         expiry, cached = self._cache.get(host, (0.0, []))
         if cached and time.monotonic() < expiry:
             return cached
-        reply = await self.query(host, first=self._random.randrange(len(self._nameservers)))
+        reply = await self.query(host, first_server_index=self._random.randrange(len(self._nameservers)))
         if reply.ok:
             self._cache[host] = (time.monotonic() + reply.ttl_s, reply.addresses)
             return reply.addresses
@@ -56,21 +56,23 @@ class StubResolver:
         """Make the next lookup bypass the cache."""
         self._cache.pop(host, None)
 
-    async def query(self, host: str, *, first: int = 0) -> StubReply:
-        """Query for A records, starting with the name server at index `first`."""
+    async def query(self, host: str, *, first_server_index: int = 0) -> StubReply:
+        """Query for A records, starting with the name server at index `first_server_index`."""
         reply = StubReply()
-        order = self._nameservers[first:] + self._nameservers[:first]
-        attempts = deque((server, QUERY_S) for server in order)
+        order = self._nameservers[first_server_index:] + self._nameservers[:first_server_index]
+        attempts = deque((server, QUERY_TIMEOUT_S) for server in order)
         while attempts:
             server, timeout_s = attempts.popleft()
-            reply.asked.append(f"{server[0]}:{server[1]}")
+            reply.tried_servers.append(f"{server[0]}:{server[1]}")
             started = time.monotonic()
             try:
-                response = await query(server, host, timeout_s=timeout_s, recursion=True, source=self._source)
+                response = await query(
+                    server, host, timeout_s=timeout_s, recursion_desired=True, source_address=self._source
+                )
             except QueryFailed as error:
                 reply.error = str(error)
-                if timeout_s == QUERY_S and time.monotonic() - started >= QUERY_S:
-                    attempts.append((server, RETRY_S))
+                if timeout_s == QUERY_TIMEOUT_S and time.monotonic() - started >= QUERY_TIMEOUT_S:
+                    attempts.append((server, RETRY_TIMEOUT_S))
                 continue
             reply.rcode = int(Rcode.__members__.get(response.rcode, response.rcode.removeprefix("RCODE")))
             if reply.rcode not in (0, 3):

@@ -29,10 +29,10 @@ class GatewaySite:
     name: str
     address: str
     zone: str
-    egress: int
-    ingress: int
-    public: int
-    admin: int
+    egress_port: int
+    ingress_port: int
+    public_port: int
+    admin_port: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,14 +52,14 @@ class BackendSite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SidecarSite:
-    """A workload's sidecar. With an `inbound` port, it serves the `application` port of 127.0.0.1."""
+    """A workload's sidecar. With an `inbound_port` port, it serves the `application_port` port of 127.0.0.1."""
 
     workload: str
     address: str
-    outbound: int
-    admin: int
-    inbound: int = 0
-    application: int = 0
+    outbound_port: int
+    admin_port: int
+    inbound_port: int = 0
+    application_port: int = 0
 
     @property
     def name(self) -> str:
@@ -68,7 +68,7 @@ class SidecarSite:
     @property
     def proxy(self) -> str:
         """`address:port` of the outbound listener."""
-        return f"{self.address}:{self.outbound}"
+        return f"{self.address}:{self.outbound_port}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,11 +76,11 @@ class ClusterSite:
     """The processes and addresses of one cluster."""
 
     name: str
-    net: int
+    subnet_octet: int
     coordinates: Coordinates
     gateways: tuple[GatewaySite, ...]
     backends: tuple[BackendSite, ...]
-    replacements: tuple[BackendSite, ...]
+    replacement_backends: tuple[BackendSite, ...]
     agent_xds: str
     agent_api: str
     client_address: str
@@ -98,8 +98,8 @@ class EtcdSite:
     name: str
     site: str
     address: str
-    client: int
-    peer: int
+    client_port: int
+    peer_port: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +110,7 @@ class ManagerSite:
     site: str
     api: str
     health: str
-    browser: str
+    dashboard_address: str
     xds: str = ""
     dns: str = ""
 
@@ -128,13 +128,15 @@ class Topology:
 
     def backend(self, name: str) -> BackendSite:
         """By name; raises KeyError."""
-        backends = (backend for site in self.clusters for backend in (*site.backends, *site.replacements))
+        backends = (
+            backend for site in self.clusters for backend in (*site.backends, *site.replacement_backends)
+        )
         return {backend.name: backend for backend in backends}[name]
 
     @property
     def etcd_endpoints(self) -> list[str]:
         """host:port of every member."""
-        return [f"{member.address}:{member.client}" for member in self.etcd]
+        return [f"{member.address}:{member.client_port}" for member in self.etcd]
 
 
 _SITES = (
@@ -144,12 +146,12 @@ _SITES = (
 )
 
 
-def make_topology(pick: PickPort) -> Topology:
-    """Return the lab's layout. `pick` returns a free port on an address."""
+def make_topology(pick_port: PickPort) -> Topology:
+    """Return the lab's layout. `pick_port` returns a free port on an address."""
 
     def listen_address(net: int, host: int) -> str:
         address = f"127.0.{net}.{host}"
-        return f"{address}:{pick(address)}"
+        return f"{address}:{pick_port(address)}"
 
     def node(name: str, site: str, host: int, *, xds: bool = False, dns: bool = False) -> ManagerSite:
         net = {row[0]: row[1] for row in _SITES}[site]
@@ -158,14 +160,14 @@ def make_topology(pick: PickPort) -> Topology:
             site=site,
             api=listen_address(net, host),
             health=listen_address(net, host),
-            browser=listen_address(net, host),
+            dashboard_address=listen_address(net, host),
             xds=listen_address(net, host) if xds else "",
             dns=listen_address(net, host) if dns else "",
         )
 
     return Topology(
         clusters=tuple(
-            _cluster(name, net, coordinates, gateway_count, pick)
+            _cluster(name, net, coordinates, gateway_count, pick_port)
             for name, net, coordinates, gateway_count in _SITES
         ),
         etcd=tuple(
@@ -173,8 +175,8 @@ def make_topology(pick: PickPort) -> Topology:
                 name=f"etcd-{number}",
                 site=name,
                 address=f"127.0.{net}.7",
-                client=pick(f"127.0.{net}.7"),
-                peer=pick(f"127.0.{net}.7"),
+                client_port=pick_port(f"127.0.{net}.7"),
+                peer_port=pick_port(f"127.0.{net}.7"),
             )
             for number, (name, net, _, _) in enumerate(_SITES, start=1)
         ),
@@ -183,20 +185,31 @@ def make_topology(pick: PickPort) -> Topology:
     )
 
 
-def with_sidecars(topology: Topology, pick: PickPort) -> Topology:
+def with_sidecars(topology: Topology, pick_port: PickPort) -> Topology:
     """Add sidecars for the callers `orders` and `catalog` in eu, and for the service `payments` in us."""
 
     def sidecar(workload: str, address: str) -> SidecarSite:
-        return SidecarSite(workload=workload, address=address, outbound=pick(address), admin=pick(address))
+        return SidecarSite(
+            workload=workload,
+            address=address,
+            outbound_port=pick_port(address),
+            admin_port=pick_port(address),
+        )
 
     def extend(cluster: ClusterSite, *sidecars: SidecarSite) -> ClusterSite:
         agent = cluster.agent_xds.rpartition(":")[0]
-        return replace(cluster, sidecars=sidecars, sidecar_xds=f"{agent}:{pick(agent)}")
+        return replace(cluster, sidecars=sidecars, sidecar_xds=f"{agent}:{pick_port(agent)}")
 
     eu, us, *others = topology.clusters
-    payments = sidecar("payments", f"127.0.{us.net}.51")
-    payments = replace(payments, inbound=pick(payments.address), application=pick("127.0.0.1"))
-    eu = extend(eu, sidecar("orders", f"127.0.{eu.net}.51"), sidecar("catalog", f"127.0.{eu.net}.52"))
+    payments = sidecar("payments", f"127.0.{us.subnet_octet}.51")
+    payments = replace(
+        payments, inbound_port=pick_port(payments.address), application_port=pick_port("127.0.0.1")
+    )
+    eu = extend(
+        eu,
+        sidecar("orders", f"127.0.{eu.subnet_octet}.51"),
+        sidecar("catalog", f"127.0.{eu.subnet_octet}.52"),
+    )
     return replace(topology, clusters=(eu, extend(us, payments), *others))
 
 
@@ -211,10 +224,10 @@ def _cluster(
             name=f"{name}-gw-{number}",
             address=address,
             zone="ab"[number - 1],
-            egress=pick_port(address),
-            ingress=pick_port(address),
-            public=pick_port(address),
-            admin=pick_port(address),
+            egress_port=pick_port(address),
+            ingress_port=pick_port(address),
+            public_port=pick_port(address),
+            admin_port=pick_port(address),
         )
 
     def backend(zone: str, first_host: int, suffix: str = "") -> BackendSite:
@@ -225,11 +238,11 @@ def _cluster(
 
     return ClusterSite(
         name=name,
-        net=net,
+        subnet_octet=net,
         coordinates=coordinates,
         gateways=tuple(gateway(number) for number in range(1, gateway_count + 1)),
         backends=(backend("a", 11), backend("b", 21)),
-        replacements=(backend("a", 31, "-next"), backend("b", 41, "-next")),
+        replacement_backends=(backend("a", 31, "-next"), backend("b", 41, "-next")),
         agent_xds=f"{base}.8:{pick_port(f'{base}.8')}",
         agent_api=f"{base}.8:{pick_port(f'{base}.8')}",
         client_address=f"{base}.100",

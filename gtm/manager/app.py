@@ -71,7 +71,7 @@ def identity_sources(settings: ManagerSettings) -> list[WorkloadSource]:
 async def fetch_identities(settings: ManagerSettings) -> None:
     """Wait for the first identity from each source. Raises ConfigError on timeout."""
     for source in identity_sources(settings):
-        await source.first()
+        await source.wait_for_svids()
 
 
 class ManagerApp(PlanningNode[ManagerSettings]):
@@ -91,7 +91,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         geography_file = GeographyFile()  # shared, because a large file is slow to read
         self._assignments = None
         if settings.xds:
-            shard = Shard(manager=settings.name, standby=settings.xds.standby_assignments)
+            shard = Shard(manager=settings.name, standby_count=settings.xds.standby_assignments)
             self._assignments = AssignmentOutput(
                 self._snapshots, registry, geography_file=geography_file, shard=shard
             )
@@ -101,7 +101,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             registry,
             is_manager=settings.xds is not None,
             identity=self._identity,
-            saved=self._saved,
+            saved_world=self._saved,
             assignments=self._assignments,
             geography_file=geography_file,
         )
@@ -109,7 +109,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._xds = self._make_xds(settings.xds) if settings.xds else None
         self._identity_metrics = IdentityMetrics(registry)
         self._federation = self._make_federation() if settings.xds else None
-        self._witness.tenure.withheld_assignments = self._withheld_assignments
+        self._witness.heartbeat_lease.withheld_assignments = self._withheld_assignments
         registry.register(FleetMetrics(self))
 
     def database(self) -> Database | None:
@@ -118,8 +118,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def faults(self) -> list[str]:
         """Return a message for each current failure to plan, build or publish."""
         errors = super().faults()
-        if self._saver.fault:
-            errors.append(f"cannot save the state; a restart would load older state: {self._saver.fault}")
+        if self._saver.error:
+            errors.append(f"cannot save the state; a restart would load older state: {self._saver.error}")
         if self._assignments:
             errors += [
                 error
@@ -127,8 +127,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 for error in cluster_errors
             ]
             errors += withheld_elsewhere(self.world, self._assignments.faults)
-        if self._grants and self._grants.fault:
-            errors.append(self._grants.fault)
+        if self._grants and self._grants.load_error:
+            errors.append(self._grants.load_error)
         if self._federation:
             errors += self._federation.faults
         return errors
@@ -193,21 +193,21 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             self.name,
             self._snapshots,
             cluster_of=self._cluster_of,
-            managers=lambda: live_managers(self.world),
+            live_managers=lambda: live_managers(self.world),
             is_healthy=self._can_take_over,
-            serving=self._serving_position,
+            position_to_serve=self._serving_position,
         )
         return XdsServer(
             self._snapshots,
-            identify=self._identify_agent,
+            view_for_peer=self._identify_agent,
             registry=self._registry,
-            serving=self._serving_position,
-            name=f"manager/{self.name}",
+            position_to_serve=self._serving_position,
+            control_plane_id=f"manager/{self.name}",
             max_connection_age_s=settings.max_connection_age,
             admission=AdmissionRate(
-                per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
+                streams_per_s=settings.streams_per_s, burst=max(1, round(settings.streams_per_s / 2))
             ),
-            beside=[placement.register],
+            extra_services=[placement.register],
             push_assignments=True,
         )
 
@@ -233,7 +233,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         )
 
     def _can_take_over(self, cluster: str) -> bool:
-        return self._is_current() and not self._planner.fault and cluster not in self._withheld_assignments()
+        return self._is_current() and not self._planner.error and cluster not in self._withheld_assignments()
 
     def _withheld_assignments(self) -> list[str]:
         if not self._assignments:
@@ -251,16 +251,20 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         settings = self._settings.api
         authenticator = Authenticator(
             self._trust_domain,
-            grants=self._grants,
+            access_file=self._grants,
             oidc=OidcVerifier(settings.oidc) if settings.oidc else None,
             requests_per_s=settings.requests_per_s,
         )
         api = api_application(
-            self, self._registry, gate=authenticator, publisher=self._publications, federator=self._federation
+            self,
+            self._registry,
+            authenticator=authenticator,
+            publisher=self._publications,
+            federator=self._federation,
         )
         # Token clients have no certificate. An invalid certificate is always rejected.
-        context = server_ssl_context(self._identity, require_client=not settings.takes_tokens)
-        await serve_http(stack, api, settings.listen, context, plain=settings.local_listen)
+        context = server_ssl_context(self._identity, require_client_certificate=not settings.takes_tokens)
+        await serve_http(stack, api, settings.listen, context, plaintext_address=settings.local_listen)
         if self._settings.health:
             health = health_application(self, self._registry)
             await serve_http(stack, health, self._settings.health.listen, None)

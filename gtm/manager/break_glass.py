@@ -20,7 +20,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
-from gtm.api.client import TOTAL_S, ApiClient
+from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient
 from gtm.api.roles import Caller, Proof, Role
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.spiffe_id import OPERATOR
@@ -118,7 +118,7 @@ class BreakGlassBackend:
         self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 
-    async def first(self) -> None:
+    async def wait_for_first_plan(self) -> None:
         """Wait for the first plan. Raises StoreUnavailable if etcd does not respond in time."""
         if not await wait_for_event(self._planned, _INITIAL_READ_TIMEOUT_S):
             raise StoreUnavailable("etcd is unreachable; check GTM_ETCD and --identity")
@@ -139,7 +139,7 @@ class BreakGlassBackend:
             self._wake.clear()
             assert self._latest_world is not None
             cycle = await asyncio.to_thread(next_cycle, self._cycle, self._latest_world)
-            while cycle.owed:
+            while cycle.is_partial:
                 cycle = await asyncio.to_thread(next_cycle, cycle, self._latest_world)
             self._cycle = cycle
             self._planned.set()
@@ -180,9 +180,11 @@ class BreakGlassClient(ApiClient):
             backend = BreakGlassBackend(store)
             backend_task = asyncio.create_task(backend.run())
             stack.push_async_callback(cancel_and_wait, backend_task)
-            await backend.first()
+            await backend.wait_for_first_plan()
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
-            application = api_application(backend, CollectorRegistry(), gate=FixedCallerGate(self._caller))
+            application = api_application(
+                backend, CollectorRegistry(), authenticator=FixedCallerGate(self._caller)
+            )
             runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
             stack.push_async_callback(runner.cleanup)
             await runner.setup()
@@ -190,7 +192,7 @@ class BreakGlassClient(ApiClient):
             self._session = await stack.enter_async_context(
                 aiohttp.ClientSession(
                     connector=aiohttp.UnixConnector(str(directory / "api")),
-                    timeout=aiohttp.ClientTimeout(total=TOTAL_S),
+                    timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
                 )
             )
             self._stack = stack.pop_all()

@@ -76,7 +76,7 @@ class PlanningNode(ABC, Generic[Settings]):
         *,
         is_manager: bool,
         identity: IdentityFiles | None = None,
-        saved: SavedWorld | None = None,
+        saved_world: SavedWorld | None = None,
         assignments: AssignmentOutput | None = None,
         geography_file: GeographyFile | None = None,
     ) -> None:
@@ -87,8 +87,10 @@ class PlanningNode(ABC, Generic[Settings]):
         self._registry = registry
         self._is_manager = is_manager
         self._witness_identity = identity
-        self._state_current_at_s = time.monotonic() - (saved.age_s if saved else 0.0)
-        self._follower = Follower(store, initial=saved.world if saved else None, registry=registry)
+        self._state_current_at_s = time.monotonic() - (saved_world.age_s if saved_world else 0.0)
+        self._follower = Follower(
+            store, initial_world=saved_world.world if saved_world else None, registry=registry
+        )
         self._audit = AuditWatch(store, self._follower, retention=settings.api.retention)
         self._assignments = assignments
         self._pool = _make_pool(settings, registry)
@@ -102,17 +104,17 @@ class PlanningNode(ABC, Generic[Settings]):
                 state_age_s=self.state_age_s,
                 resolvers=[address.pair for address in settings.dns.resolvers],
                 geography_file=geography_file,
-                key_folder=settings.dns.dnssec.keys,
-                local=self._local_answers,
+                key_directory=settings.dns.dnssec.keys,
+                local_answers=self._local_answers,
                 secondaries=self._secondaries,
             )
             if self._pool and settings.dns
             else None
         )
         self.supervisor = TaskSupervisor(registry)
-        self._witness.tenure.task_alerts = self.supervisor.heartbeat_alerts
+        self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
         if pool := self._pool:
-            self._witness.tenure.removed_names = lambda: pool.removed_names.in_use(time.monotonic())
+            self._witness.heartbeat_lease.removed_names = lambda: pool.removed_names.in_use(time.monotonic())
         self.incident_tracker = IncidentTracker(self)
         self._elections = leading_gauge(registry)
         self.forecaster = DemandForecaster(self, settings.state_dir) if is_manager else None
@@ -124,7 +126,7 @@ class PlanningNode(ABC, Generic[Settings]):
         optional_outputs = (self._assignments, self._answers, self._publications, self._notifier)
         observe = settings.mode == "observe"
         outputs: list[PlanOutput] = [
-            ObserveFilter(output, observe=observe) for output in optional_outputs if output
+            ObserveFilter(output, observe_by_default=observe) for output in optional_outputs if output
         ]
         self._planner = Planner(
             store,
@@ -161,7 +163,7 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def has_caught_up(self, revision: int) -> bool:
         """Also true while planning fails, which must not block the change that fixes it."""
-        return bool(self._planner.fault) or self._follower.is_included(revision, self.world)
+        return bool(self._planner.error) or self._follower.is_included(revision, self.world)
 
     def digests(self) -> dict[str, Any]:
         """Return the plan, answer table and assignment digests. Settled replicas agree at one position."""
@@ -185,14 +187,14 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to plan, build or publish."""
-        errors = self.supervisor.faults
-        if self._planner.fault:
-            errors.append(f"planning failed; the last plan stays in effect: {self._planner.fault}")
-        if self._answers and self._answers.fault:
-            errors.append(f"DNS workers are serving an outdated answer table: {self._answers.fault}")
-        if self._pool and self._pool.disk_fault:
+        errors = self.supervisor.alerts
+        if self._planner.error:
+            errors.append(f"planning failed; the last plan stays in effect: {self._planner.error}")
+        if self._answers and self._answers.error:
+            errors.append(f"DNS workers are serving an outdated answer table: {self._answers.error}")
+        if self._pool and self._pool.disk_error:
             errors.append(
-                f"cannot save the DNS answers; a restart would load older ones: {self._pool.disk_fault}"
+                f"cannot save the DNS answers; a restart would load older ones: {self._pool.disk_error}"
             )
         if self._secondaries:
             errors += self._secondaries.alerts.values()
@@ -204,7 +206,9 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def findings(self) -> list[str]:
         """Return a message for each resource setting that cannot be applied, without duplicates."""
-        findings = dict.fromkeys([*self._audit.faults, *(self._answers.findings if self._answers else ())])
+        findings = dict.fromkeys(
+            [*self._audit.chain_errors, *(self._answers.findings if self._answers else ())]
+        )
         if self._assignments:
             for _, lines in sorted(self._assignments.findings.items()):
                 findings |= dict.fromkeys(lines)
@@ -294,8 +298,8 @@ class PlanningNode(ABC, Generic[Settings]):
             self._settings.notifications,
             self._settings.checks.allowed_networks,
             self._registry,
-            elect=lambda role: Election(self.store, role, self.name, self._elections),
-            connected=lambda: self._follower.connected,
+            make_election=lambda role: Election(self.store, role, self.name, self._elections),
+            is_connected=lambda: self._follower.connected,
             name=self.name,
             list_incidents=self.incident_tracker.update_in_thread,
         )
@@ -312,7 +316,7 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def _make_secondaries(self, pool: WorkerPool) -> Secondaries:
         def report(alerts: Mapping[str, str]) -> None:
-            self._witness.tenure.secondary_alerts = dict(alerts)
+            self._witness.heartbeat_lease.secondary_alerts = dict(alerts)
             self._witness.write_soon()
 
         return Secondaries(pool, self._registry, state_age_s=self.state_age_s, on_alerts=report)
@@ -329,7 +333,7 @@ class PlanningNode(ABC, Generic[Settings]):
             witness_timing(self._settings.witness),
             self._registry,
             tuple(role for role, is_enabled in roles.items() if is_enabled),
-            checks=self._settings.checks,
+            check_settings=self._settings.checks,
         )
 
 
@@ -357,12 +361,12 @@ async def serve_http(
     context: ssl.SSLContext | None,
     *,
     keepalive_s: float = 600,
-    plain: ListenAddress | None = None,
+    plaintext_address: ListenAddress | None = None,
 ) -> None:
-    """Serve `application` until `stack` closes. `plain` is a second address, without TLS."""
+    """Serve `application` until `stack` closes. `plaintext_address` is a second address, without TLS."""
     runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0, keepalive_timeout=keepalive_s)
     stack.push_async_callback(runner.cleanup)
     await runner.setup()
     await web.TCPSite(runner, address.interface, address.port, ssl_context=context).start()
-    if plain is not None:
-        await web.TCPSite(runner, plain.interface, plain.port).start()
+    if plaintext_address is not None:
+        await web.TCPSite(runner, plaintext_address.interface, plaintext_address.port).start()

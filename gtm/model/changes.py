@@ -9,14 +9,14 @@ from typing import TypeVar
 _Key = TypeVar("_Key")
 
 
-def changed_keys(now: Mapping[_Key, object], before: Mapping[_Key, object]) -> set[_Key]:
+def changed_keys(after: Mapping[_Key, object], before: Mapping[_Key, object]) -> set[_Key]:
     """Return the keys that were added, removed or bound to another object, even an equal one.
 
     It runs no Python code per entry. If both have the same key objects in the same order, it hashes none.
     """
-    if now is before:
+    if after is before:
         return set()
-    if len(now) == len(before) and not any(map(is_not, now, before)):
-        return set(compress(now, map(is_not, now.values(), before.values())))
-    rebound = compress(now, map(is_not, now.values(), map(before.get, now)))
-    return set(now).symmetric_difference(before).union(rebound)
+    if len(after) == len(before) and not any(map(is_not, after, before)):
+        return set(compress(after, map(is_not, after.values(), before.values())))
+    rebound = compress(after, map(is_not, after.values(), map(before.get, after)))
+    return set(after).symmetric_difference(before).union(rebound)

@@ -34,12 +34,14 @@ def require_single_line(text: str) -> str:
     return text
 
 
-def at_most_bytes(most: int) -> AfterValidator:
+def at_most_bytes(max_bytes: int) -> AfterValidator:
     """Return a validator that limits a string's length in UTF-8 bytes, as Envoy counts it."""
 
     def check(text: str) -> str:
-        if (size := len(text.encode())) > most:
-            raise ValueError(f"has {size} bytes in UTF-8, but gateways accept at most {most}; shorten it")
+        if (size := len(text.encode())) > max_bytes:
+            raise ValueError(
+                f"has {size} bytes in UTF-8, but gateways accept at most {max_bytes}; shorten it"
+            )
         return text
 
     return AfterValidator(check)
@@ -55,10 +57,10 @@ HostPort = Annotated[str, Field(pattern=HOST_PORT), AfterValidator(_check_port_r
 """`host:port`, with an IPv6 address in brackets."""
 
 
-def raise_validation_errors(faults: list[str]) -> None:
+def raise_validation_errors(errors: list[str]) -> None:
     """Raise one ValueError for all validation errors, if any. Each is a line that starts with its field."""
-    if faults:
-        raise ValueError("\n".join(faults))
+    if errors:
+        raise ValueError("\n".join(errors))
 
 
 def reject_duplicates(field: str, names: Iterable[str]) -> None:

@@ -214,14 +214,14 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
     next_change_at: float | None = None
     """Plan time of the next scheduled change, or None if there is none."""
 
-    def digest(self, services: Mapping[str, str] | None = None) -> str:
+    def digest(self, service_digests: Mapping[str, str] | None = None) -> str:
         """Return a hash of the plan without position and time. It is equal on replicas with the same state.
 
-        `services` holds the services' digests, if they are already known.
+        `service_digests` holds the services' digests, if they are already known.
         """
-        if services is None:
-            services = {key: service.digest() for key, service in self.services.items()}
-        return _hash((services, self.clusters))
+        if service_digests is None:
+            service_digests = {key: service.digest() for key, service in self.services.items()}
+        return _hash((service_digests, self.clusters))
 
 
 _source = attrgetter("source")

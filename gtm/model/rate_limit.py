@@ -20,19 +20,19 @@ class Limit:
 
     name: str
     requests: int
-    per_s: float
+    window_s: float
     burst: int
-    when: tuple[FieldMatch, ...] = ()
+    matches: tuple[FieldMatch, ...] = ()
     """A request counts against the limit if it satisfies all of these."""
-    unless: tuple[tuple[FieldMatch, ...], ...] = ()
+    exemptions: tuple[tuple[FieldMatch, ...], ...] = ()
     """A request does not count if it satisfies every match of one entry."""
-    each: tuple[str, ...] = ()
+    bucket_keys: tuple[str, ...] = ()
     """Headers (or ADDRESS) whose values get separate buckets. Requests without the header share one."""
     cost: int = 1
     """The number of requests that one request counts as."""
-    account: str = ""
+    bucket_group: str = ""
     """Limits in the same group share their buckets. They differ only in name, matches and cost."""
-    sides: frozenset[Side] = frozenset({"egress", "public"})
+    listeners: frozenset[Side] = frozenset({"egress", "public"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

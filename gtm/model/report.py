@@ -132,7 +132,7 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
         return self.exposure.hosts if isinstance(self.exposure, Exposure) else ()
 
     @property
-    def whole(self) -> tuple[LocalityHealth, ...]:
+    def service_wide_counts(self) -> tuple[LocalityHealth, ...]:
         """Counts for the whole service (each endpoint once), or by subset if only those are reported."""
         if len(self.localities) == 1:
             return self.localities
@@ -141,16 +141,16 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def total(self) -> int:
         """Endpoints listed, healthy or not."""
-        return sum(health.total for health in self.whole)
+        return sum(health.total for health in self.service_wide_counts)
 
     @property
     def healthy(self) -> int:
-        return sum(health.healthy for health in self.whole)
+        return sum(health.healthy for health in self.service_wide_counts)
 
     @property
     def degraded(self) -> int:
         """Number of degraded endpoints, which are used only when no healthy one is left."""
-        return sum(health.degraded for health in self.whole)
+        return sum(health.degraded for health in self.service_wide_counts)
 
 
 class EndpointAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):

@@ -38,7 +38,7 @@ class Check:
     all URI SANs of the certificate together, so a certificate with two matches neither.
     """
 
-    of: RequestAttribute
+    attribute: RequestAttribute
     kind: Literal["exact", "prefix", "suffix", "regex", "present"]
     text: str = ""
     key: tuple[str, ...] = ()
@@ -48,21 +48,21 @@ class Check:
 class All:
     """Matches if every part matches. Without parts, it always matches."""
 
-    parts: tuple["Condition", ...] = ()
+    conditions: tuple["Condition", ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class AnyOf:
     """Matches if any part matches. Without parts, it never matches."""
 
-    parts: tuple["Condition", ...] = ()
+    conditions: tuple["Condition", ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
     """Matches if the part does not."""
 
-    part: "Condition"
+    condition: "Condition"
 
 
 Condition = Check | All | AnyOf | Not
@@ -72,71 +72,78 @@ _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-serv
 """Headers in which the ingress listener records the caller."""
 
 
-def all_of_conditions(parts: Iterable[Condition]) -> Condition:
+def all_of_conditions(conditions: Iterable[Condition]) -> Condition:
     """Return the simplified conjunction of the parts."""
-    return _simplest(All, parts)
+    return _simplest(All, conditions)
 
 
-def any_of_conditions(parts: Iterable[Condition]) -> Condition:
+def any_of_conditions(conditions: Iterable[Condition]) -> Condition:
     """Return the simplified disjunction of the parts."""
-    return _simplest(AnyOf, parts)
+    return _simplest(AnyOf, conditions)
 
 
 def _simplest(kind: type[All | AnyOf], parts: Iterable[Condition]) -> Condition:
     """Combine parts. An empty part of the same kind is dropped, and one of the other kind is the result."""
     operands = []
     for condition in parts:
-        if isinstance(condition, (Check, Not)) or condition.parts:
+        if isinstance(condition, (Check, Not)) or condition.conditions:
             operands.append(condition)
         elif not isinstance(condition, kind):
             return condition
     return operands[0] if len(operands) == 1 else kind(tuple(operands))
 
 
-def negate_condition(part: Condition) -> Condition:
+def negate_condition(condition: Condition) -> Condition:
     """Return the simplified negation of a condition."""
-    if part in (ALWAYS, NEVER):
-        return NEVER if part == ALWAYS else ALWAYS
-    return part.part if isinstance(part, Not) else Not(part)
+    if condition in (ALWAYS, NEVER):
+        return NEVER if condition == ALWAYS else ALWAYS
+    return condition.condition if isinstance(condition, Not) else Not(condition)
 
 
-def restrict_checks(condition: Condition, of: RequestAttribute, known: Condition = NEVER) -> Condition:
+def restrict_checks(
+    condition: Condition, attribute: RequestAttribute, precondition: Condition = NEVER
+) -> Condition:
     """Simplify a condition, given that checks of one attribute can match only if `precondition` does."""
     if isinstance(condition, Check):
-        return all_of_conditions([condition, known]) if condition.of is of else condition
+        return all_of_conditions([condition, precondition]) if condition.attribute is attribute else condition
     if isinstance(condition, Not):
-        return negate_condition(restrict_checks(condition.part, of, known))
-    operands = [restrict_checks(operand, of, known) for operand in condition.parts]
+        return negate_condition(restrict_checks(condition.condition, attribute, precondition))
+    operands = [restrict_checks(operand, attribute, precondition) for operand in condition.conditions]
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
 def _tests_attribute(condition: Condition, of: RequestAttribute) -> bool:
     if isinstance(condition, Check):
-        return condition.of is of
+        return condition.attribute is of
     if isinstance(condition, Not):
-        return _tests_attribute(condition.part, of)
-    return any(_tests_attribute(operand, of) for operand in condition.parts)
+        return _tests_attribute(condition.condition, of)
+    return any(_tests_attribute(operand, of) for operand in condition.conditions)
 
 
 def resolve_unknown_checks(
-    condition: Condition, unknown: Callable[[Check], bool], *, fits: bool
+    condition: Condition, is_unknown: Callable[[Check], bool], *, assume_match: bool
 ) -> Condition:
     """Simplify a condition by resolving each unknown check in favour of a match, or against one."""
     if isinstance(condition, Check):
-        if not unknown(condition):
+        if not is_unknown(condition):
             return condition
-        return ALWAYS if fits else NEVER
+        return ALWAYS if assume_match else NEVER
     if isinstance(condition, Not):
-        return negate_condition(resolve_unknown_checks(condition.part, unknown, fits=not fits))
-    operands = [resolve_unknown_checks(operand, unknown, fits=fits) for operand in condition.parts]
+        return negate_condition(
+            resolve_unknown_checks(condition.condition, is_unknown, assume_match=not assume_match)
+        )
+    operands = [
+        resolve_unknown_checks(operand, is_unknown, assume_match=assume_match)
+        for operand in condition.conditions
+    ]
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
 def _needs_caller_data(check: Check) -> bool:
     """Return whether a check needs data from the calling gateway, including its internal headers."""
-    if check.of is RequestAttribute.HEADER:
+    if check.attribute is RequestAttribute.HEADER:
         return check.key[0].startswith(RESERVED_HEADER_PREFIX) or check.key[0] in _CALLER_HEADERS
-    return check.of in {RequestAttribute.IDENTITY, RequestAttribute.PEER_ADDRESS}
+    return check.attribute in {RequestAttribute.IDENTITY, RequestAttribute.PEER_ADDRESS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +151,7 @@ class AccessPolicy:
     """One authorization policy: the `namespace/name` of its resource, and its condition."""
 
     name: str
-    when: Condition
+    condition: Condition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,29 +164,29 @@ class JwtIssuer:
     name: str
     issuer: str
     audiences: tuple[str, ...] = ()
-    keys: str = ""
-    keys_url: str = ""
+    jwks: str = ""
+    jwks_url: str = ""
     timeout_s: float = 5.0
-    headers: tuple[tuple[str, str], ...] = ()
+    from_headers: tuple[tuple[str, str], ...] = ()
     """The (name, prefix) of each header that may carry the token."""
-    params: tuple[str, ...] = ()
-    cookies: tuple[str, ...] = ()
-    forward: bool = False
+    from_params: tuple[str, ...] = ()
+    from_cookies: tuple[str, ...] = ()
+    forward_token: bool = False
     payload_header: str = ""
-    claims: tuple[tuple[str, str], ...] = ()
+    claim_to_headers: tuple[tuple[str, str], ...] = ()
     """The (header, claim) pairs that are forwarded to endpoints."""
-    lists: tuple[str, ...] = ()
-    required: bool = False
+    space_delimited_claims: tuple[str, ...] = ()
+    is_required: bool = False
     """Whether requests without a token are rejected."""
-    at_entrance: bool = False
+    public_listener_only: bool = False
     """Whether no gateway after the public listener validates the token."""
 
     @property
     def header_names(self) -> frozenset[str]:
         """The headers from which the token is read, in lower case."""
-        if self.headers or self.params or self.cookies:
-            names = [name.lower() for name, _ in self.headers]
-            if self.cookies:
+        if self.from_headers or self.from_params or self.from_cookies:
+            names = [name.lower() for name, _ in self.from_headers]
+            if self.from_cookies:
                 names.append("cookie")
             return frozenset(names)
         return frozenset({"authorization"})
@@ -196,31 +203,33 @@ class ServiceSecurity:
     deny: tuple[AccessPolicy, ...] = ()
     allow: tuple[AccessPolicy, ...] | None = None
     audit: tuple[AccessPolicy, ...] = ()
-    tokens: tuple[JwtIssuer, ...] = ()
-    strict: bool = False
+    jwt_issuers: tuple[JwtIssuer, ...] = ()
+    strict_mtls: bool = False
 
     @property
-    def restricts(self) -> bool:
+    def has_access_policies(self) -> bool:
         """Whether the service has any deny, allow or audit policy."""
         return bool(self.deny or self.audit or self.allow is not None)
 
     @property
-    def acts(self) -> bool:
+    def has_any_policy(self) -> bool:
         """Whether the service has any authorization policy, or requires tokens or certificates."""
-        return self.restricts or bool(self.tokens) or self.strict
+        return self.has_access_policies or bool(self.jwt_issuers) or self.strict_mtls
 
     def admits_all_of(self, other: "ServiceSecurity") -> bool:
         """Return whether passing `other` clearly implies passing these: they are empty or the same."""
 
         def requirements(security: "ServiceSecurity") -> object:
-            allow = [policy.when for policy in security.allow] if security.allow is not None else [ALWAYS]
-            required_issuers = [issuer for issuer in security.tokens if issuer.required]
-            deny = {policy.when for policy in security.deny} - {NEVER}
+            allow = (
+                [policy.condition for policy in security.allow] if security.allow is not None else [ALWAYS]
+            )
+            required_issuers = [issuer for issuer in security.jwt_issuers if issuer.is_required]
+            deny = {policy.condition for policy in security.deny} - {NEVER}
             return deny, {ALWAYS} if ALWAYS in allow else {*allow}, required_issuers
 
         return requirements(self) in (requirements(ServiceSecurity()), requirements(other))
 
-    def joined(self, other: "ServiceSecurity") -> "ServiceSecurity":
+    def combined_with(self, other: "ServiceSecurity") -> "ServiceSecurity":
         """Combine two sets of policies: either can deny, and both must allow."""
         deny = (*self.deny, *other.deny)
         allow = self.allow if self.allow is not None else other.allow
@@ -229,14 +238,15 @@ class ServiceSecurity:
             deny = (
                 *deny,
                 AccessPolicy(
-                    f"not {names}", negate_condition(any_of_conditions(policy.when for policy in other.allow))
+                    f"not {names}",
+                    negate_condition(any_of_conditions(policy.condition for policy in other.allow)),
                 ),
             )
         return ServiceSecurity(
             deny=tuple(dict.fromkeys(deny)),
             allow=allow,
             audit=tuple(dict.fromkeys((*self.audit, *other.audit))),
-            tokens=tuple(dict.fromkeys((*self.tokens, *other.tokens))),
+            jwt_issuers=tuple(dict.fromkeys((*self.jwt_issuers, *other.jwt_issuers))),
         )
 
     def without_token_headers(self, headers: Collection[str]) -> "ServiceSecurity":
@@ -244,59 +254,72 @@ class ServiceSecurity:
 
         Tokens in those headers are ignored, and all requests are denied if such a token is required.
         """
-        if not self.tokens:
+        if not self.jwt_issuers:
             return self._narrowed(RequestAttribute.CLAIM)
         stripped_issuers = {
-            issuer.issuer for issuer in self.tokens if not issuer.header_names.isdisjoint(headers)
+            issuer.issuer for issuer in self.jwt_issuers if not issuer.header_names.isdisjoint(headers)
         }
-        remaining_issuers = {issuer.issuer for issuer in self.tokens} - stripped_issuers
+        remaining_issuers = {issuer.issuer for issuer in self.jwt_issuers} - stripped_issuers
         if not stripped_issuers:
             return self
         from_remaining_issuer = any_of_conditions(
             Check(RequestAttribute.CLAIM, "exact", issuer, ("iss",)) for issuer in sorted(remaining_issuers)
         )
         narrowed = self._narrowed(RequestAttribute.CLAIM, from_remaining_issuer)
-        required = any(issuer.required and issuer.issuer in stripped_issuers for issuer in self.tokens)
+        required = any(
+            issuer.is_required and issuer.issuer in stripped_issuers for issuer in self.jwt_issuers
+        )
         return replace(narrowed, allow=()) if required else narrowed
 
     def for_clients(self) -> "ServiceSecurity":
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
         return self._narrowed(RequestAttribute.IDENTITY)
 
-    def for_unknown_caller(self, *, connections: bool = False) -> "ServiceSecurity":
+    def for_unknown_caller(self, *, for_connections: bool = False) -> "ServiceSecurity":
         """Return the policies for the egress listener, with checks on the caller resolved in its favour.
 
-        For `connections`, the ingress listener does not learn the client's address either.
+        For `for_connections`, the ingress listener does not learn the client's address either.
         """
 
         def is_unknown(check: Check) -> bool:
-            return _needs_caller_data(check) or (connections and check.of is RequestAttribute.CLIENT_ADDRESS)
+            return _needs_caller_data(check) or (
+                for_connections and check.attribute is RequestAttribute.CLIENT_ADDRESS
+            )
 
         def resolve_all(
             policies: tuple[AccessPolicy, ...], *, fits: bool = False
         ) -> tuple[AccessPolicy, ...]:
             return tuple(
-                AccessPolicy(policy.name, resolve_unknown_checks(policy.when, is_unknown, fits=fits))
+                AccessPolicy(
+                    policy.name, resolve_unknown_checks(policy.condition, is_unknown, assume_match=fits)
+                )
                 for policy in policies
             )
 
         allow = resolve_all(self.allow, fits=True) if self.allow is not None else None
         return ServiceSecurity(
-            deny=resolve_all(self.deny), allow=allow, audit=resolve_all(self.audit), tokens=self.tokens
+            deny=resolve_all(self.deny),
+            allow=allow,
+            audit=resolve_all(self.audit),
+            jwt_issuers=self.jwt_issuers,
         )
 
     def _narrowed(self, of: RequestAttribute, known: Condition = NEVER) -> "ServiceSecurity":
         if not any(
-            _tests_attribute(policy.when, of) for policy in (*self.deny, *(self.allow or ()), *self.audit)
+            _tests_attribute(policy.condition, of)
+            for policy in (*self.deny, *(self.allow or ()), *self.audit)
         ):
             return self
 
         def restrict_all(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
             return tuple(
-                AccessPolicy(policy.name, restrict_checks(policy.when, of, known)) for policy in policies
+                AccessPolicy(policy.name, restrict_checks(policy.condition, of, known)) for policy in policies
             )
 
         allow = restrict_all(self.allow) if self.allow is not None else None
         return ServiceSecurity(
-            deny=restrict_all(self.deny), allow=allow, audit=restrict_all(self.audit), tokens=self.tokens
+            deny=restrict_all(self.deny),
+            allow=allow,
+            audit=restrict_all(self.audit),
+            jwt_issuers=self.jwt_issuers,
         )

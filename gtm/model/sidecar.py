@@ -15,6 +15,6 @@ class InboundPort:
 
     port: int
     protocol: InboundProtocol
-    application: tuple[str, int]
+    application_address: tuple[str, int]
     security: ServiceSecurity
-    plaintext: bool
+    accepts_plaintext: bool

@@ -111,8 +111,8 @@ class Tracer:
     timeout_s: float = 1.0
     headers: tuple[tuple[str, str], ...] = ()
     max_tag_length: int = 256
-    short_ids: bool = False
-    by_request_id: bool = True
+    use_64bit_trace_ids: bool = False
+    sample_by_request_id: bool = True
     """Whether all gateways make the same sampling decision for a request ID."""
 
 
@@ -138,9 +138,9 @@ class Sampling:
 class ListenerTelemetry:
     """Telemetry of one service in one workload mode."""
 
-    known: frozenset[Record] = frozenset()
+    declared_records: frozenset[Record] = frozenset()
     """The enabled and the disabled records, so that toggling one changes no listener."""
-    told: frozenset[Record] = frozenset()
+    enabled_records: frozenset[Record] = frozenset()
     sampling: Sampling = Sampling()
 
 
@@ -151,8 +151,8 @@ class ServiceTelemetry:
     client: ListenerTelemetry = ListenerTelemetry()
     server: ListenerTelemetry = ListenerTelemetry()
 
-    def of(self, way: WorkloadMode) -> ListenerTelemetry:
-        return self.client if way is WorkloadMode.CLIENT else self.server
+    def of(self, mode: WorkloadMode) -> ListenerTelemetry:
+        return self.client if mode is WorkloadMode.CLIENT else self.server
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,9 +163,11 @@ class FleetTelemetry:
     unrouted: ServiceTelemetry = ServiceTelemetry()
     tracer: Tracer | None = None
 
-    def records(self, way: WorkloadMode) -> frozenset[Record]:
+    def records(self, mode: WorkloadMode) -> frozenset[Record]:
         """Return all records that any service may enable in one workload mode."""
-        return frozenset().union(*(service.of(way).known for service in (*self.services, self.unrouted)))
+        return frozenset().union(
+            *(service.of(mode).declared_records for service in (*self.services, self.unrouted))
+        )
 
     def collectors(self) -> Iterator[Collector]:
         """Yield the distinct log collectors, sorted."""

@@ -51,9 +51,9 @@ class Match:
     path: TextMatch | None = None
     ignore_case: bool = False
     headers: tuple[FieldMatch, ...] = ()
-    queries: tuple[FieldMatch, ...] = ()
+    query_params: tuple[FieldMatch, ...] = ()
     claims: tuple[JwtClaimMatch, ...] = ()
-    grpc: bool = False
+    grpc_only: bool = False
     egress: bool = True
     public: bool = True
     ports: frozenset[int] = frozenset()
@@ -78,12 +78,12 @@ class PortChoice(NamedTuple):
     """A destination port, where 0 means the service's first port."""
 
     number: int = 0
-    follows: tuple[int, ...] = ()
+    preserved_ports: tuple[int, ...] = ()
     """If the rule names no port, the caller ports that are kept as the destination port."""
 
-    def at(self, port: int) -> "PortChoice":
+    def for_caller_port(self, port: int) -> "PortChoice":
         """Return the destination port for callers of `port`."""
-        return PortChoice(port) if port in self.follows else self
+        return PortChoice(port) if port in self.preserved_ports else self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,8 +94,8 @@ class Destination:
     subset: str = ""
     port: PortChoice = PortChoice()
     weight: int = 1
-    request: HeaderChange = NO_CHANGE
-    response: HeaderChange = NO_CHANGE
+    request_headers: HeaderChange = NO_CHANGE
+    response_headers: HeaderChange = NO_CHANGE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +103,7 @@ class Rewrite:
     """A request rewrite. `prefix` replaces the matched part of the path."""
 
     prefix: str | None = None
-    full: str | None = None
+    full_path: str | None = None
     regex: tuple[str, str] | None = None
     authority: str | None = None
 
@@ -116,9 +116,9 @@ class Redirect:
     scheme: str = ""
     authority: str = ""
     port: int | None = None
-    own_port: bool = False
+    use_scheme_port: bool = False
     """Whether to force the scheme's default port."""
-    kept: tuple[int, ...] = ()
+    preserved_ports: tuple[int, ...] = ()
     """The ports that are preserved if the client used them."""
     path: str = ""
     prefix: str = ""
@@ -143,7 +143,7 @@ class Retry:
     attempts: int
     per_try_s: float | None = None
     conditions: tuple[str, ...] = ()
-    further: tuple[str, ...] = ()
+    extra_conditions: tuple[str, ...] = ()
     codes: tuple[int, ...] = ()
     backoff_s: float | None = None
     timeout_only: bool = False
@@ -154,10 +154,10 @@ class InjectedHttpFault:
     """Fault injection: the delay or error, and how many requests get it."""
 
     delay_s: float = 0.0
-    delay_parts: int = 0
+    delay_per_million: int = 0
     abort_status: int | None = None
-    abort_grpc: int | None = None
-    abort_parts: int = 0
+    abort_grpc_status: int | None = None
+    abort_per_million: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,7 +167,7 @@ class Mirror:
     service: ServiceKey
     subset: str = ""
     port: PortChoice = PortChoice()
-    parts: int = MILLION
+    per_million: int = MILLION
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -175,10 +175,10 @@ class Cors:
     origins: tuple[TextMatch, ...] = ()
     methods: tuple[str, ...] = ()
     headers: tuple[str, ...] = ()
-    exposed: tuple[str, ...] = ()
+    exposed_headers: tuple[str, ...] = ()
     max_age_s: float | None = None
-    credentials: bool | None = None
-    forward_others: bool | None = None
+    allow_credentials: bool | None = None
+    forward_unmatched_preflights: bool | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -208,26 +208,27 @@ class Rule:
     matches: tuple[Match, ...] = (Match(),)
     destinations: tuple[Destination, ...] = ()
     redirect: Redirect | None = None
-    answer: FixedResponse | None = None
+    direct_response: FixedResponse | None = None
     rewrite: Rewrite | None = None
-    request: HeaderChange = NO_CHANGE
-    response: HeaderChange = NO_CHANGE
+    request_headers: HeaderChange = NO_CHANGE
+    response_headers: HeaderChange = NO_CHANGE
     timeout_s: float | None = None
     retry: Retry | None = None
     fault: InjectedHttpFault | None = None
     mirrors: tuple[Mirror, ...] = ()
     cors: Cors | None = None
-    missing: int = 503
+    missing_destination_status: int = 503
     session: Session | None = None
 
-    def at(self, port: int) -> "Rule":
+    def for_caller_port(self, port: int) -> "Rule":
         """Return the rule as it applies to callers of an additional port."""
         return replace(
             self,
             destinations=tuple(
-                replace(destination, port=destination.port.at(port)) for destination in self.destinations
+                replace(destination, port=destination.port.for_caller_port(port))
+                for destination in self.destinations
             ),
-            mirrors=tuple(replace(mirror, port=mirror.port.at(port)) for mirror in self.mirrors),
+            mirrors=tuple(replace(mirror, port=mirror.port.for_caller_port(port)) for mirror in self.mirrors),
         )
 
 
@@ -240,9 +241,9 @@ class ConnectionRule:
     """
 
     destinations: tuple[Destination, ...]
-    names: tuple[str, ...] = ()
-    to: tuple[str, ...] = ()
-    source: str = ""
+    server_names: tuple[str, ...] = ()
+    destination_cidrs: tuple[str, ...] = ()
+    source_cidr: str = ""
     egress: bool = True
     public: bool = True
 

@@ -73,9 +73,9 @@ class Vantage(msgspec.Struct, frozen=True, kw_only=True):
     gateways: dict[str, GatewayReachability] = {}
     round_trip_ms: float | None = None
 
-    def reachable(self, side: Side) -> bool | None:
+    def reachable(self, listener: Side) -> bool | None:
         """Return whether the listener responds on any gateway, or None if there are no results."""
-        results = [getattr(gateway, side.value) for gateway in self.gateways.values()]
+        results = [getattr(gateway, listener.value) for gateway in self.gateways.values()]
         known = [result for result in results if result is not None]
         return any(known) if known else None
 

@@ -76,7 +76,8 @@ def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceS
 
     def bind_all(policies: tuple[AccessPolicy, ...], *, admits: bool) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(policy.name, _bind_checks(policy.when, bind, admits=admits)) for policy in policies
+            AccessPolicy(policy.name, _bind_checks(policy.condition, bind, admits=admits))
+            for policy in policies
         )
 
     allow = bind_all(security.allow, admits=True) if security.allow is not None else None
@@ -90,15 +91,15 @@ def replace_identity_checks(security: ServiceSecurity, bind: Binder) -> ServiceS
 
 def _bind_checks(condition: Condition, bind: Binder, *, admits: bool) -> Condition:
     if isinstance(condition, Check):
-        return bind(condition, admits) if condition.of is RequestAttribute.IDENTITY else condition
+        return bind(condition, admits) if condition.attribute is RequestAttribute.IDENTITY else condition
     if isinstance(condition, Not):
-        return negate_condition(_bind_checks(condition.part, bind, admits=not admits))
-    parts = [_bind_checks(operand, bind, admits=admits) for operand in condition.parts]
+        return negate_condition(_bind_checks(condition.condition, bind, admits=not admits))
+    parts = [_bind_checks(operand, bind, admits=admits) for operand in condition.conditions]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
 
 def _on_workload(check: Check, trust: WorkloadTrust) -> Check:
-    return replace(trust.with_aliases(check), of=RequestAttribute.WORKLOAD)
+    return replace(trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
 
 
 def for_ingress(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
@@ -121,13 +122,15 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
 
     def bind(check: Check, admits: bool) -> Condition:
         gateway = (
-            NEVER if admits and not names_gateway(check) else replace(check, of=RequestAttribute.GATEWAY)
+            NEVER
+            if admits and not names_gateway(check)
+            else replace(check, attribute=RequestAttribute.GATEWAY)
         )
         return any_of_conditions([gateway, _on_workload(check, trust)])
 
     bound = replace_identity_checks(security, bind).for_unknown_caller()
     anonymous = AccessPolicy(_STRICT, Not(Check(RequestAttribute.WORKLOAD, "present")))
-    return replace(bound, deny=(anonymous, *bound.deny)) if security.strict else bound
+    return replace(bound, deny=(anonymous, *bound.deny)) if security.strict_mtls else bound
 
 
 def needs_workload_identity(security: ServiceSecurity) -> bool:
@@ -136,4 +139,4 @@ def needs_workload_identity(security: ServiceSecurity) -> bool:
     gateways_only = replace_identity_checks(
         deciding, lambda check, _: check if names_gateway(check) else NEVER
     )
-    return security.strict or gateways_only != replace_identity_checks(deciding, lambda check, _: check)
+    return security.strict_mtls or gateways_only != replace_identity_checks(deciding, lambda check, _: check)

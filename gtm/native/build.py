@@ -29,26 +29,29 @@ class NotBuilt(GtmError):
 class Library:
     """A shared object built from all C files in one directory."""
 
-    folder: Path
+    directory: Path
     name: str
 
     def sources(self) -> list[Path]:
-        return sorted(self.folder.glob("*.c"))
+        return sorted(self.directory.glob("*.c"))
 
     def path(self) -> Path:
         """Return the library's path for the current sources, whether or not it is built."""
         digest = hashlib.sha256(f"{platform.machine()} {FLAGS}".encode())
-        for path in (*self.sources(), *sorted(self.folder.glob("*.h"))):
+        for path in (*self.sources(), *sorted(self.directory.glob("*.h"))):
             digest.update(path.name.encode() + path.read_bytes())
-        return self.folder / f"{self.name}-{digest.hexdigest()[:16]}.so"
+        return self.directory / f"{self.name}-{digest.hexdigest()[:16]}.so"
 
     def compile(
-        self, target: Path, more: Sequence[Path] = (), flags: Sequence[str] = (*FLAGS, "-shared")
+        self, target: Path, extra_sources: Sequence[Path] = (), flags: Sequence[str] = (*FLAGS, "-shared")
     ) -> None:
-        """Compile the sources and `more` into `target`. Raises NotBuilt with the compiler's output."""
-        command = [find_compiler(), *flags, f"-I{self.folder}", "-o", str(target)]
+        """Compile the sources and `extra_sources` into `target`. Raises NotBuilt with the compiler's output."""
+        command = [find_compiler(), *flags, f"-I{self.directory}", "-o", str(target)]
         process = subprocess.run(
-            [*command, *map(str, (*self.sources(), *more))], capture_output=True, text=True, check=False
+            [*command, *map(str, (*self.sources(), *extra_sources))],
+            capture_output=True,
+            text=True,
+            check=False,
         )
         if process.returncode:
             raise NotBuilt(f"the C compiler failed: {process.stderr.strip()[-2000:]}")
@@ -58,17 +61,17 @@ class Library:
         target = self.path()
         if target.exists():
             return False
-        staged = self.folder / f"build-{os.getpid()}.tmp"
+        staged = self.directory / f"build-{os.getpid()}.tmp"
         try:
             self.compile(staged)
             staged.replace(target)
         except OSError as error:
             raise NotBuilt(
-                f"{self.folder}: {error.strerror or error}; build as the user who installed gtm"
+                f"{self.directory}: {error.strerror or error}; build as the user who installed gtm"
             ) from error
         finally:
             staged.unlink(missing_ok=True)
-        for stale in self.folder.glob(f"{self.name}-*.so"):
+        for stale in self.directory.glob(f"{self.name}-*.so"):
             if stale != target:
                 stale.unlink(missing_ok=True)
         return True

@@ -27,11 +27,11 @@ class DrillResults:
         self._store = store
         self._idle_audit_revisions: list[int] | None = None
 
-    async def read(self, head: LogHead, clock: float) -> tuple[LogHead, list[Message]]:
+    async def read(self, head: LogHead, plan_time: float) -> tuple[LogHead, list[Message]]:
         """Return a few results that `head` lacks, and the head that includes them."""
         head, messages = await self._ended(head)
         lock = decode(await read_entry(self._store, LOCK), DrillLock)
-        if lock and lock.expires_at < clock and lock.drill != head.lost_drill:
+        if lock and lock.expires_at < plan_time and lock.drill != head.lost_drill:
             state = decode(await read_entry(self._store, state_key(lock.drill)), State)
             if state and not state.outcome:
                 messages.append(_message(state, "lost", "Its runner stopped without a report."))

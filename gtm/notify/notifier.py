@@ -54,14 +54,14 @@ class Notifier:
         allowed_networks: Sequence[str],
         registry: CollectorRegistry,
         *,
-        elect: Callable[[str], Election],
-        connected: Callable[[], bool],
+        make_election: Callable[[str], Election],
+        is_connected: Callable[[], bool],
         name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
         self._store = store
         self._settings = settings
-        self._is_connected = connected
+        self._is_connected = is_connected
         self._recorder = Recorder(store, settings, name=name, list_incidents=list_incidents)
         self._state: PlannedState | None = None
         self._replaced: deque[PlannedState] = deque(maxlen=16)
@@ -84,7 +84,7 @@ class Notifier:
                 webhook.read_files()
             except NotDelivered as error:
                 raise ConfigError([f"notifications.destinations: {destination.name}: {error}"]) from None
-            election = elect(f"notify-{destination.name}")
+            election = make_election(f"notify-{destination.name}")
             self._senders[destination.name] = Sender(
                 store, destination.name, webhook, election, outcomes, Backoff(1.0, 60.0)
             )

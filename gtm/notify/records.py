@@ -99,10 +99,10 @@ def sequence_of(entry: Entry) -> int:
     return int(digits) if digits.isdecimal() else 0
 
 
-def decode(entry: Entry | None, kind: type[_T]) -> _T | None:
+def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
     """Return an entry's record, or None if it is missing or corrupt."""
     try:
-        return msgspec.json.decode(entry.value, type=kind) if entry else None
+        return msgspec.json.decode(entry.value, type=record_type) if entry else None
     except (msgspec.DecodeError, UnicodeError):
         return None
 

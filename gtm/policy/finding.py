@@ -75,13 +75,13 @@ def rule_of(finding: Finding) -> str:
 
 
 def undefined_destination(
-    document: "Document", path: str, message: str, hint: str = "", *, copies: bool = False
+    document: "Document", path: str, message: str, hint: str = "", *, is_mirror: bool = False
 ) -> Finding:
-    """Return a warning about an undefined destination. It is a dead end unless it is a mirror (`copies`).
+    """Return a warning about an undefined destination. It is a dead end unless it is a mirror (`is_mirror`).
 
     It is not an error, because resources arrive in any order and an error rejects the change.
     """
-    return replace(finding_on(Severity.WARNING, document, path, message, hint), dead_end=not copies)
+    return replace(finding_on(Severity.WARNING, document, path, message, hint), dead_end=not is_mirror)
 
 
 def with_dead_ends_as_errors(findings: Iterable[Finding]) -> list[Finding]:

@@ -35,7 +35,7 @@ class Regression:
     """A check whose limit is exceeded. `is_certain` is false if the sample is too small to be sure."""
 
     message: str
-    certain: bool
+    is_certain: bool
 
 
 def find_regression(new: RequestSample, old: RequestSample, limits: RolloutLimits) -> Regression | None:
@@ -131,7 +131,7 @@ def _fixed_fraction(new: RequestSample, old: RequestSample) -> float:
 
 
 def _most_certain(regressions: Iterable[Regression | None]) -> Regression | None:
-    return max(filter(None, regressions), key=lambda regression: regression.certain, default=None)
+    return max(filter(None, regressions), key=lambda regression: regression.is_certain, default=None)
 
 
 def _regression(
@@ -140,7 +140,7 @@ def _regression(
     z = _z_score(new_bad, new_total, old_bad, old_total)
     if z < INCONCLUSIVE_Z:
         return None
-    return Regression(message, certain=z >= FAILED_Z and new_bad >= MIN_BAD_REQUESTS)
+    return Regression(message, is_certain=z >= FAILED_Z and new_bad >= MIN_BAD_REQUESTS)
 
 
 def _z_score(new_bad: float, new_total: int, old_bad: float, old_total: int) -> float:

@@ -23,7 +23,7 @@ def start(
     rollout: Rollout,
     *,
     run_id: str,
-    by: str,
+    actor: str,
     reason: str = "",
     trigger: str = "",
     plan: ServicePlan | None = None,
@@ -43,7 +43,7 @@ def start(
         name=rollout.metadata.name,
         run_id=run_id,
         trigger=trigger,
-        owner=by,
+        owner=actor,
         reason=reason,
         old_subset=spec.subsets.old if spec.subsets else "",
         new_subset=spec.subsets.new if spec.subsets else "",
@@ -65,19 +65,19 @@ def start(
         started_at=world.clock,
         previous_run_ended_at=previous.finished_at if previous is not None and previous_run_failed else None,
     )
-    return begin_step(record, 0, 0, world.clock, by)
+    return begin_step(record, 0, 0, world.clock, actor)
 
 
-def pause(record: RolloutRecord, now: float, by: str, reason: str = "") -> RolloutRecord:
+def pause(record: RolloutRecord, now: float, actor: str, reason: str = "") -> RolloutRecord:
     """Keep the current split until `resume`. A failed check still rolls back."""
     _require_active(record, "paused")
     if record.pause_cause is PauseCause.OPERATOR:
         return record
-    message = _with_reason(f"paused by {by}", reason)
-    return enter_phase(record, RolloutPhase.PAUSED, now, message, by=by, cause=PauseCause.OPERATOR)
+    message = _with_reason(f"paused by {actor}", reason)
+    return enter_phase(record, RolloutPhase.PAUSED, now, message, actor=actor, cause=PauseCause.OPERATOR)
 
 
-def resume(record: RolloutRecord, now: float, by: str, reason: str = "") -> RolloutRecord:
+def resume(record: RolloutRecord, now: float, actor: str, reason: str = "") -> RolloutRecord:
     """End an operator's pause. It gives no approval and skips no check."""
     _require_active(record, "resumed")
     if record.phase is RolloutPhase.PROGRESSING:
@@ -87,26 +87,28 @@ def resume(record: RolloutRecord, now: float, by: str, reason: str = "") -> Roll
     if record.pause_cause is not PauseCause.OPERATOR:
         hint = "It resumes by itself; `gtm rollout promote --force` skips the step"
         raise GuardRefused(f"rollout {record.name} is paused: {record.message}. {hint}")
-    message = _with_reason(f"resumed by {by} at {describe_step(record)}", reason)
-    return enter_phase(replace(record, observed_at=now), RolloutPhase.PROGRESSING, now, message, by=by)
+    message = _with_reason(f"resumed by {actor} at {describe_step(record)}", reason)
+    return enter_phase(replace(record, observed_at=now), RolloutPhase.PROGRESSING, now, message, actor=actor)
 
 
 def promote(
-    record: RolloutRecord, now: float, by: str, reason: str = "", *, full: bool = False
+    record: RolloutRecord, now: float, actor: str, reason: str = "", *, skip_all_steps: bool = False
 ) -> RolloutRecord:
-    """Approve the current step, or skip the rest of it. With `full`, skip all remaining steps."""
+    """Approve the current step, or skip the rest of it. With `skip_all_steps`, skip all remaining steps."""
     _require_active(record, "promoted")
-    verb = "approved" if record.phase is RolloutPhase.AWAITING_APPROVAL and not full else "promoted"
-    message = _with_reason(f"{verb} by {by}", reason)
-    record = enter_phase(record, RolloutPhase.PROGRESSING, now, message, by=by)
-    return succeed(record, now, by) if full else next_step(record, now, by)
+    verb = "approved" if record.phase is RolloutPhase.AWAITING_APPROVAL and not skip_all_steps else "promoted"
+    message = _with_reason(f"{verb} by {actor}", reason)
+    record = enter_phase(record, RolloutPhase.PROGRESSING, now, message, actor=actor)
+    return succeed(record, now, actor) if skip_all_steps else next_step(record, now, actor)
 
 
-def abort(record: RolloutRecord, now: float, by: str, reason: str = "") -> RolloutRecord:
+def abort(record: RolloutRecord, now: float, actor: str, reason: str = "") -> RolloutRecord:
     """Return all traffic to the old version. This also undoes a rollout that has succeeded."""
     if record.phase in {RolloutPhase.ABORTED, RolloutPhase.ROLLED_BACK}:
         return record
-    return enter_phase(record, RolloutPhase.ABORTED, now, _with_reason(f"aborted by {by}", reason), by=by)
+    return enter_phase(
+        record, RolloutPhase.ABORTED, now, _with_reason(f"aborted by {actor}", reason), actor=actor
+    )
 
 
 def _waves(world: World, spec: RolloutSpec) -> tuple[RolloutWave, ...]:

@@ -22,13 +22,13 @@ DEADLINE_S = 600.0
 
 
 def track_failures(
-    world: World, service: ServiceKey, record: RolloutRecord, serving: Iterable[str]
+    world: World, service: ServiceKey, record: RolloutRecord, serving_clusters: Iterable[str]
 ) -> dict[str, EndpointFailures]:
-    """Return the updated `endpoint_failures` of the waves so far, and of the clusters `serving` this wave."""
+    """Return the updated `endpoint_failures` of the waves so far, and of the clusters `serving_clusters` this wave."""
     now = world.clock
     updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures
-    for cluster, is_failing in _comparable_clusters(world, service, record, serving):
+    for cluster, is_failing in _comparable_clusters(world, service, record, serving_clusters):
         failures = previous.get(cluster) or EndpointFailures(count=0, is_failing=False, changed_at=now)
         if is_failing != failures.is_failing:
             count = failures.count + 1 if is_failing else failures.count

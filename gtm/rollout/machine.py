@@ -18,18 +18,18 @@ from gtm.rollout.transitions import describe_step, enter_phase, next_step
 
 WRITE_EVERY_S = 5.0
 """How often progress within a step is stored."""
-LONGEST_GAP_S = 15.0
+MAX_OBSERVATION_GAP_S = 15.0
 """The most time that one observation may count. Plan time jumps after an outage, which nobody observed."""
 MISSING_DATA_AFTER_S = 30.0
 """How long data may be missing before the rollout reports a pause. The bake time stops at once."""
 
 
 def advance(
-    world: World, service: ServiceKey, plan: ServicePlan | None, *, locked: bool = False
+    world: World, service: ServiceKey, plan: ServicePlan | None, *, overrides_locked: bool = False
 ) -> RolloutRecord | None:
     """Return the record to store for a service: the stored one if nothing is due, or None to delete it.
 
-    `plan` is the service's plan for `world`. `locked` means that an operator has locked the overrides, which
+    `plan` is the service's plan for `world`. `overrides_locked` means that an operator has locked the overrides, which
     stops the steps but not a rollback.
     """
     record = world.rollouts[service]
@@ -44,8 +44,8 @@ def advance(
             record, RolloutPhase.ABORTED, now, f"aborted because {deleted_resource} was deleted"
         )
     observation = observe(world, service, record, plan)
-    for comparison in (*observation.clusters, observation.wave):
-        if comparison.regression is not None and comparison.regression.certain:
+    for comparison in (*observation.cluster_comparisons, observation.wave_comparison):
+        if comparison.regression is not None and comparison.regression.is_certain:
             message = f"{_describe_rollback(record)}. {_describe_regression(record, comparison)}"
             return enter_phase(
                 replace(record, new=comparison.new, old=comparison.old),
@@ -53,9 +53,12 @@ def advance(
                 now,
                 message,
             )
-    endpoint_failures = track_failures(world, service, record, observation.serving)
+    endpoint_failures = track_failures(world, service, record, observation.serving_clusters)
     updated = _add_observation(
-        replace(record, endpoint_failures=endpoint_failures or UNSET), observation, now, locked=locked
+        replace(record, endpoint_failures=endpoint_failures or UNSET),
+        observation,
+        now,
+        overrides_locked=overrides_locked,
     )
     for cluster, failures in endpoint_failures.items():
         if cause := describe_failures(failures, now):
@@ -63,7 +66,7 @@ def advance(
             message = f"{_describe_rollback(record)}. {message}"
             return enter_phase(updated, RolloutPhase.ROLLED_BACK, now, message)
     if record.pause_cause is not PauseCause.OPERATOR and record.phase is not RolloutPhase.AWAITING_APPROVAL:
-        updated = _decide(updated, observation, now, locked=locked)
+        updated = _decide(updated, observation, now, overrides_locked=overrides_locked)
     has_progress = record.phase is RolloutPhase.PROGRESSING or (updated.new, updated.old) != (
         record.new,
         record.old,
@@ -74,14 +77,16 @@ def advance(
 
 
 def _add_observation(
-    record: RolloutRecord, observation: RolloutObservation, now: float, *, locked: bool
+    record: RolloutRecord, observation: RolloutObservation, now: float, *, overrides_locked: bool
 ) -> RolloutRecord:
     """Add the time and the requests since the last observation to the step."""
-    has_data = not observation.missing and not observation.unavailable
-    should_count = record.phase is RolloutPhase.PROGRESSING and has_data and not locked
+    has_data = not observation.missing_data_reason and not observation.unavailable_reason
+    should_count = record.phase is RolloutPhase.PROGRESSING and has_data and not overrides_locked
     # Without a sample in the record, data began to arrive only now.
     elapsed_s = (
-        min(max(0.0, now - record.observed_at), LONGEST_GAP_S) if should_count and record.new.requests else 0
+        min(max(0.0, now - record.observed_at), MAX_OBSERVATION_GAP_S)
+        if should_count and record.new.requests
+        else 0
     )
     return replace(
         record,
@@ -89,32 +94,34 @@ def _add_observation(
         data_at=now if has_data else record.data_at,
         baked_s=round(record.baked_s + elapsed_s, 3),
         requests=round(record.requests + elapsed_s * observation.requests_per_second, 3),
-        new=observation.wave.new,
-        old=observation.wave.old,
+        new=observation.wave_comparison.new,
+        old=observation.wave_comparison.old,
         baselines=observation.baselines,
     )
 
 
 def _decide(
-    record: RolloutRecord, observation: RolloutObservation, now: float, *, locked: bool
+    record: RolloutRecord, observation: RolloutObservation, now: float, *, overrides_locked: bool
 ) -> RolloutRecord:
     """Pause, resume, or end the step."""
     step = record.steps[record.step]
     wave = record.waves[record.wave]
-    if locked:
+    if overrides_locked:
         return _pause(record, now, PauseCause.LOCKED, "overrides are locked")
-    if observation.unavailable:
-        return _pause(record, now, PauseCause.UNAVAILABLE, observation.unavailable)
-    if observation.missing:
+    if observation.unavailable_reason:
+        return _pause(record, now, PauseCause.UNAVAILABLE, observation.unavailable_reason)
+    if observation.missing_data_reason:
         has_waited_enough = (
             record.phase is RolloutPhase.PAUSED or now - record.data_at >= MISSING_DATA_AFTER_S
         )
         return (
-            _pause(record, now, PauseCause.MISSING_DATA, observation.missing) if has_waited_enough else record
+            _pause(record, now, PauseCause.MISSING_DATA, observation.missing_data_reason)
+            if has_waited_enough
+            else record
         )
     is_baked = record.baked_s >= step.bake_s and record.requests >= record.limits.min_requests
-    if is_baked and observation.wave.regression is not None:
-        message = f"too few requests to decide. {_describe_regression(record, observation.wave)}"
+    if is_baked and observation.wave_comparison.regression is not None:
+        message = f"too few requests to decide. {_describe_regression(record, observation.wave_comparison)}"
         return _pause(record, now, PauseCause.INCONCLUSIVE, message)
     if not is_baked:
         if record.phase is RolloutPhase.PROGRESSING:

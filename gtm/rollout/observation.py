@@ -33,15 +33,15 @@ class VersionComparison:
 class RolloutObservation:
     """The state of the current step."""
 
-    wave: VersionComparison
-    clusters: tuple[VersionComparison, ...]
+    wave_comparison: VersionComparison
+    cluster_comparisons: tuple[VersionComparison, ...]
     baselines: dict[str, RequestSample]
     requests_per_second: float
-    unavailable: str
+    unavailable_reason: str
     """Why the new version cannot take the step's traffic, or empty."""
-    missing: str
+    missing_data_reason: str
     """Why there is no data to compare, or empty."""
-    serving: Sequence[str] = ()
+    serving_clusters: Sequence[str] = ()
 
 
 def observe(
@@ -81,13 +81,13 @@ def observe(
     measured = [name for name in serving if name in new]
     wave = compare("", measured)
     return RolloutObservation(
-        wave=wave,
-        clusters=tuple(compare(name, [name]) for name in new),
-        serving=serving,
+        wave_comparison=wave,
+        cluster_comparisons=tuple(compare(name, [name]) for name in new),
+        serving_clusters=serving,
         baselines=dict(sorted(baselines.items())),
         requests_per_second=sum(new_signals[name].requests_per_second for name in measured),
-        unavailable=next(_unavailable(world, record, plan), ""),
-        missing=_missing_data(world, record, serving, wave),
+        unavailable_reason=next(_unavailable(world, record, plan), ""),
+        missing_data_reason=_missing_data(world, record, serving, wave),
     )
 
 

@@ -12,39 +12,39 @@ def enter_phase(
     now: float,
     message: str,
     *,
-    by: str = "",
+    actor: str = "",
     cause: PauseCause | None = None,
 ) -> RolloutRecord:
     """Return the record in `phase`. A finished record drops its baselines, because no check needs them."""
     number = record.events[-1].number + 1 if record.events else 1
-    event = RolloutEvent(number=number, at=now, phase=phase, message=message, by=by)
+    event = RolloutEvent(number=number, at=now, phase=phase, message=message, by=actor)
     events = (*record.events, event)[-MAX_EVENTS:]
     record = replace(record, phase=phase, pause_cause=cause, message=message, events=events)
     return record if record.active else replace(record, finished_at=now, baselines={})
 
 
-def begin_step(record: RolloutRecord, wave: int, step: int, now: float, by: str = "") -> RolloutRecord:
+def begin_step(record: RolloutRecord, wave: int, step: int, now: float, actor: str = "") -> RolloutRecord:
     """Return the record at the start of a step, with nothing observed yet."""
     empty = RequestSample()
     record = replace(record, wave=wave, step=step, observed_at=now, data_at=now)
     record = replace(record, baked_s=0.0, requests=0.0, new=empty, old=empty)
-    return enter_phase(record, RolloutPhase.PROGRESSING, now, describe_step(record), by=by)
+    return enter_phase(record, RolloutPhase.PROGRESSING, now, describe_step(record), actor=actor)
 
 
-def next_step(record: RolloutRecord, now: float, by: str = "") -> RolloutRecord:
+def next_step(record: RolloutRecord, now: float, actor: str = "") -> RolloutRecord:
     """Move to the next step, the next wave, or the end."""
     if record.step + 1 < len(record.steps):
-        return begin_step(record, record.wave, record.step + 1, now, by)
+        return begin_step(record, record.wave, record.step + 1, now, actor)
     if record.wave + 1 < len(record.waves):
-        return begin_step(record, record.wave + 1, 0, now, by)
-    return succeed(record, now, by)
+        return begin_step(record, record.wave + 1, 0, now, actor)
+    return succeed(record, now, actor)
 
 
-def succeed(record: RolloutRecord, now: float, by: str = "") -> RolloutRecord:
+def succeed(record: RolloutRecord, now: float, actor: str = "") -> RolloutRecord:
     """End the rollout with all traffic on the new version."""
     record = replace(record, wave=len(record.waves) - 1, step=len(record.steps) - 1)
     message = f"all traffic moved from {record.old_version} to {record.new_version}"
-    return enter_phase(record, RolloutPhase.SUCCEEDED, now, message, by=by)
+    return enter_phase(record, RolloutPhase.SUCCEEDED, now, message, actor=actor)
 
 
 def describe_step(record: RolloutRecord) -> str:

@@ -40,15 +40,15 @@ _cached_digest = attrgetter("_digest")
 class PlannedService:
     """One service's part of a plan."""
 
-    names: tuple[str, ...]
+    cluster_names: tuple[str, ...]
     """The declared clusters that the service involves."""
     plan: ServicePlan
     write: LedgerWrite | None
-    whole: bool = True
+    is_complete: bool = True
     """False if only removals have been applied so far."""
     loads: Mapping[Ceiling, float] = field(default_factory=dict)
     """The service's unconstrained load against each ceiling."""
-    pressed: bool = False
+    is_constrained: bool = False
     """Whether shared ceilings bind."""
     _digest: str = ""
 
@@ -63,21 +63,21 @@ class PlannedService:
 class PlanMemory:
     """An opaque, immutable value that a later `replan` can reuse."""
 
-    scene: FleetInputs
-    planned: Mapping[ServiceKey, PlannedService]
-    accusations: UnreachableReports
+    fleet: FleetInputs
+    planned_services: Mapping[ServiceKey, PlannedService]
+    unreachable_reports: UnreachableReports
     plan: RoutingPlan
-    coupled: bool = True
+    ceilings_applied: bool = True
     """Whether shared ceilings have been applied."""
-    pending: Collection[ServiceKey] = ()
+    pending_services: Collection[ServiceKey] = ()
     """The services that may need replanning although none of their records change, sorted."""
 
     def digest(self) -> str:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
-        for planned in filterfalse(_cached_digest, self.planned.values()):
+        for planned in filterfalse(_cached_digest, self.planned_services.values()):
             planned.digest()
         # `planned_services` and `plan.services` have the same order.
-        digests = map(_cached_digest, self.planned.values())
+        digests = map(_cached_digest, self.planned_services.values())
         return self.plan.digest(dict(zip(self.plan.services, digests, strict=True)))
 
 
@@ -91,8 +91,8 @@ class Replanned:
     plan: RoutingPlan
     writes: tuple[LedgerWrite, ...]
     memory: PlanMemory
-    changed: frozenset[ServiceKey] = field(default_factory=frozenset)
-    owed: frozenset[ServiceKey] = field(default_factory=frozenset)
+    changed_services: frozenset[ServiceKey] = field(default_factory=frozenset)
+    incomplete: frozenset[ServiceKey] = field(default_factory=frozenset)
 
 
 def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
@@ -104,23 +104,23 @@ def compute_plan(world: World) -> tuple[RoutingPlan, tuple[LedgerWrite, ...]]:
     return result.plan, result.writes
 
 
-def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) -> Replanned:
+def replan(memory: PlanMemory | None, world: World, *, removals_only: bool = False) -> Replanned:
     """Do the same as `compute_plan`, reusing the `memory` of an earlier call if there is one.
 
-    With `at_once`, an already planned service with capacity only loses its failed clusters and is not
+    With `removals_only`, an already planned service with capacity only loses its failed clusters and is not
     optimized again. Another `replan` of the same state completes the `incomplete` services, with the same
     result as a full plan.
     """
-    fleet = fleet_inputs_of(world, memory.scene if memory is not None else None)
+    fleet = fleet_inputs_of(world, memory.fleet if memory is not None else None)
     dirty = fleet.services if memory is None else _services_to_replan(memory, fleet)
-    previous_planned = memory.planned if memory is not None else {}
-    same_services = memory is not None and memory.scene.services is fleet.services
+    previous_planned = memory.planned_services if memory is not None else {}
+    same_services = memory is not None and memory.fleet.services is fleet.services
     planned = (
         dict(previous_planned)
         if same_services
         else {key: previous_planned[key] for key in fleet.services if key in previous_planned}
     )
-    previous_services = memory.scene.services if memory is not None and at_once else {}
+    previous_services = memory.fleet.services if memory is not None and removals_only else {}
     removal_candidates = {
         key: previous_planned[key]
         for key in dirty
@@ -131,10 +131,10 @@ def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) ->
     }
     planned |= _plan_services(fleet, dirty, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
-    same_ceilings = memory is not None and memory.coupled and memory.scene.ceilings == fleet.ceilings
+    same_ceilings = memory is not None and memory.ceilings_applied and memory.fleet.ceilings == fleet.ceilings
     constrained = (
         ()
-        if at_once or (same_ceilings and not dirty and not deleted)
+        if removals_only or (same_ceilings and not dirty and not deleted)
         else _replan_under_ceilings(fleet, planned)
     )
     changed = frozenset(dirty) | frozenset(constrained) | deleted
@@ -145,150 +145,163 @@ def replan(memory: PlanMemory | None, world: World, *, at_once: bool = False) ->
     else:
         planned = {key: planned[key] for key in fleet.services}
         service_plans = {str(key): planned_service.plan for key, planned_service in planned.items()}
-    unchecked = changed.union(memory.pending if memory is not None else ()) - deleted
+    unchecked = changed.union(memory.pending_services if memory is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
-    reports = unreachable_reports(world, memory.accusations if memory is not None else None)
+    reports = unreachable_reports(world, memory.unreachable_reports if memory is not None else None)
     plan = _assemble(fleet, service_plans, [planned[key].plan for key in pending])
     return Replanned(
         plan=plan,
         writes=(
-            *cluster_writes(world, fleet.fleet, reports),
+            *cluster_writes(world, fleet.cluster_views, reports),
             *(write for key in pending if (write := planned[key].write) is not None),
             *orphan_writes(world, fleet.services),
         ),
         memory=PlanMemory(
-            scene=fleet, planned=planned, accusations=reports, plan=plan, coupled=not at_once, pending=pending
+            fleet=fleet,
+            planned_services=planned,
+            unreachable_reports=reports,
+            plan=plan,
+            ceilings_applied=not removals_only,
+            pending_services=pending,
         ),
-        changed=changed,
-        owed=frozenset(key for key in dirty if not planned[key].whole),
+        changed_services=changed,
+        incomplete=frozenset(key for key in dirty if not planned[key].is_complete),
     )
 
 
 def _is_pending(world: World, key: ServiceKey, planned: PlannedService) -> bool:
     """Return whether a service has a partial plan, an unrecorded write or a timer."""
-    if not planned.whole or planned.write is not None or planned.plan.next_change_at is not None:
+    if not planned.is_complete or planned.write is not None or planned.plan.next_change_at is not None:
         return True
     ledger = world.service_ledgers.get(key)
     return ledger is not None and bool(ledger.impaired)
 
 
 def _plan_services(
-    scene: FleetInputs, dirty: Iterable[ServiceKey], previous_planned: Mapping[ServiceKey, PlannedService]
+    fleet: FleetInputs, dirty: Iterable[ServiceKey], previous_planned: Mapping[ServiceKey, PlannedService]
 ) -> dict[ServiceKey, PlannedService]:
-    services = [scene.service_inputs(key) for key in dirty]
+    services = [fleet.service_inputs(key) for key in dirty]
     planned = {}
-    for service, candidates in _with_candidates(services, scene):
+    for service, candidates in _with_candidates(services, fleet):
         previous_result = previous_planned.get(service.key)
         previous = (
             previous_result.plan
-            if previous_result is not None and previous_result.names == service.names
+            if previous_result is not None and previous_result.cluster_names == service.cluster_names
             else None
         )
-        result = plan_service(service, candidates, scene, previous)
+        result = plan_service(service, candidates, fleet, previous)
         impaired = (
-            review_impairments(service, candidates, scene, result.plan.routes) if result.whole else None
+            review_impairments(service, candidates, fleet, result.plan.routes) if result.is_complete else None
         )
-        write = service_write(scene.world, service, candidates, result.settled, impaired)
+        write = service_write(fleet.world, service, candidates, result.settled, impaired)
         planned[service.key] = PlannedService(
-            names=service.names, plan=result.plan, write=write, whole=result.whole, loads=result.loads
+            cluster_names=service.cluster_names,
+            plan=result.plan,
+            write=write,
+            is_complete=result.is_complete,
+            loads=result.loads,
         )
     return planned
 
 
 def _with_candidates(
-    services: Sequence[ServiceInputs], scene: FleetInputs
+    services: Sequence[ServiceInputs], fleet: FleetInputs
 ) -> list[tuple[ServiceInputs, CandidateClusters]]:
     return apply_failover_groups(
         [(service, build_candidates(service)) for service in services],
-        lambda service: service_endpoints_needed(service, scene),
+        lambda service: service_endpoints_needed(service, fleet),
     )
 
 
 def _replan_under_ceilings(
-    scene: FleetInputs, planned: dict[ServiceKey, PlannedService]
+    fleet: FleetInputs, planned: dict[ServiceKey, PlannedService]
 ) -> Collection[ServiceKey]:
     """Replan the services that share a ceiling that binds or has stopped binding, and return them."""
     if not exceeds_any_ceiling(
-        scene.ceilings, [planned_service.loads for planned_service in planned.values()]
+        fleet.ceilings, [planned_service.loads for planned_service in planned.values()]
     ):
         unconstrained = with_group_members(
-            [key for key, planned_service in planned.items() if planned_service.pressed],
-            scene.services,
-            scene.services,
+            [key for key, planned_service in planned.items() if planned_service.is_constrained],
+            fleet.services,
+            fleet.services,
         )
-        planned |= _plan_services(scene, unconstrained, {})
+        planned |= _plan_services(fleet, unconstrained, {})
         return unconstrained
     constrained = with_group_members(
-        [key for key, planned_service in planned.items() if planned_service.loads or planned_service.pressed],
-        scene.services,
-        scene.services,
+        [
+            key
+            for key, planned_service in planned.items()
+            if planned_service.loads or planned_service.is_constrained
+        ],
+        fleet.services,
+        fleet.services,
     )
-    services = [scene.service_inputs(key) for key in constrained]
+    services = [fleet.service_inputs(key) for key in constrained]
     inputs_by_key = {
-        service.key: (service, candidates) for service, candidates in _with_candidates(services, scene)
+        service.key: (service, candidates) for service, candidates in _with_candidates(services, fleet)
     }
     problems = {
-        key: build_service_problem(service, candidates, scene)
+        key: build_service_problem(service, candidates, fleet)
         for key, (service, candidates) in inputs_by_key.items()
     }
     flows = solve_under_ceilings(
-        {key: problem for key, problem in problems.items() if problem is not None}, scene.ceilings
+        {key: problem for key, problem in problems.items() if problem is not None}, fleet.ceilings
     )
     for key, (service, candidates) in inputs_by_key.items():
-        result = plan_service(service, candidates, scene, None, flows.get(key))
-        impaired = review_impairments(service, candidates, scene, result.plan.routes)
+        result = plan_service(service, candidates, fleet, None, flows.get(key))
+        impaired = review_impairments(service, candidates, fleet, result.plan.routes)
         planned[key] = PlannedService(
-            names=service.names,
+            cluster_names=service.cluster_names,
             plan=result.plan,
-            write=service_write(scene.world, service, candidates, result.settled, impaired),
+            write=service_write(fleet.world, service, candidates, result.settled, impaired),
             loads=planned[key].loads,
-            pressed=True,
+            is_constrained=True,
         )
     return constrained
 
 
 def _assemble(
-    scene: FleetInputs, service_plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
+    fleet: FleetInputs, service_plans: dict[str, ServicePlan], pending: Iterable[ServicePlan]
 ) -> RoutingPlan:
     times = [plan.next_change_at for plan in pending if plan.next_change_at is not None]
-    demand_expiry = next_demand_expiry(scene.world, scene.demand)
+    demand_expiry = next_demand_expiry(fleet.world, fleet.demand)
     if demand_expiry is not None:
         times.append(demand_expiry)
     return RoutingPlan(
-        position=scene.world.position,
-        plan_time=scene.world.clock,
+        position=fleet.world.position,
+        plan_time=fleet.world.clock,
         services=service_plans,
-        clusters={name: view.verdict for name, view in scene.fleet.items()},
+        clusters={name: view.verdict for name, view in fleet.cluster_views.items()},
         next_change_at=min(times, default=None),
     )
 
 
-def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[ServiceKey]:
+def _services_to_replan(memory: PlanMemory, fleet: FleetInputs) -> Collection[ServiceKey]:
     """Return, in order, the services whose plan or proposed write may differ from `memory`."""
-    old_fleet = memory.scene
-    world = scene.world
-    old_world = memory.scene.world
-    if not world.clock >= old_world.clock or old_fleet.fleet.keys() != scene.fleet.keys():
-        return scene.services
-    if old_fleet.prices is not scene.prices and old_fleet.prices.rows != scene.prices.rows:
-        return scene.services
-    if old_fleet.ceilings.keys() != scene.ceilings.keys():
-        return scene.services
-    updated_clusters = changed_clusters(old_fleet, scene)
-    new_demand = changed_services(old_fleet.demand, scene.demand)
-    cost_changes = _CostChanges(old_fleet.prices, scene.prices)
-    overridden = changed_overrides(old_fleet, scene)
+    old_fleet = memory.fleet
+    world = fleet.world
+    old_world = memory.fleet.world
+    if not world.clock >= old_world.clock or old_fleet.cluster_views.keys() != fleet.cluster_views.keys():
+        return fleet.services
+    if old_fleet.costs is not fleet.costs and old_fleet.costs.rows != fleet.costs.rows:
+        return fleet.services
+    if old_fleet.ceilings.keys() != fleet.ceilings.keys():
+        return fleet.services
+    updated_clusters = changed_clusters(old_fleet, fleet)
+    new_demand = changed_services(old_fleet.demand, fleet.demand)
+    cost_changes = _CostChanges(old_fleet.costs, fleet.costs)
+    overridden = changed_overrides(old_fleet, fleet)
     new_votes = world.target_votes is not old_world.target_votes
-    new_voters = old_fleet.voters != scene.voters
-    is_fleet_wide = updated_clusters or overridden or old_fleet.prices is not scene.prices
+    new_voters = old_fleet.voters != fleet.voters
+    is_fleet_wide = updated_clusters or overridden or old_fleet.costs is not fleet.costs
     dirty = []
-    keys_to_check = scene.services if is_fleet_wide else _services_to_check(memory, scene, new_demand)
+    keys_to_check = fleet.services if is_fleet_wide else _services_to_check(memory, fleet, new_demand)
     for key in keys_to_check:
-        resource = scene.services[key]
-        planned = memory.planned.get(key)
+        resource = fleet.services[key]
+        planned = memory.planned_services.get(key)
         if (
             planned is None
-            or not planned.whole
+            or not planned.is_complete
             or resource is not old_fleet.services.get(key)
             or world.services.get(key) is not old_world.services.get(key)
             or world.service_ledgers.get(key) is not old_world.service_ledgers.get(key)
@@ -296,47 +309,49 @@ def _services_to_replan(memory: PlanMemory, scene: FleetInputs) -> Collection[Se
             or (new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
             or (new_voters and key in world.target_votes)
             or _is_due(planned, old_world, world)
-            or (updated_clusters and not updated_clusters.isdisjoint(planned.names))
+            or (updated_clusters and not updated_clusters.isdisjoint(planned.cluster_names))
             or (
                 overridden
-                and any(_override_applies(override, resource, planned.names) for override in overridden)
+                and any(
+                    _override_applies(override, resource, planned.cluster_names) for override in overridden
+                )
             )
             or (new_demand and resource.spec.capacity is not None and str(key) in new_demand)
-            or cost_changes.concern(resource, planned.names)
+            or cost_changes.affects(resource, planned.cluster_names)
             or _has_gray_failure_step(
-                scene, old_world, key, planned, new_demand=bool(new_demand) and str(key) in new_demand
+                fleet, old_world, key, planned, has_new_demand=bool(new_demand) and str(key) in new_demand
             )
         ):
             dirty.append(key)
-    return with_group_members(dirty, old_fleet.services, scene.services)
+    return with_group_members(dirty, old_fleet.services, fleet.services)
 
 
 def _services_to_check(
-    memory: PlanMemory, scene: FleetInputs, new_demand: Iterable[str]
+    memory: PlanMemory, fleet: FleetInputs, new_demand: Iterable[str]
 ) -> Iterable[ServiceKey]:
     """Return the services that may need replanning while clusters, costs and overrides are unchanged."""
-    old_fleet = memory.scene
-    world = scene.world
-    keys = {*memory.pending, *changed_keys(scene.services, old_fleet.services)}
+    old_fleet = memory.fleet
+    world = fleet.world
+    keys = {*memory.pending_services, *changed_keys(fleet.services, old_fleet.services)}
     for field_name in _PER_SERVICE_FIELDS:
         keys |= changed_keys(getattr(world, field_name), getattr(old_fleet.world, field_name))
-    if old_fleet.voters != scene.voters:
+    if old_fleet.voters != fleet.voters:
         keys.update(world.target_votes)
     for service_name in new_demand:
         namespace, _, name = service_name.partition("/")  # a load report may hold any text
         keys.add(ServiceKey(namespace, name))
-    return keys & scene.services.keys()
+    return keys & fleet.services.keys()
 
 
 def _has_gray_failure_step(
-    scene: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, new_demand: bool
+    fleet: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, has_new_demand: bool
 ) -> bool:
     """Return whether signals or time lead to another ledger write. If not, the service is not replanned."""
-    world = scene.world
-    resource = scene.services[key]
+    world = fleet.world
+    resource = fleet.services[key]
     ledger = world.service_ledgers.get(key)
     recorded = ledger.impaired if ledger is not None and ledger.impaired else {}
-    has_changed = new_demand or world.signals.get(key) is not old_world.signals.get(key)
+    has_changed = has_new_demand or world.signals.get(key) is not old_world.signals.get(key)
     timers = recorded.values() if world.clock != old_world.clock else ()
     if not has_changed and not any(
         may_be_due(impairment, old_world.clock, world.clock) for impairment in timers
@@ -346,10 +361,10 @@ def _has_gray_failure_step(
         return True
     if not needs_review(world, key, resource.spec):
         return False
-    group = with_group_members([key], scene.services, scene.services) if resource.spec.group else [key]
-    members = _with_candidates([scene.service_inputs(member_key) for member_key in group], scene)
+    group = with_group_members([key], fleet.services, fleet.services) if resource.spec.group else [key]
+    members = _with_candidates([fleet.service_inputs(member_key) for member_key in group], fleet)
     service, candidates = next(member for member in members if member[0].key == key)
-    return review_impairments(service, candidates, scene, planned.plan.routes) != recorded
+    return review_impairments(service, candidates, fleet, planned.plan.routes) != recorded
 
 
 def _is_due(planned: PlannedService, old_world: World, world: World) -> bool:
@@ -362,8 +377,10 @@ def _is_due(planned: PlannedService, old_world: World, world: World) -> bool:
     return due_at is not None and world.clock >= due_at
 
 
-def _override_applies(override: Override, resource: GlobalService, names: Collection[str]) -> bool:
-    may_apply = bool(resource.spec.targets) if names_address(override.cluster) else override.cluster in names
+def _override_applies(override: Override, resource: GlobalService, cluster_names: Collection[str]) -> bool:
+    may_apply = (
+        bool(resource.spec.targets) if names_address(override.cluster) else override.cluster in cluster_names
+    )
     return may_apply and override.service in ("", str(resource.service))
 
 
@@ -377,13 +394,13 @@ class _CostChanges:
         self._rows = {row for row, _ in entries}
         self._columns = {column for _, column in entries}
 
-    def concern(self, document: GlobalService, names: Collection[str]) -> bool:
+    def affects(self, resource: GlobalService, cluster_names: Collection[str]) -> bool:
         """Return whether the changes can affect the plan of a service in these clusters."""
-        columns = [self._after.columns[name] for name in names] if self._columns else []
+        columns = [self._after.columns[name] for name in cluster_names] if self._columns else []
         if self._columns.isdisjoint(columns):
             return False
-        routing = document.spec.routing
-        if document.spec.capacity is not None or (
+        routing = resource.spec.routing
+        if resource.spec.capacity is not None or (
             routing.policy is not None and routing.policy.region_crossing
         ):
             return True

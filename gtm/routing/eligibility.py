@@ -90,21 +90,21 @@ class CandidateCluster(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 CandidateClusters = Mapping[tuple[str, Access], CandidateCluster]
 
 
-def build_candidates(case: ServiceInputs) -> dict[tuple[str, Access], CandidateCluster]:
+def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], CandidateCluster]:
     """Return all members of a service as seen by a source with no failed links."""
     candidates: dict[tuple[str, Access], CandidateCluster] = {}
-    weights = case.spec.routing.weights
-    for cluster_name in case.names:
-        if _is_fully_eligible(case, cluster_name):
+    weights = service.spec.routing.weights
+    for cluster_name in service.cluster_names:
+        if _is_fully_eligible(service, cluster_name):
             candidates.update(
                 _fully_eligible_candidates(
-                    cluster_name, case.counts[cluster_name], weights.get(cluster_name, 0)
+                    cluster_name, service.counts[cluster_name], weights.get(cluster_name, 0)
                 )
             )
         else:
             candidates.update(
                 {
-                    (cluster_name, access): build_candidate(case, cluster_name, access, None)
+                    (cluster_name, access): build_candidate(service, cluster_name, access, None)
                     for access in ACCESSES
                 }
             )
@@ -113,11 +113,11 @@ def build_candidates(case: ServiceInputs) -> dict[tuple[str, Access], CandidateC
 
 def _is_fully_eligible(service: ServiceInputs, cluster_name: str) -> bool:
     """Return whether a cluster is certain to be fully in rotation on every access path."""
-    view = service.fleet[cluster_name]
+    view = service.cluster_views[cluster_name]
     counts = service.counts[cluster_name]
     if (
-        service.is_eventful
-        or service.intents[cluster_name] is not NO_OVERRIDES
+        service.has_ledger_history
+        or service.active_overrides[cluster_name] is not NO_OVERRIDES
         or service.spec.routing.policy is not None
     ):
         return False
@@ -140,7 +140,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
             percent=100,
             healthy=_availability_percent(counts.healthy, counts),
             degraded=_availability_percent(counts.degraded, counts),
-            factor=counts.factor,
+            factor=counts.overprovisioning_factor,
             nominal=counts.total,
             fit=counts.healthy,
             weight=weight,
@@ -151,19 +151,21 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
     }
 
 
-def build_candidate(case: ServiceInputs, name: str, access: Access, source: str | None) -> CandidateCluster:
-    """Return one member as the cluster `source` sees it. None stands for a source with no failed links."""
-    view = case.view(name, access)
-    overrides = case.overrides_for(name, access)
-    status = _apply_policy(case, view, rotation_status(case, name, access, source))
-    ledger_key = f"{name}/{access}"
-    phase, percent, because = _phase(case, view, ledger_key, status, overrides)
-    if case.ledger.impaired and name in case.ledger.impaired and overrides.force_up is None:
-        percent, because = _apply_shift(name, case.ledger.impaired[name], percent, because)
-    counts = case.counts_for(name, access)
+def build_candidate(
+    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
+) -> CandidateCluster:
+    """Return one member as the cluster `source_cluster` sees it. None stands for a source with no failed links."""
+    view = service.view(cluster_name, access)
+    overrides = service.overrides_for(cluster_name, access)
+    status = _apply_policy(service, view, rotation_status(service, cluster_name, access, source_cluster))
+    ledger_key = f"{cluster_name}/{access}"
+    phase, percent, because = _phase(service, view, ledger_key, status, overrides)
+    if service.ledger.impaired and cluster_name in service.ledger.impaired and overrides.force_up is None:
+        percent, because = _apply_shift(cluster_name, service.ledger.impaired[cluster_name], percent, because)
+    counts = service.counts_for(cluster_name, access)
     healthy, degraded = _availabilities(counts, overrides)
     return CandidateCluster(
-        cluster=name,
+        cluster=cluster_name,
         access=access,
         phase=phase,
         standing=status,
@@ -172,18 +174,18 @@ def build_candidate(case: ServiceInputs, name: str, access: Access, source: str 
         degraded=degraded,
         nominal=counts.total,
         fit=counts.healthy,
-        weight=_weight(case, name, overrides),
+        weight=_weight(service, cluster_name, overrides),
         because=because,
         rank=_fallback_rank(phase, healthy + degraded, because),
         key=ledger_key,
-        factor=counts.factor,
-        served_last=phase is not RotationPhase.IN and _served_last(case, ledger_key, overrides),
-        drain_percent=drain_percent(overrides, case.now),
+        factor=counts.overprovisioning_factor,
+        served_last=phase is not RotationPhase.IN and _served_last(service, ledger_key, overrides),
+        drain_percent=drain_percent(overrides, service.now),
     )
 
 
-def _served_last(service: ServiceInputs, key: str, overrides: ActiveOverrides) -> bool:
-    absence = service.ledger.out.get(key)
+def _served_last(service: ServiceInputs, ledger_key: str, overrides: ActiveOverrides) -> bool:
+    absence = service.ledger.out.get(ledger_key)
     is_recent = absence is None or is_shared(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
 
@@ -203,27 +205,34 @@ def _apply_shift(
     return cap, Because(Reason.IMPAIRED, values | {"symptom": impairment.evidence.symptom.value})
 
 
-def rotation_status(case: ServiceInputs, name: str, access: Access, source: str | None) -> RotationStatus:
+def rotation_status(
+    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
+) -> RotationStatus:
     """Return whether a cluster's health and overrides put it in rotation on one access path."""
-    view = case.view(name, access)
-    overrides = case.intents[name]
-    destinations = case.destinations.get(name) if access is Access.PUBLIC else None
+    view = service.view(cluster_name, access)
+    overrides = service.active_overrides[cluster_name]
+    destinations = service.destinations.get(cluster_name) if access is Access.PUBLIC else None
     if destinations is not None and destinations.are_targets:
         return evaluate_targets(view, destinations, overrides)
-    status = evaluate_rotation(view, case.reports.get(name), access, overrides, source)
-    if destinations is not None and status.is_in and not destinations.healthy and overrides.force_up is None:
+    status = evaluate_rotation(view, service.reports.get(cluster_name), access, overrides, source_cluster)
+    if (
+        destinations is not None
+        and status.is_in_rotation
+        and not destinations.healthy
+        and overrides.force_up is None
+    ):
         return all_failing(view, destinations)
     return status
 
 
-def _apply_policy(service: ServiceInputs, view: ClusterView, standing: RotationStatus) -> RotationStatus:
+def _apply_policy(service: ServiceInputs, view: ClusterView, status: RotationStatus) -> RotationStatus:
     """Apply the service's placement policy. Even force-up cannot enable a forbidden cluster."""
     policy = service.spec.routing.policy
     if policy is None or not policy.forbids(view.name, view.region):
-        return standing
+        return status
     rule = f"region {view.region}" if policy.forbids_region(view.region) else "clusters"
     because = Because(Reason.FORBIDDEN, {"cluster": view.name, "policy": rule})
-    return RotationStatus(is_in=False, addressable=False, because=because)
+    return RotationStatus(is_in_rotation=False, addressable=False, because=because)
 
 
 def _fallback_rank(phase: RotationPhase, available_percent: int, because: Because | None) -> FallbackRank:
@@ -237,130 +246,141 @@ def _fallback_rank(phase: RotationPhase, available_percent: int, because: Becaus
     return FallbackRank.WAITS if awaits_failback else FallbackRank.NONE
 
 
-def drain_percent(wanted: ActiveOverrides, now: float) -> int:
+def drain_percent(overrides: ActiveOverrides, now: float) -> int:
     """Return the percentage of its share (0 to 100) that a cluster keeps under its most advanced drain."""
     return min(
-        (100 - drain_ramp(wanted, index).percent(now) for index in range(len(wanted.drains))), default=100
+        (100 - drain_ramp(overrides, index).percent(now) for index in range(len(overrides.drains))),
+        default=100,
     )
 
 
-def drain_ramp(wanted: ActiveOverrides, index: int = 0) -> StepRamp:
+def drain_ramp(overrides: ActiveOverrides, drain_index: int = 0) -> StepRamp:
     """Return the ramp of an active drain, which starts when the drain is created."""
-    drain = wanted.drains[index]
+    drain = overrides.drains[drain_index]
     return StepRamp(drain.created_at, drain.step, drain.every_s)
 
 
-def cancelled_drain_percent(case: ServiceInputs, wanted: ActiveOverrides, key: str) -> int | None:
+def cancelled_drain_percent(
+    service: ServiceInputs, overrides: ActiveOverrides, ledger_key: str
+) -> int | None:
     """Return the level of a drain that ended early and is not yet recorded as undone, or None."""
-    recorded = case.ledger.drains.get(key)
-    if recorded is None or wanted.drains:
+    recorded = service.ledger.drains.get(ledger_key)
+    if recorded is None or overrides.drains:
         return None
-    cluster_name, _, access = key.partition("/")
+    cluster_name, _, access = ledger_key.partition("/")
     return max(
         1,
         min(
-            ramp_percent(case, case.view(cluster_name, Access(access)), key),
-            100 - StepRamp(*recorded).percent(case.now),
+            ramp_percent(service, service.view(cluster_name, Access(access)), ledger_key),
+            100 - StepRamp(*recorded).percent(service.now),
         ),
     )
 
 
-def recovery_ramp(case: ServiceInputs, key: str) -> StepRamp | None:
+def recovery_ramp(service: ServiceInputs, ledger_key: str) -> StepRamp | None:
     """Return the ramp-up of a recovered cluster, or None if it has none."""
-    since = case.ledger.returned.get(key)
-    if since is None or key in case.ledger.out:
+    since = service.ledger.returned.get(ledger_key)
+    if since is None or ledger_key in service.ledger.out:
         return None
-    return StepRamp(since, case.spec.routing.ramp.step, case.spec.routing.ramp.every)
+    return StepRamp(since, service.spec.routing.ramp.step, service.spec.routing.ramp.every)
 
 
-def ramp_percent(case: ServiceInputs, view: ClusterView, key: str) -> int:
+def ramp_percent(service: ServiceInputs, view: ClusterView, ledger_key: str) -> int:
     """Return the progress of a ramp-up. The ramp pauses while the cluster's agent is silent."""
-    if key in case.ledger.held:
-        return max(1, min(100, case.ledger.held[key]))
-    ramp = recovery_ramp(case, key)
+    if ledger_key in service.ledger.held:
+        return max(1, min(100, service.ledger.held[ledger_key]))
+    ramp = recovery_ramp(service, ledger_key)
     if ramp is None:
         return 100
-    return ramp.percent(case.now if view.stands_at is None else min(case.now, view.stands_at))
+    return ramp.percent(
+        service.now if view.ramps_paused_at is None else min(service.now, view.ramps_paused_at)
+    )
 
 
 def failback_blocker(
-    case: ServiceInputs, view: ClusterView, key: str, wanted: ActiveOverrides
+    service: ServiceInputs, view: ClusterView, ledger_key: str, overrides: ActiveOverrides
 ) -> Because | None:
     """Return why a recovered cluster may not fail back yet, or None if it may.
 
     `gtm.routing.ledger_updates` overrides this when no other cluster is in rotation.
     """
     values = {"cluster": view.name}
-    if wanted.force_up is not None:
+    if overrides.force_up is not None:
         return None
-    if view.stands_at is not None:
+    if view.ramps_paused_at is not None:
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "its agent is silent"})
-    absence = case.ledger.out.get(key)
+    absence = service.ledger.out.get(ledger_key)
     if absence is not None and (
-        absence.reason in DELIBERATE_ABSENCES or is_shared(absence, case.spec, case.now)
+        absence.reason in DELIBERATE_ABSENCES or is_shared(absence, service.spec, service.now)
     ):
         return None
-    reusable_at = reuse_at(case.ledger.penalty.get(key))
-    if reusable_at is not None and case.now < reusable_at:
+    reusable_at = reuse_at(service.ledger.penalty.get(ledger_key))
+    if reusable_at is not None and service.now < reusable_at:
         return Because(Reason.DAMPED, values)
-    dwell_ends_at = dwell_until(case, key)
-    if dwell_ends_at is not None and case.now < dwell_ends_at:
-        return Because(Reason.DWELLS, values | {"dwell": render_duration(case.spec.routing.dwell or 0)})
-    failback = case.spec.routing.failback
+    dwell_ends_at = dwell_until(service, ledger_key)
+    if dwell_ends_at is not None and service.now < dwell_ends_at:
+        return Because(Reason.DWELLS, values | {"dwell": render_duration(service.spec.routing.dwell or 0)})
+    failback = service.spec.routing.failback
     if failback == "manual":
         return Because(Reason.AWAITING_FAILBACK, values | {"failback": "manual"})
     if isinstance(failback, DelayedFailback):
-        due_at = failback_at(case, key)
-        if due_at is None or case.now < due_at:
+        due_at = failback_at(service, ledger_key)
+        if due_at is None or service.now < due_at:
             after = f"after {render_duration(failback.after)}"
             return Because(Reason.AWAITING_FAILBACK, values | {"failback": after})
     return None
 
 
-def dwell_until(case: ServiceInputs, key: str) -> float | None:
+def dwell_until(service: ServiceInputs, ledger_key: str) -> float | None:
     """Return when an excluded cluster's dwell time ends, or None if none applies."""
-    absence = case.ledger.out.get(key)
-    dwell = case.spec.routing.dwell
+    absence = service.ledger.out.get(ledger_key)
+    dwell = service.spec.routing.dwell
     return absence.at + dwell if absence is not None and dwell is not None else None
 
 
-def failback_at(case: ServiceInputs, key: str) -> float | None:
+def failback_at(service: ServiceInputs, ledger_key: str) -> float | None:
     """Return when a delayed failback is due, or None if there is none or the recovery is not yet recorded."""
-    failback = case.spec.routing.failback
-    since = case.ledger.returned.get(key)
-    if not isinstance(failback, DelayedFailback) or since is None or key not in case.ledger.out:
+    failback = service.spec.routing.failback
+    since = service.ledger.returned.get(ledger_key)
+    if not isinstance(failback, DelayedFailback) or since is None or ledger_key not in service.ledger.out:
         return None
     return since + failback.after
 
 
 def _phase(
-    service: ServiceInputs, view: ClusterView, key: str, standing: RotationStatus, overrides: ActiveOverrides
+    service: ServiceInputs,
+    view: ClusterView,
+    ledger_key: str,
+    status: RotationStatus,
+    overrides: ActiveOverrides,
 ) -> tuple[RotationPhase, int, Because | None]:
-    if not standing.is_in:
-        return RotationPhase.OUT, 0, standing.because
-    if overrides is NO_OVERRIDES and not service.is_eventful:
-        return RotationPhase.IN, 100, standing.because
+    if not status.is_in_rotation:
+        return RotationPhase.OUT, 0, status.because
+    if overrides is NO_OVERRIDES and not service.has_ledger_history:
+        return RotationPhase.IN, 100, status.because
     values = {"cluster": view.name}
     remaining_percent = drain_percent(overrides, service.now)
     if remaining_percent <= 0:
         return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
-    if key in service.ledger.out:
-        because = failback_blocker(service, view, key, overrides) or Because(Reason.RETURN_UNRECORDED, values)
+    if ledger_key in service.ledger.out:
+        because = failback_blocker(service, view, ledger_key, overrides) or Because(
+            Reason.RETURN_UNRECORDED, values
+        )
         return RotationPhase.HELD, 0, because
-    cancelled_percent = cancelled_drain_percent(service, overrides, key)
+    cancelled_percent = cancelled_drain_percent(service, overrides, ledger_key)
     if cancelled_percent is not None:
         return (
             RotationPhase.IN,
             cancelled_percent,
             Because(Reason.RAMPING, values | {"percent": str(cancelled_percent)}),
         )
-    ramped_percent = ramp_percent(service, view, key)
+    ramped_percent = ramp_percent(service, view, ledger_key)
     percent = max(1, ramped_percent * remaining_percent // 100)
     if remaining_percent < 100:
         return RotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})
     if ramped_percent < 100:
         return RotationPhase.IN, percent, Because(Reason.RAMPING, values | {"percent": str(percent)})
-    return RotationPhase.IN, 100, standing.because
+    return RotationPhase.IN, 100, status.because
 
 
 def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple[int, int]:
@@ -371,9 +391,13 @@ def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple
     return _availability_percent(counts.healthy, counts), _availability_percent(counts.degraded, counts)
 
 
-def _availability_percent(fit: int, counts: EndpointCounts) -> int:
+def _availability_percent(available_endpoints: int, counts: EndpointCounts) -> int:
     """Return availability as Envoy rounds it, but at least 1 while any endpoint is available."""
-    return max(1, availability(fit, counts.total, counts.factor)) if fit > 0 else 0
+    return (
+        max(1, availability(available_endpoints, counts.total, counts.overprovisioning_factor))
+        if available_endpoints > 0
+        else 0
+    )
 
 
 def _weight(service: ServiceInputs, cluster_name: str, overrides: ActiveOverrides) -> int:

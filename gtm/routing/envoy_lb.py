@@ -66,7 +66,7 @@ class AssignmentLoads:
 
     priorities: PriorityLoads
     localities: tuple[tuple[LocalityLoad, ...], ...]
-    refused: float
+    rejected_percent: float
 
 
 def priority_loads(
@@ -127,16 +127,18 @@ def assignment_loads(
     return AssignmentLoads(loads, locality_loads, max(0.0, 100.0 - assigned_percent))
 
 
-def availability(fit: int, eligible: int, overprovisioning_percent: int = 140) -> int:
-    """Return the percentage of load (0 to 100) that `fit` of `eligible` hosts may carry; 0 without hosts."""
-    return min(100, overprovisioning_percent * fit // eligible) if eligible > 0 else 0
+def availability(available_hosts: int, eligible_hosts: int, overprovisioning_percent: int = 140) -> int:
+    """Return the percentage of load (0 to 100) that `available_hosts` of `eligible_hosts` hosts may carry; 0 without hosts."""
+    return min(100, overprovisioning_percent * available_hosts // eligible_hosts) if eligible_hosts > 0 else 0
 
 
-def effective_weight(weight: int, fit: int, eligible: int, overprovisioning_percent: int = 140) -> float:
+def effective_weight(
+    weight: int, available_hosts: int, eligible_hosts: int, overprovisioning_percent: int = 140
+) -> float:
     """Return a locality's weight scaled by its availability, or 0 if it has no hosts."""
-    if eligible <= 0:
+    if eligible_hosts <= 0:
         return 0.0
-    return weight * min(1.0, overprovisioning_percent / 100.0 * (fit / eligible))
+    return weight * min(1.0, overprovisioning_percent / 100.0 * (available_hosts / eligible_hosts))
 
 
 def distribute_load(

@@ -60,7 +60,7 @@ CONSTRAINT_REASONS = (
 """The reasons that divert traffic from the strategy's first choice, most severe first."""
 GATEWAY_FACTOR, GATEWAY_PANIC_PERCENT = 100_000, 1
 """The gateways' overprovisioning factor and panic threshold. A test keeps them equal to gtm.xds's."""
-MOST_CHANGES = 4
+MAX_LISTED_CHANGES = 4
 
 
 class ExplanationLine(msgspec.Struct, frozen=True, kw_only=True):
@@ -99,13 +99,15 @@ def explain_service(
     if service_plan is None or inputs is None:
         return ()
     lines: list[ExplanationLine] = []
-    for name in inputs.names:
+    for name in inputs.cluster_names:
         lines += _evidence_lines(inputs, plan, name)
     lines += [
         ExplanationLine(step="target", subject=status.cluster, text=str(status))
         for status in target_statuses(world, inputs)
     ]
-    for address in sorted({override.cluster for override in inputs.overrides.values()} - set(inputs.names)):
+    for address in sorted(
+        {override.cluster for override in inputs.overrides.values()} - set(inputs.cluster_names)
+    ):
         lines += _override_lines(inputs, address, plan.plan_time)
     if service_plan.hosts:
         hosts_note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
@@ -264,7 +266,7 @@ def _route_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine]:
             text=_describe_eligibility(service, name, route.source),
             source=source,
         )
-        for name in service.names
+        for name in service.cluster_names
     ]
     lines += [
         ExplanationLine(
@@ -337,7 +339,7 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         for name, load in zip(level, loads, strict=True)
         if load.total > 0
     ]
-    refused = [f"{predicted.refused:.0f} % refused"] if predicted.refused > 0 else []
+    refused = [f"{predicted.rejected_percent:.0f} % refused"] if predicted.rejected_percent > 0 else []
     text = ", ".join([*shares, *refused])
     if route.fallbacks:
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
@@ -403,7 +405,7 @@ def _timing_lines(
     service = str(key)
     changes = []
     if change_at is not None:
-        share_changes = "; ".join(_next_shares(world, key, change_at, source)[:MOST_CHANGES])
+        share_changes = "; ".join(_next_shares(world, key, change_at, source)[:MAX_LISTED_CHANGES])
         hour = change_at % 86400 // 3600
         minute = change_at % 3600 // 60
         second = change_at % 60 // 1

@@ -25,32 +25,36 @@ class FlowInstance:
     """The units that each source sends."""
     cost: Matrix
     """The unit cost from source i to cluster j. A negative cost forbids the arc."""
-    widths: Matrix
+    step_widths: Matrix
     """The units that fit into step k of cluster j."""
-    units: Sequence[int]
+    step_costs: Sequence[int]
     """The unit cost of each step, in rising order."""
-    unserved: int
+    unserved_cost: int
     """The cost of a unit that no cluster takes."""
-    easy: Matrix | None = None
+    soft_caps: Matrix | None = None
     """The units on each arc above which `over_cap_cost` is added. None means no caps."""
-    beyond: int = 0
-    kept: Matrix | None = None
+    over_cap_cost: int = 0
+    settled_flows: Matrix | None = None
     """The first units on each arc, which cost `settled_discount` less. None means no discount."""
-    sticks: int = 0
+    settled_discount: int = 0
 
 
 def total_cost(instance: FlowInstance, flows: npt.NDArray[np.float64] | Matrix) -> float:
     """Return the cost of these flows, including unserved units, for comparing solutions."""
     cost = float((flows * np.maximum(instance.cost, 0)).sum())
-    if instance.easy is not None:
-        cost += float(np.maximum(flows - instance.easy, 0).sum()) * instance.beyond
-    if instance.kept is not None:
-        settled = instance.kept if instance.easy is None else np.minimum(instance.kept, instance.easy)
-        cost -= float(np.minimum(flows, settled).sum()) * instance.sticks
-    for load, step_widths in zip(flows.sum(axis=0), instance.widths.tolist(), strict=True):
+    if instance.soft_caps is not None:
+        cost += float(np.maximum(flows - instance.soft_caps, 0).sum()) * instance.over_cap_cost
+    if instance.settled_flows is not None:
+        settled = (
+            instance.settled_flows
+            if instance.soft_caps is None
+            else np.minimum(instance.settled_flows, instance.soft_caps)
+        )
+        cost -= float(np.minimum(flows, settled).sum()) * instance.settled_discount
+    for load, step_widths in zip(flows.sum(axis=0), instance.step_widths.tolist(), strict=True):
         remaining = float(load)
-        for width, step_cost in zip(step_widths, instance.units, strict=True):
+        for width, step_cost in zip(step_widths, instance.step_costs, strict=True):
             taken = min(remaining, float(width))
             cost += taken * step_cost
             remaining -= taken
-    return cost + float(instance.supply.sum() - flows.sum()) * instance.unserved
+    return cost + float(instance.supply.sum() - flows.sum()) * instance.unserved_cost

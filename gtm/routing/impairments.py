@@ -31,7 +31,7 @@ from gtm.routing.timing.flap_damping import penalty_after_failure, reuse_at
 
 MAX_LOAD_GROWTH = 3.0
 """Without a declared capacity, a shift may multiply the average load of an endpoint by this much."""
-IDLE_BELOW = 0.1
+IDLE_BELOW_RPS = 0.1
 """A cluster with fewer planned requests/s is not expected to have a signal."""
 _DEFAULTS = GrayFailurePart()
 
@@ -52,57 +52,59 @@ def needs_review(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool
 
 
 def review_impairments(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs, routes: Sequence[Route]
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, routes: Sequence[Route]
 ) -> dict[str, Impairment]:
     """Return the impairments that the service's ledger should hold next."""
-    detector = detector_of(case.spec)
-    if detector.settings.action == "ignore" or not needs_review(scene.world, case.key, case.spec):
+    detector = detector_of(service.spec)
+    if detector.settings.action == "ignore" or not needs_review(fleet.world, service.key, service.spec):
         return {}
     percent_by_cluster: dict[str, int] = {}
-    for (name, _), candidate in parts.items():
+    for (name, _), candidate in candidates.items():
         if candidate.rank is FallbackRank.ABLE:
             percent_by_cluster[name] = max(candidate.percent, percent_by_cluster.get(name, 0))
     signals = {
         name: signal.without_failed_latency()
-        for name, signal in scene.world.current_signals(case.key).items()
+        for name, signal in fleet.world.current_signals(service.key).items()
         if name in percent_by_cluster
     }
-    view = _ServiceView(case, scene, routes, percent_by_cluster, signals)
+    view = _ServiceView(service, fleet, routes, percent_by_cluster, signals)
     context = ShiftContext(
-        now=case.now,
+        now=service.now,
         detector=detector,
-        ramp=case.spec.routing.ramp,
+        ramp=service.spec.routing.ramp,
         clusters=percent_by_cluster,
         signals=signals,
-        forced_up=[name for name in percent_by_cluster if case.intents[name].force_up is not None],
+        forced_up=[
+            name for name in percent_by_cluster if service.active_overrides[name].force_up is not None
+        ],
         is_idle=view.is_idle,
         receivers=view.receivers,
         utilisation_without=view.utilisation_without,
         may_return=view.may_return,
         percent_for=view.percent_for,
-        members=case.names,
+        members=service.cluster_names,
     )
-    before = case.ledger.impaired or {}
+    before = service.ledger.impaired or {}
     impairments = next_impairments(context, before)
     return {
-        name: _penalise(before.get(name), impairment, case.now) for name, impairment in impairments.items()
+        name: _penalise(before.get(name), impairment, service.now) for name, impairment in impairments.items()
     }
 
 
-def describe_traffic(case: ServiceInputs, signals: Mapping[str, Signal]) -> Iterator[tuple[str, str, str]]:
+def describe_traffic(service: ServiceInputs, signals: Mapping[str, Signal]) -> Iterator[tuple[str, str, str]]:
     """Yield (step, cluster, text) for `gtm explain`: each cluster's signal, limits and impairment."""
-    detector = detector_of(case.spec)
-    records = case.ledger.impaired or {}
+    detector = detector_of(service.spec)
+    records = service.ledger.impaired or {}
     if not signals and not records:
         return
-    for name in case.names:
+    for name in service.cluster_names:
         signal = signals.get(name)
         impairment = records.get(name)
         yield "traffic", name, _describe_signal(signal) if signal is not None else "no data"
         if impairment is None or impairment.state in (ImpairmentState.BASELINE, ImpairmentState.RECOVERED):
             continue
         evidence = impairment.evidence
-        age = humanize_duration(case.now - impairment.since)
+        age = humanize_duration(service.now - impairment.since)
         yield "impairment", name, f"{impairment.state} for {age}; {impairment.effect}"
         detector = GrayFailureDetector(detector.settings, impairment.usual_latency_ms)
         limits = f"{100 * detector.error_limit(evidence.peer_error_ratio):.1f} % errors"
@@ -110,7 +112,7 @@ def describe_traffic(case: ServiceInputs, signals: Mapping[str, Signal]) -> Iter
             limits += f", p90 {detector.latency_limit_ms(evidence.peer_latency_ms):.0f} ms"
         yield "impairment", name, f"when detected: {evidence} (limits: {limits})"
         if impairment.is_confirmed and impairment.percent < 100:
-            yield "impairment", name, f"waiting for {_describe_wait(case, impairment, signal)}"
+            yield "impairment", name, f"waiting for {_describe_wait(service, impairment, signal)}"
 
 
 def _describe_wait(service: ServiceInputs, impairment: Impairment, signal: Signal | None) -> str:
@@ -182,16 +184,16 @@ def _penalise(before: Impairment | None, impairment: Impairment, now: float) -> 
 class _ServiceView:
     """Answers the state machine's questions about one service."""
 
-    case: ServiceInputs
-    scene: FleetInputs
+    service: ServiceInputs
+    fleet: FleetInputs
     routes: Sequence[Route]
-    levels: Mapping[str, int]
+    percent_by_cluster: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
     signals: Mapping[str, Signal]
 
     @cached_property
     def _demand(self) -> Mapping[str, float]:
-        return offered_load(self.scene.demand, str(self.case.key))
+        return offered_load(self.fleet.demand, str(self.service.key))
 
     @cached_property
     def _planned_loads(self) -> Mapping[str, float]:
@@ -206,14 +208,16 @@ class _ServiceView:
     @cached_property
     def _shifted(self) -> list[str]:
         return [
-            name for name, impairment in (self.case.ledger.impaired or {}).items() if impairment.percent < 100
+            name
+            for name, impairment in (self.service.ledger.impaired or {}).items()
+            if impairment.percent < 100
         ]
 
     def _routes_to(self, name: str) -> list[Route]:
         return [route for route in self.routes if any(target.cluster == name for target in route.targets)]
 
     def is_idle(self, name: str) -> bool:
-        return name in self.scene.world.heartbeats and self._planned_loads.get(name, 0.0) < IDLE_BELOW
+        return name in self.fleet.world.heartbeats and self._planned_loads.get(name, 0.0) < IDLE_BELOW_RPS
 
     def receivers(self, name: str) -> list[str]:
         """Return the other targets of the cluster's routes, or else the first fallback, unless shifted."""
@@ -234,7 +238,9 @@ class _ServiceView:
         public_fraction = 0.0
         sources = [route.source for route in self._routes_to(name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
-        gateways = sum(source.kind is SourceKind.CLUSTER and source.name in self.levels for source in sources)
+        gateways = sum(
+            source.kind is SourceKind.CLUSTER and source.name in self.percent_by_cluster for source in sources
+        )
         if signal is not None and signal.attempts and gateways == 1:
             public_fraction = signal.callers.get(CallerClass.PUBLIC, (0, 0))[0] / signal.attempts
         for percent in range(1, 100):
@@ -243,14 +249,18 @@ class _ServiceView:
         return 100
 
     def utilisation_without(self, name: str, shifted: Collection[str]) -> float:
-        service = self.case
+        service = self.service
         routes = self._routes_to(name)
         allowed = {target.cluster for route in routes for target in route.targets}
         allowed.update(fallback.cluster for route in routes for fallback in route.fallbacks)
-        sharing = [cluster for cluster in self.levels if cluster == name or cluster in allowed or not routes]
+        sharing = [
+            cluster
+            for cluster in self.percent_by_cluster
+            if cluster == name or cluster in allowed or not routes
+        ]
         others = [cluster for cluster in sharing if cluster != name and cluster not in shifted]
         # A shift that is not in `shifted` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.levels, **dict.fromkeys(self._shifted, 100)}
+        percent_by_cluster = {**self.percent_by_cluster, **dict.fromkeys(self._shifted, 100)}
         endpoints = {
             cluster: service.counts[cluster].healthy * percent_by_cluster[cluster] / 100 for cluster in others
         }
@@ -269,8 +279,8 @@ class _ServiceView:
         return load / capacity if capacity > 0 else math.inf
 
     def _max_load(self, name: str) -> float:
-        limit = self.case.spec.capacity.limits.get(name) if self.case.spec.capacity else None
+        limit = self.service.spec.capacity.limits.get(name) if self.service.spec.capacity else None
         return limit.at_most if limit is not None and limit.at_most is not None else math.inf
 
-    def may_return(self, record: Impairment) -> bool:
-        return _return_blocker(self.case, record) is None
+    def may_return(self, impairment: Impairment) -> bool:
+        return _return_blocker(self.service, impairment) is None

@@ -63,26 +63,26 @@ MAX_VOTES_PER_WRITE = 30
 
 @dataclass(slots=True)
 class _LedgerDraft:
-    case: ServiceInputs
-    out: dict[str, OutOfRotation]
-    returned: dict[str, float]
+    service: ServiceInputs
+    absences: dict[str, OutOfRotation]
+    recovered_at: dict[str, float]
     penalty: dict[str, Penalty]
-    held: dict[str, int]
-    declined: dict[str, float]
+    paused_ramps: dict[str, int]
+    below_half_since: dict[str, float]
     drains: dict[str, tuple[float, float, float]]
     settled: BudgetedShares | msgspec.UnsetType
     reasons: list[str] = field(default_factory=list)
-    touched: set[str] = field(default_factory=set)
+    changed_clusters: set[str] = field(default_factory=set)
 
-    def note(self, cluster: str, what: str) -> None:
-        self.reasons.append(what)
-        self.touched.add(cluster)
+    def note(self, cluster: str, reason: str) -> None:
+        self.reasons.append(reason)
+        self.changed_clusters.add(cluster)
 
 
 def service_write(
     world: World,
-    case: ServiceInputs,
-    parts: CandidateClusters,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
     settled: BudgetedShares | msgspec.UnsetType | None = None,
     impaired: Mapping[str, Impairment] | None = None,
 ) -> LedgerWrite | None:
@@ -91,9 +91,9 @@ def service_write(
     `settled` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
     `impaired` holds the gray failures to record, and None leaves those unchanged.
     """
-    old_ledger = case.ledger
+    old_ledger = service.ledger
     draft = _LedgerDraft(
-        case,
+        service,
         dict(old_ledger.out),
         dict(old_ledger.returned),
         dict(old_ledger.penalty),
@@ -107,19 +107,19 @@ def service_write(
             "settled shares cleared" if settled is msgspec.UNSET else "settled shares moved one step"
         )
     _forget_undeclared(draft)
-    for candidate in parts.values():
-        if len(draft.touched) >= MAX_CLUSTERS_PER_WRITE:
+    for candidate in candidates.values():
+        if len(draft.changed_clusters) >= MAX_CLUSTERS_PER_WRITE:
             break
-        if case.is_eventful or candidate.phase is not RotationPhase.IN or candidate.percent < 100:
-            _transition(draft, candidate, parts)
-    if draft.out:
+        if service.has_ledger_history or candidate.phase is not RotationPhase.IN or candidate.percent < 100:
+            _transition(draft, candidate, candidates)
+    if draft.absences:
         for access in Access:
             _record_shared_outage(
-                draft, [candidate for candidate in parts.values() if candidate.access is access]
+                draft, [candidate for candidate in candidates.values() if candidate.access is access]
             )
-    for name in case.names:
-        if name in draft.declined or is_below_half_healthy(case.counts[name]):
-            _record_below_half(draft, name, any(is_damped(parts[name, access]) for access in Access))
+    for name in service.cluster_names:
+        if name in draft.below_half_since or is_below_half_healthy(service.counts[name]):
+            _record_below_half(draft, name, any(is_damped(candidates[name, access]) for access in Access))
     record = _ledger(draft)
     if impaired is not None:
         record = msgspec.structs.replace(record, impaired=dict(impaired) or msgspec.UNSET)
@@ -129,7 +129,7 @@ def service_write(
     if record == old_ledger or not draft.reasons:
         return None
     return LedgerWrite(
-        key=keys.service_ledger(case.key),
+        key=keys.service_ledger(service.key),
         record=record,
         compares=_compares(world, draft),
         reason="; ".join(draft.reasons),
@@ -159,71 +159,76 @@ def _transition(draft: _LedgerDraft, candidate: CandidateCluster, candidates: Ca
             candidate.because.reason if candidate.because is not None else Reason.DRAINED,
         )
     elif candidate.phase is RotationPhase.OUT:
-        is_confirmed = not _failed_provisionally(draft.case, candidate)
+        is_confirmed = not _failed_provisionally(draft.service, candidate)
         if candidate.because is not None and candidate.because.reason in RAMP_AFTER_REASONS and is_confirmed:
             _record_removal(draft, candidate, key, candidate.because.reason)
-    elif key in draft.out:
+    elif key in draft.absences:
         _record_recovery(
-            draft, candidate, key, alone=not _others_in_rotation(draft.case, candidates, candidate)
+            draft,
+            candidate,
+            key,
+            is_only_cluster=not _others_in_rotation(draft.service, candidates, candidate),
         )
     else:
         _record_ramp_progress(draft, candidate, key)
 
 
 def _record_removal(draft: _LedgerDraft, candidate: CandidateCluster, key: str, reason: Reason) -> None:
-    now = draft.case.now
-    absence = draft.out.get(key)
+    now = draft.service.now
+    absence = draft.absences.get(key)
     if absence is None:
-        draft.out[key] = OutOfRotation(at=now, reason=reason.value)
+        draft.absences[key] = OutOfRotation(at=now, reason=reason.value)
         if reason.value not in DELIBERATE_ABSENCES:
             draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)
         draft.note(candidate.cluster, f"{key} is out: {reason.value}")
     elif (absence.reason in DELIBERATE_ABSENCES) != (reason.value in DELIBERATE_ABSENCES):
         since = absence.at if reason.value in DELIBERATE_ABSENCES else now
-        draft.out[key] = OutOfRotation(at=since, reason=reason.value)
+        draft.absences[key] = OutOfRotation(at=since, reason=reason.value)
         draft.note(candidate.cluster, f"{key} stays out: {reason.value}")
     draft.drains.pop(key, None)
-    had_recovered = draft.returned.pop(key, None) is not None
+    had_recovered = draft.recovered_at.pop(key, None) is not None
     if absence is not None and had_recovered and reason.value not in DELIBERATE_ABSENCES:
         draft.penalty[key] = penalty_after_failure(draft.penalty.get(key), now)  # it flapped before failback
-    if draft.held.pop(key, None) is not None or had_recovered:
+    if draft.paused_ramps.pop(key, None) is not None or had_recovered:
         draft.note(candidate.cluster, f"{key} stopped recovering")
 
 
-def _record_recovery(draft: _LedgerDraft, candidate: CandidateCluster, key: str, *, alone: bool) -> None:
-    service = draft.case
+def _record_recovery(
+    draft: _LedgerDraft, candidate: CandidateCluster, key: str, *, is_only_cluster: bool
+) -> None:
+    service = draft.service
     view = service.view(candidate.cluster, candidate.access)
-    if alone or is_shared(draft.out[key], service.spec, service.now):
-        del draft.out[key]
-        draft.returned.pop(key, None)
-        reason = "no other cluster is in rotation" if alone else "all clusters had failed together"
+    if is_only_cluster or is_shared(draft.absences[key], service.spec, service.now):
+        del draft.absences[key]
+        draft.recovered_at.pop(key, None)
+        reason = "no other cluster is in rotation" if is_only_cluster else "all clusters had failed together"
         draft.note(candidate.cluster, f"{key} recovered and takes traffic at once: {reason}")
-    elif failback_blocker(service, view, key, service.intents[candidate.cluster]) is None:
-        del draft.out[key]
-        draft.returned[key] = service.now
+    elif failback_blocker(service, view, key, service.active_overrides[candidate.cluster]) is None:
+        del draft.absences[key]
+        draft.recovered_at[key] = service.now
         draft.note(candidate.cluster, f"{key} recovered and is ramping up")
-    elif key not in draft.returned:
-        draft.returned[key] = service.now
+    elif key not in draft.recovered_at:
+        draft.recovered_at[key] = service.now
         draft.note(candidate.cluster, f"{key} recovered and is waiting for failback")
 
 
 def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateCluster]) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
-    service = draft.case
+    service = draft.service
     has_healthy = any(candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in candidates)
     for candidate in candidates:
-        absence = draft.out.get(candidate.key)
+        absence = draft.absences.get(candidate.key)
         if absence is None or absence.reason in DELIBERATE_ABSENCES:
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                draft.out[candidate.key] = msgspec.structs.replace(absence, replaced_at=service.now)
+                draft.absences[candidate.key] = msgspec.structs.replace(absence, replaced_at=service.now)
                 draft.reasons.append(f"{candidate.key} is still out after all clusters failed together")
         elif absence.replaced_at is not msgspec.UNSET and is_shared(absence, service.spec, service.now):
-            draft.out[candidate.key] = msgspec.structs.replace(absence, replaced_at=msgspec.UNSET)
+            draft.absences[candidate.key] = msgspec.structs.replace(absence, replaced_at=msgspec.UNSET)
             draft.reasons.append(f"{candidate.key} shares the outage of all clusters again")
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            draft.out[candidate.key] = msgspec.structs.replace(absence, shared=True)
+            draft.absences[candidate.key] = msgspec.structs.replace(absence, shared=True)
             draft.reasons.append(f"{candidate.key} failed together with all other clusters")
             penalized_at, points = draft.penalty.get(candidate.key, (None, 0.0))
             if penalized_at == absence.at:
@@ -232,32 +237,33 @@ def _record_shared_outage(draft: _LedgerDraft, candidates: Sequence[CandidateClu
 
 def _record_ramp_progress(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> None:
     """Record a drain that starts or is undone, or a ramp that pauses, resumes or finishes."""
-    service = draft.case
+    service = draft.service
     view = service.view(candidate.cluster, candidate.access)
     ramp = recovery_ramp(service, key)
     if _record_drain(draft, candidate, key):
         return
-    if view.stands_at is not None and ramp is not None and ramp_percent(service, view, key) < 100:
-        del draft.returned[key]
-        draft.held[key] = ramp_percent(service, view, key)
+    if view.ramps_paused_at is not None and ramp is not None and ramp_percent(service, view, key) < 100:
+        del draft.recovered_at[key]
+        draft.paused_ramps[key] = ramp_percent(service, view, key)
         draft.note(
-            candidate.cluster, f"{key} paused at {draft.held[key]} % while {candidate.cluster} is silent"
+            candidate.cluster,
+            f"{key} paused at {draft.paused_ramps[key]} % while {candidate.cluster} is silent",
         )
-    elif view.stands_at is None and key in draft.held:
+    elif view.ramps_paused_at is None and key in draft.paused_ramps:
         ramp_settings = service.spec.routing.ramp
-        draft.returned[key] = resume_ramp(
-            draft.held.pop(key), service.now, ramp_settings.step, ramp_settings.every
-        ).since
+        draft.recovered_at[key] = resume_ramp(
+            draft.paused_ramps.pop(key), service.now, ramp_settings.step, ramp_settings.every
+        ).started_at
         draft.note(candidate.cluster, f"{key} resumed ramping up")
     elif ramp is not None and service.now >= ramp.end + service.spec.dns.ttl.max:
-        del draft.returned[key]
+        del draft.recovered_at[key]
         draft.note(candidate.cluster, f"{key} has ramped up")
 
 
 def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, key: str) -> bool:
     """Record a drain that starts or ends. Returns True if one ended early and now ramps back up."""
-    service = draft.case
-    overrides = draft.case.overrides_for(candidate.cluster, candidate.access)
+    service = draft.service
+    overrides = draft.service.overrides_for(candidate.cluster, candidate.access)
     if overrides.drains:
         furthest = max(overrides.drains, key=lambda drain: _drain_progress(service, drain))
         drain_schedule = (furthest.created_at, furthest.step, furthest.every_s)
@@ -269,15 +275,15 @@ def _record_drain(draft: _LedgerDraft, candidate: CandidateCluster, key: str) ->
     if cancelled_percent is None:
         return False
     del draft.drains[key]
-    draft.returned.pop(key, None)
-    if service.view(candidate.cluster, candidate.access).stands_at is not None:
-        draft.held[key] = cancelled_percent
+    draft.recovered_at.pop(key, None)
+    if service.view(candidate.cluster, candidate.access).ramps_paused_at is not None:
+        draft.paused_ramps[key] = cancelled_percent
     elif cancelled_percent < 100:
         ramp_settings = service.spec.routing.ramp
-        draft.returned[key] = resume_ramp(
+        draft.recovered_at[key] = resume_ramp(
             cancelled_percent, service.now, ramp_settings.step, ramp_settings.every
-        ).since
-        draft.held.pop(key, None)
+        ).started_at
+        draft.paused_ramps.pop(key, None)
     draft.note(candidate.cluster, f"{key} is no longer drained and ramps up from {cancelled_percent} %")
     return True
 
@@ -288,18 +294,27 @@ def _drain_progress(service: ServiceInputs, drain: Override) -> int:
 
 def _record_below_half(draft: _LedgerDraft, name: str, is_suppressed: bool) -> None:
     """Record that a cluster is under half healthy. A flapping one recovers only when damping ends."""
-    is_low = is_below_half_healthy(draft.case.counts[name]) or (is_suppressed and name in draft.declined)
-    if is_low and name not in draft.declined:
-        draft.declined[name] = draft.case.now
+    is_low = is_below_half_healthy(draft.service.counts[name]) or (
+        is_suppressed and name in draft.below_half_since
+    )
+    if is_low and name not in draft.below_half_since:
+        draft.below_half_since[name] = draft.service.now
         draft.note(name, f"{name} fell below half of its endpoints")
-    elif not is_low and name in draft.declined:
-        del draft.declined[name]
+    elif not is_low and name in draft.below_half_since:
+        del draft.below_half_since[name]
         draft.note(name, f"{name} has half of its endpoints again")
 
 
 def _forget_undeclared(draft: _LedgerDraft) -> None:
-    for facts in (draft.out, draft.returned, draft.penalty, draft.held, draft.declined, draft.drains):
-        for key in [key for key in facts if key.partition("/")[0] not in draft.case.fleet]:
+    for facts in (
+        draft.absences,
+        draft.recovered_at,
+        draft.penalty,
+        draft.paused_ramps,
+        draft.below_half_since,
+        draft.drains,
+    ):
+        for key in [key for key in facts if key.partition("/")[0] not in draft.service.cluster_views]:
             del facts[key]
             draft.reasons.append(f"{key} is no longer declared")
 
@@ -309,18 +324,18 @@ def _ledger(draft: _LedgerDraft) -> ServiceLedger:
     penalties = {
         key: penalty
         for key, penalty in draft.penalty.items()
-        if decayed_penalty(penalty, draft.case.now) >= FORGET_BELOW
+        if decayed_penalty(penalty, draft.service.now) >= FORGET_BELOW
     }
     return ServiceLedger(
-        out=draft.out,
-        returned=draft.returned,
+        out=draft.absences,
+        returned=draft.recovered_at,
         penalty=penalties,
-        held=draft.held,
-        declined=draft.declined,
+        held=draft.paused_ramps,
+        declined=draft.below_half_since,
         drains=draft.drains,
         settled=draft.settled,
-        failed=_failed_addresses(draft.case) or msgspec.UNSET,
-        impaired=draft.case.ledger.impaired,
+        failed=_failed_addresses(draft.service) or msgspec.UNSET,
+        impaired=draft.service.ledger.impaired,
     )
 
 
@@ -372,10 +387,10 @@ def _others_in_rotation(
 
 def _compares(world: World, draft: _LedgerDraft) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: this ledger, the votes, and each changed cluster's records."""
-    key = draft.case.key
+    key = draft.service.key
     compared_keys = [keys.service_ledger(key)]
     voters = sorted(world.target_votes.get(key, ()))[:MAX_VOTES_PER_WRITE]
     compared_keys += [keys.target_votes(witness, key) for witness in voters]
-    for name in sorted(draft.touched):
+    for name in sorted(draft.changed_clusters):
         compared_keys += [keys.service_report(name, key), keys.cluster_ledger(name)]
     return tuple((store_key, world.revisions.get(store_key, 0)) for store_key in compared_keys)

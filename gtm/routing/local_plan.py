@@ -39,16 +39,22 @@ class LocalResults:
     votes: TargetVotes = field(default_factory=TargetVotes)
     failed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
     passed_gateways: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    connected: bool = True
+    is_connected: bool = True
 
 
-def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalResults) -> ServicePlan | None:
+def plan_with_local_results(
+    fleet: FleetInputs, key: ServiceKey, local_results: LocalResults
+) -> ServicePlan | None:
     """Return the service's plan with the node's own results applied, or None if the shared plan holds."""
-    resource = scene.services.get(key)
+    resource = fleet.services.get(key)
     if resource is None or resource.spec.without_quorum == "hold":
         return None
-    service = scene.service_inputs(key)
-    own_results = {name: results for name in service.names if (results := _own_results(service, name, local))}
+    service = fleet.service_inputs(key)
+    own_results = {
+        name: results
+        for name in service.cluster_names
+        if (results := _own_results(service, name, local_results))
+    }
     failing = {
         name
         for name in own_results
@@ -56,7 +62,7 @@ def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalRes
     }
     if not failing:
         return None
-    shared_plan = _plan(service, scene)
+    shared_plan = _plan(service, fleet)
     in_use = {
         target.cluster for route in shared_plan.routes if _is_client_route(route) for target in route.targets
     }
@@ -65,7 +71,7 @@ def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalRes
     pending_rows = {row for row, route in routes.items() if _is_client_route(route)}
     # Only if nothing in rotation passes may a cluster return before its recovery is recorded.
     for allow_recovery in (False, True):
-        local_view = _with_own_results(service, own_results, in_use, recovers=allow_recovery)
+        local_view = _with_own_results(service, own_results, in_use, allow_recovery=allow_recovery)
         passing = {
             name
             for name, destinations in local_view.destinations.items()
@@ -76,7 +82,7 @@ def plan_with_local_results(scene: FleetInputs, key: ServiceKey, local: LocalRes
             for name in own_results.keys() - local_view.destinations.keys()
             if True in own_results[name].values()
         }
-        plan = _plan(local_view, scene)
+        plan = _plan(local_view, fleet)
         accepted = {row for row in pending_rows if _is_acceptable(plan.routes[row], passing)}
         for row in accepted:
             routes[row] = plan.routes[row]
@@ -96,7 +102,7 @@ def _own_results(service: ServiceInputs, name: str, local_results: LocalResults)
     destinations = service.destinations.get(name)
     by_gateway: dict[str, bool] = {}
     if (destinations is None or not destinations.are_targets) and name in service.reports:
-        view = service.fleet[name]
+        view = service.cluster_views[name]
         usable = usable_gateways(view, service.reports[name], Side.PUBLIC)
         gateways = [gateway for gateway in view.verdict.gateways if gateway.name in usable]
         destinations = destinations or ServiceVotes(service.spec).of_gateways(gateways)
@@ -119,20 +125,20 @@ def _own_result(
 ) -> bool | None:
     if gateway_passed is False or not destination.checked:
         return bool(destination.value) if destinations.are_targets else gateway_passed
-    if local_results.connected and destination.sites >= QUORUM_SITES:
+    if local_results.is_connected and destination.sites >= QUORUM_SITES:
         return destination.healthy
     result = destination.result_of(local_results.votes)
     return None if result is None else result.healthy
 
 
 def _with_own_results(
-    service: ServiceInputs, own_results: Mapping[str, OwnResults], in_use: set[str], *, recovers: bool
+    service: ServiceInputs, own_results: Mapping[str, OwnResults], in_use: set[str], *, allow_recovery: bool
 ) -> ServiceInputs:
     """Return the inputs with the node's results. A cluster that is not in use must pass to be chosen."""
     destinations = dict(service.destinations)
     for name, results in own_results.items():
         healthy = {
-            address: (address.healthy and result is not False) or (recovers and result is True)
+            address: (address.healthy and result is not False) or (allow_recovery and result is True)
             for address, result in results.items()
         }
         if name not in in_use and True not in results.values():
@@ -148,7 +154,7 @@ def _with_own_results(
             changed = tuple([replace(address, healthy=healthy[address]) for address in healthy])
             destinations[name] = ClusterDestinations(changed, are_targets)
     ledger = replace(service.ledger, declined={})
-    if recovers:
+    if allow_recovery:
         ledger = replace(ledger, out={}, returned={}, held={})
     return dataclasses.replace(service, destinations=destinations, ledger=ledger)
 

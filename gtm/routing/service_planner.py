@@ -44,7 +44,7 @@ from gtm.routing.shares.fast_failover import remove_failed_clusters
 from gtm.routing.shares.panic import is_in_panic
 from gtm.routing.shares.ranking import RankedCandidates, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
-from gtm.routing.shares.strategies import STEPWISE, STRATEGIES, can_use_nearest_route, route_source
+from gtm.routing.shares.strategies import SOURCE_DEPENDENT, STRATEGIES, can_use_nearest_route, route_source
 from gtm.routing.shares.waterfall import RouteRequest, all_fully_eligible, is_fully_in_or_out, nearest_route
 from gtm.routing.ttl import next_change_at, ttl_s
 
@@ -56,58 +56,66 @@ class ServicePlanResult:
     plan: ServicePlan
     settled: BudgetedShares | msgspec.UnsetType | None
     """The shares to record, if any."""
-    whole: bool
+    is_complete: bool
     """False for a partial plan."""
     loads: Mapping[Ceiling, float]
     """The service's load against each ceiling, if its demand and capacity are known."""
 
 
 def plan_service(
-    case: ServiceInputs,
-    parts: CandidateClusters,
-    scene: FleetInputs,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
     previous: ServicePlan | None = None,
-    pressed: ConstrainedFlows | None = None,
+    constrained_flows: ConstrainedFlows | None = None,
 ) -> ServicePlanResult:
     """Plan one service from its members.
 
     With `previous`, a plan over the same clusters, only remove the clusters that have left. This is much
-    faster, but the plan is partial. `pressed` holds the service's flows when shared ceilings bind.
+    faster, but the plan is partial. `constrained_flows` holds the service's flows when shared ceilings bind.
     """
-    spec = case.spec
+    spec = service.spec
     all_down = spec.routing.all_down
     fallback_cname = all_down.cname if isinstance(all_down, AllDownFallback) else None
-    routes = _routes_without_failed(case, parts, scene, previous) if previous is not None else None
+    routes = _routes_without_failed(service, candidates, fleet, previous) if previous is not None else None
     is_complete = routes is None
-    budgeted = BudgetedRoutes(routes=routes) if routes is not None else _routes(case, parts, scene, pressed)
-    if case.rollout is not None and not case.rollout.moves_subsets:
+    budgeted = (
+        BudgetedRoutes(routes=routes)
+        if routes is not None
+        else _routes(service, candidates, fleet, constrained_flows)
+    )
+    if service.rollout is not None and not service.rollout.moves_subsets:
         budgeted = dataclasses.replace(
-            budgeted, routes=_moved_routes(case, case.rollout, parts, scene, budgeted.routes)
+            budgeted, routes=_moved_routes(service, service.rollout, candidates, fleet, budgeted.routes)
         )
-    times = [at for at in (next_change_at(case, parts), budgeted.due) if at is not None]
-    clusters = {name: _service_cluster(case, name) for name in case.names if case.counts[name].exported}
+    times = [at for at in (next_change_at(service, candidates), budgeted.next_step_at) if at is not None]
+    clusters = {
+        name: _service_cluster(service, name)
+        for name in service.cluster_names
+        if service.counts[name].exported
+    }
     plan = ServicePlan(
-        hosts=spec.hosts or reported_hosts(case.reports),
+        hosts=spec.hosts or reported_hosts(service.reports),
         routes=_client_routes(budgeted.routes)
-        if spec.targets and not (spec.ports and case.reports)
+        if spec.targets and not (spec.ports and service.reports)
         else budgeted.routes,
-        clusters=clusters | _unreachable_last_resorts(case, clusters, budgeted.routes),
-        ttl_s=ttl_s(case, parts),
+        clusters=clusters | _unreachable_last_resorts(service, clusters, budgeted.routes),
+        ttl_s=ttl_s(service, candidates),
         max_answers=spec.dns.max_answers,
         fallback_addresses=all_down.addresses if isinstance(all_down, AllDownFallback) else (),
         fallback_cname=fallback_cname or msgspec.UNSET,
         next_change_at=min(times, default=None),
         impaired={
             name: impairment
-            for name, impairment in (case.ledger.impaired or {}).items()
+            for name, impairment in (service.ledger.impaired or {}).items()
             if impairment.is_confirmed
         }
         or msgspec.UNSET,
     )
-    if case.rollout is not None and case.rollout.moves_subsets:
-        plan = replace(plan, subset_split=split_subsets(case.rollout, plan.routes, case.reports))
-    loads = _loads(case, scene, plan.routes) if scene.ceilings else {}
-    return ServicePlanResult(plan=plan, settled=budgeted.settled, whole=is_complete, loads=loads)
+    if service.rollout is not None and service.rollout.moves_subsets:
+        plan = replace(plan, subset_split=split_subsets(service.rollout, plan.routes, service.reports))
+    loads = _loads(service, fleet, plan.routes) if fleet.ceilings else {}
+    return ServicePlanResult(plan=plan, settled=budgeted.settled, is_complete=is_complete, loads=loads)
 
 
 def _moved_routes(
@@ -123,11 +131,11 @@ def _moved_routes(
     ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), range(len(routes)))
     requests = [
         _route_request(service, context, fleet.origins[row], members, None)
-        for row, members in ranked.seen.items()
+        for row, members in ranked.members.items()
     ]
     limits = {
         name: load_limits_of(service, capacity, rate, name, 100).limit
-        for name, rate in context.rates.items()
+        for name, rate in context.rates_per_endpoint.items()
         if capacity is not None
     }
     return move_between_clusters(rollout, routes, requests, context.demand, limits)
@@ -148,26 +156,26 @@ def _routes_without_failed(
         )  # the waterfall ignores it
         return {
             row: route_source(_route_request(service, context, fleet.origins[row], members, None))
-            for row, members in ranked.seen.items()
+            for row, members in ranked.members.items()
         }
 
     return remove_failed_clusters(
-        service, candidates, fleet.origins, fleet.cut, previous.routes, waterfall_routes
+        service, candidates, fleet.origins, fleet.failed_links, previous.routes, waterfall_routes
     )
 
 
 def build_service_problem(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
 ) -> FlowProblem | None:
     """Return the service's optimization problem, or None if its demand or capacity is unknown."""
-    return _partition_sources(case, parts, scene).problem
+    return _partition_sources(service, candidates, fleet).problem
 
 
-def service_endpoints_needed(case: ServiceInputs, scene: FleetInputs) -> float | None:
+def service_endpoints_needed(service: ServiceInputs, fleet: FleetInputs) -> float | None:
     """Return how many endpoints the service's demand needs, or None if demand or capacity is unknown."""
-    rates = endpoint_rates(case, case.spec.capacity)
+    rates = endpoint_rates(service, service.spec.capacity)
     return endpoints_needed(
-        offered_load(scene.demand, str(case.key)) if rates and scene.demand else {}, rates
+        offered_load(fleet.demand, str(service.key)) if rates and fleet.demand else {}, rates
     )
 
 
@@ -192,14 +200,14 @@ def _known_demand(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, fl
     if not fleet.demand or not endpoint_rates(service, service.spec.capacity):
         return {}
     offered = offered_load(fleet.demand, str(service.key))
-    return demand_rows(fleet, offered, clients=knows_clients(offered)) if offered else {}
+    return demand_rows(fleet, offered, has_client_demand=knows_clients(offered)) if offered else {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PartitionedSources:
     """One problem for all sources with known demand, and the routes of the other sources by row."""
 
-    setting: "_ServiceContext"
+    context: "_ServiceContext"
     routes: dict[int, Route]
     problem: FlowProblem | None
 
@@ -217,13 +225,13 @@ def _routes(
     unrouted_rows = [row for row in range(len(fleet.origins)) if row not in routes]
     if unrouted_rows:
         ranked = rank_candidates(service, candidates, fleet, costs_of(service, fleet), unrouted_rows)
-        for row, members in ranked.seen.items():
-            request = _route_request(service, partition.setting, fleet.origins[row], members, None)
+        for row, members in ranked.members.items():
+            request = _route_request(service, partition.context, fleet.origins[row], members, None)
             routes[row] = route_source(request)
     ordered = tuple([routes[row] for row in range(len(fleet.origins))])
     if service.spec.routing.change_budget is None and service.ledger.settled is msgspec.UNSET:
         return BudgetedRoutes(routes=ordered)
-    return within_budget(service, ordered, partition.setting.demand)
+    return within_budget(service, ordered, partition.context.demand)
 
 
 def _partition_sources(
@@ -237,56 +245,60 @@ def _partition_sources(
         _, routes = _route_each_source(
             service, candidates, fleet, context, rank_candidates(service, candidates, fleet, costs, all_rows)
         )
-        return _PartitionedSources(setting=context, routes=routes, problem=None)
+        return _PartitionedSources(context=context, routes=routes, problem=None)
     uniform_sources = (
-        group_uniform_sources(service, candidates, fleet, context.demand, costs, is_calm=context.is_calm)
-        if context.is_quiet
+        group_uniform_sources(
+            service, candidates, fleet, context.demand, costs, all_eligible=context.all_eligible
+        )
+        if context.has_no_exceptions
         else None
     )
     rows = all_rows if uniform_sources is None else [row for row in all_rows if row not in context.demand]
     ranked = rank_candidates(service, candidates, fleet, costs, rows)
     demands, routes = _route_each_source(service, candidates, fleet, context, ranked)
     if uniform_sources is not None:
-        problem = build_uniform_flow_problem(service, capacity, context.rates, uniform_sources)
+        problem = build_uniform_flow_problem(service, capacity, context.rates_per_endpoint, uniform_sources)
     else:
-        problem = build_flow_problem(service, capacity, context.rates, demands, costs)
-    return _PartitionedSources(setting=context, routes=routes, problem=problem)
+        problem = build_flow_problem(service, capacity, context.rates_per_endpoint, demands, costs)
+    return _PartitionedSources(context=context, routes=routes, problem=problem)
 
 
 def _route_each_source(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    setting: "_ServiceContext",
+    context: "_ServiceContext",
     ranked: RankedCandidates,
 ) -> tuple[list[SourceDemand], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
     demands: list[SourceDemand] = []
     solved: dict[tuple[int, ...], tuple[tuple[CandidateCluster, ...], Route]] = {}
     routes: dict[int, Route] = {}
-    for row, members in ranked.seen.items():
+    for row, members in ranked.members.items():
         origin = fleet.origins[row]
         caller = origin.cluster
-        all_eligible = setting.is_calm and origin.cluster not in fleet.cut
-        if row in setting.demand:
+        all_eligible = context.all_eligible and origin.cluster not in fleet.failed_links
+        if row in context.demand:
             request = _route_request(
-                service, setting, origin, members, ranked.chains[row] if all_eligible else None
+                service, context, origin, members, ranked.fallback_chains[row] if all_eligible else None
             )
-            demand = source_demand_of(request, row, setting.demand[row])
+            demand = source_demand_of(request, row, context.demand[row])
             if demand is not None:
                 demands.append(demand)
                 continue
-        elif setting.is_instant and caller not in setting.apart and members:
-            nearest = nearest_route(origin.source, caller, members, ranked.chains[row], is_calm=all_eligible)
+        elif context.can_use_nearest and caller not in context.slow_path_callers and members:
+            nearest = nearest_route(
+                origin.source, caller, members, ranked.fallback_chains[row], all_eligible=all_eligible
+            )
             if nearest is not None:
                 routes[row] = nearest
                 continue
         # `solved` keeps the members alive, so their ids stay unique. Locality tiers differ by source.
-        identity = (row,) if service.spec.routing.strategy in STEPWISE else tuple(map(id, members))
+        identity = (row,) if service.spec.routing.strategy in SOURCE_DEPENDENT else tuple(map(id, members))
         if identity not in solved:
             solved[identity] = (
                 members,
-                route_source(_route_request(service, setting, origin, members, None)),
+                route_source(_route_request(service, context, origin, members, None)),
             )
         route = solved[identity][1]
         routes[row] = route if route.source is origin.source else replace(route, source=origin.source)
@@ -297,19 +309,19 @@ def _route_each_source(
 class _ServiceContext:
     """The values that all sources of one service share."""
 
-    overridden: Mapping[str, Because]
+    weight_overrides: Mapping[str, Because]
     demand: Mapping[int, float]
     """Requests/s by row. Empty if demand or capacity is unknown."""
-    rates: Mapping[str, float]
+    rates_per_endpoint: Mapping[str, float]
     """Requests/s per endpoint, by cluster. Empty if demand or capacity is unknown."""
-    needed: float | None
-    is_quiet: bool
+    endpoints_needed: float | None
+    has_no_exceptions: bool
     """Whether there is no weight override, no cluster below half healthy and no residency policy."""
-    is_calm: bool
+    all_eligible: bool
     """Whether, in addition, all members are fully in rotation."""
-    is_instant: bool
+    can_use_nearest: bool
     """Whether `nearest_route` gives the right route."""
-    apart: Collection[str]
+    slow_path_callers: Collection[str]
     """The callers that cannot use the fast path."""
 
 
@@ -327,30 +339,32 @@ def _service_context(
         candidate for candidate in candidates.values() if candidate.access is not Access.LOCAL
     ]
     return _ServiceContext(
-        overridden=overridden,
-        demand=demand_rows(fleet, offered, clients=knows_clients(offered)) if offered else {},
-        rates=rates if offered else {},
-        needed=endpoints_needed(offered, rates),
-        is_quiet=has_no_exceptions,
-        is_calm=has_no_exceptions and all_fully_eligible(candidates.values()),
-        is_instant=has_no_exceptions and can_use_nearest_route(service.spec.routing, remote_candidates),
-        apart={name for name in service.names if not is_fully_in_or_out(candidates[name, Access.LOCAL])}
-        | fleet.cut.keys(),
+        weight_overrides=overridden,
+        demand=demand_rows(fleet, offered, has_client_demand=knows_clients(offered)) if offered else {},
+        rates_per_endpoint=rates if offered else {},
+        endpoints_needed=endpoints_needed(offered, rates),
+        has_no_exceptions=has_no_exceptions,
+        all_eligible=has_no_exceptions and all_fully_eligible(candidates.values()),
+        can_use_nearest=has_no_exceptions and can_use_nearest_route(service.spec.routing, remote_candidates),
+        slow_path_callers={
+            name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
+        }
+        | fleet.failed_links.keys(),
     )
 
 
 def _route_request(
     service: ServiceInputs,
-    setting: _ServiceContext,
+    context: _ServiceContext,
     origin: TrafficSource,
     members: tuple[CandidateCluster, ...],
-    chain: tuple[Fallback, ...] | None,
+    fallback_chain: tuple[Fallback, ...] | None,
 ) -> RouteRequest:
     routing = service.spec.routing
     tiers: Mapping[str, int] = {}
     if (assign_tiers := STRATEGIES[routing.strategy].tiers) is not None:
-        tiered = assign_tiers(routing, origin, members, service.fleet, setting.overridden)
-        chain = chain if tiered.members is members else None
+        tiered = assign_tiers(routing, origin, members, service.cluster_views, context.weight_overrides)
+        fallback_chain = fallback_chain if tiered.members is members else None
         routing, members, tiers = tiered.routing, tiered.members, tiered.tiers
     return RouteRequest(
         source=origin.source,
@@ -359,11 +373,11 @@ def _route_request(
         routing=routing,
         panics=bool(service.ledger.declined)
         and routing.all_down != "noData"
-        and is_in_panic(members, service.ledger.declined, setting.needed),
-        overridden=setting.overridden,
+        and is_in_panic(members, service.ledger.declined, context.endpoints_needed),
+        overridden=context.weight_overrides,
         tiers=tiers,
-        is_calm=chain is not None,
-        chain=chain,
+        is_calm=fallback_chain is not None,
+        chain=fallback_chain,
         has_targets=bool(service.spec.targets),
     )
 
@@ -381,13 +395,13 @@ def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:
                 "why": overrides.weight.reason,
             },
         )
-        for name, overrides in service.intents.items()
+        for name, overrides in service.active_overrides.items()
         if overrides.weight is not None
     }
 
 
 def _service_cluster(service: ServiceInputs, name: str) -> ServiceCluster:
-    view = service.fleet[name]
+    view = service.cluster_views[name]
     report = service.reports.get(name)
     destinations = service.destinations.get(name)
     cluster = _cached_service_cluster(
@@ -425,7 +439,7 @@ def _unreachable_last_resorts(
     return {
         name: replace(
             clusters[name],
-            public_gateways=gateways_with_listener(service.fleet[name].verdict.gateways, Side.PUBLIC),
+            public_gateways=gateways_with_listener(service.cluster_views[name].verdict.gateways, Side.PUBLIC),
         )
         for name in answered.intersection(without_addresses)
     }

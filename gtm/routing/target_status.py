@@ -8,7 +8,7 @@ from gtm.health.target_quorum import TargetAddress, target_voters
 from gtm.model.world import World
 from gtm.routing.inputs.service import ServiceInputs
 
-LONGEST_REASON = 300
+MAX_REASON_LENGTH = 300
 
 
 class WitnessVote(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,10 +65,10 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
         return "; ".join([*facts, *map(_describe_vote, self.votes)])
 
 
-def target_statuses(world: World, case: ServiceInputs) -> list[TargetStatus]:
+def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     """Return the health of every destination, by cluster and in configured order."""
     voters = target_voters(world)
-    votes = sorted(world.target_votes.get(case.key, Map()).items())
+    votes = sorted(world.target_votes.get(service.key, Map()).items())
 
     def votes_on(destination: TargetAddress) -> tuple[WitnessVote, ...]:
         return tuple(
@@ -93,7 +93,7 @@ def target_statuses(world: World, case: ServiceInputs) -> list[TargetStatus]:
             weight=msgspec.UNSET if address.weight is None else address.weight,
             drained=address.drain is not None or msgspec.UNSET,
         )
-        for cluster, destinations in sorted(case.destinations.items())
+        for cluster, destinations in sorted(service.destinations.items())
         for address in destinations.all
     ]
 
@@ -109,5 +109,5 @@ def _escape_controls(text: str) -> str:
     """Escape control characters. A reason may quote a target's response, which must not drive a terminal."""
     return "".join(
         character if character.isprintable() else ascii(character)[1:-1]
-        for character in text[:LONGEST_REASON]
+        for character in text[:MAX_REASON_LENGTH]
     )

@@ -26,22 +26,22 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.timing.flap_damping import reuse_at
 
 
-def ttl_s(case: ServiceInputs, parts: CandidateClusters) -> int:
+def ttl_s(service: ServiceInputs, candidates: CandidateClusters) -> int:
     """Return the current TTL of this service's DNS answers, in seconds."""
-    ttl = case.spec.dns.ttl
-    is_changing = _is_unstable(case, parts) or any(
-        at - ttl.max <= case.now < at + ttl.max for at in _scheduled_change_times(case, parts)
+    ttl = service.spec.dns.ttl
+    is_changing = _is_unstable(service, candidates) or any(
+        at - ttl.max <= service.now < at + ttl.max for at in _scheduled_change_times(service, candidates)
     )
     return round(ttl.min if is_changing else ttl.max)
 
 
-def next_change_at(case: ServiceInputs, parts: CandidateClusters) -> float | None:
+def next_change_at(service: ServiceInputs, candidates: CandidateClusters) -> float | None:
     """Return the next plan time at which this service's plan or ledger changes without new input."""
-    window_s = case.spec.dns.ttl.max
-    times = [*_step_times(case, parts)]
-    for at in _scheduled_change_times(case, parts):
+    window_s = service.spec.dns.ttl.max
+    times = [*_step_times(service, candidates)]
+    for at in _scheduled_change_times(service, candidates):
         times += [at, at - window_s, at + window_s]
-    later = [at for at in times if math.isfinite(at) and at > case.now]
+    later = [at for at in times if math.isfinite(at) and at > service.now]
     return min(later, default=None)
 
 
@@ -54,7 +54,11 @@ def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
     states = [impairment.state for impairment in (service.ledger.impaired or {}).values()]
     if ImpairmentState.SUSPECT in states and gray_failure is not None and gray_failure.action == "shift":
         return True
-    stale = {name for name in service.names if service.fleet[name].verdict.liveness is Liveness.STALE}
+    stale = {
+        name
+        for name in service.cluster_names
+        if service.cluster_views[name].verdict.liveness is Liveness.STALE
+    }
     for candidate in candidates.values():
         is_stale = (
             candidate.cluster in stale and service.targets_of(candidate.cluster, candidate.access) is None
@@ -77,8 +81,8 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
         if override.expires_at is not None:
             yield override.expires_at
     if service.overrides:
-        for name in service.names:
-            overrides = service.intents[name]
+        for name in service.cluster_names:
+            overrides = service.active_overrides[name]
             yield from (drain_ramp(overrides, index).end for index in range(len(overrides.drains)))
     if service.ledger.returned:
         for candidate in candidates.values():
@@ -93,14 +97,14 @@ def _scheduled_change_times(service: ServiceInputs, candidates: CandidateCluster
 def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterator[float]:
     """Yield the times at which a ramp or drain takes a step, or damping or a dwell time ends."""
     if service.overrides:
-        for name in service.names:
-            overrides = service.intents[name]
+        for name in service.cluster_names:
+            overrides = service.active_overrides[name]
             if drain_percent(overrides, service.now) > 0:
                 for index in range(len(overrides.drains)):
                     step = drain_ramp(overrides, index).next_step(service.now)
                     if step is not None:
                         yield step
-    if not service.is_eventful:
+    if not service.has_ledger_history:
         return
     for candidate in candidates.values():
         name, key = candidate.cluster, candidate.key
@@ -109,7 +113,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
         if step is not None:
             yield step
         if candidate.phase is RotationPhase.HELD and failback_blocker(
-            service, service.view(name, candidate.access), key, service.intents[name]
+            service, service.view(name, candidate.access), key, service.active_overrides[name]
         ):
             reusable_at = reuse_at(service.ledger.penalty.get(key))
             dwell_ends_at = dwell_until(service, key)

@@ -131,9 +131,9 @@ def load_with_origins(
     return LoadedSettings(settings=settings, origins=origins)
 
 
-def check_files(settings: BaseModel, origin: str = "settings") -> tuple[str, ...]:
+def check_files(settings: BaseModel, path_prefix: str = "settings") -> tuple[str, ...]:
     """Return errors for certificate, key and password files that are missing, unreadable or not private."""
-    return tuple(_section_file_errors(settings, origin))
+    return tuple(_section_file_errors(settings, path_prefix))
 
 
 def _section_file_errors(section: BaseModel, section_path: str) -> list[str]:

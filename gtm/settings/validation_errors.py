@@ -48,24 +48,26 @@ def render_path(path: Path) -> str:
     return text
 
 
-def suggest_name(name: str, known: Sequence[str]) -> str:
+def suggest_name(name: str, known_names: Sequence[str]) -> str:
     """Suggest the closest known name, or list the known names if none is close."""
-    folded = {known_name.lower().replace("_", "").replace("-", ""): known_name for known_name in known}
+    folded = {known_name.lower().replace("_", "").replace("-", ""): known_name for known_name in known_names}
     key = name.lower().replace("_", "").replace("-", "")
     close = difflib.get_close_matches(key, folded, n=1, cutoff=0.6)
     if close:
         return f"did you mean {folded[close[0]]}?"
-    if not known:
+    if not known_names:
         return "no keys are allowed here"
-    shown = ", ".join(sorted(known)[:_MAX_NAMES_SHOWN])
-    return f"known: {shown}{', …' if len(known) > _MAX_NAMES_SHOWN else ''}"
+    shown = ", ".join(sorted(known_names)[:_MAX_NAMES_SHOWN])
+    return f"known: {shown}{', …' if len(known_names) > _MAX_NAMES_SHOWN else ''}"
 
 
-def explain_validation_error(error: ValidationError, model: type[BaseModel], value: Raw) -> list[FieldError]:
-    """Return all errors of `value` against `model` in model order, without duplicates."""
+def explain_validation_error(
+    error: ValidationError, model: type[BaseModel], raw_input: Raw
+) -> list[FieldError]:
+    """Return all errors of `raw_input` against `model` in model order, without duplicates."""
     errors: dict[tuple[Path, str], FieldError] = {}
-    for path, details in _by_path(error, value).items():
-        for field_error in _errors_at(path, details, model, value):
+    for path, details in _by_path(error, raw_input).items():
+        for field_error in _errors_at(path, details, model, raw_input):
             errors.setdefault((field_error.path, field_error.reason), field_error)
     return list(errors.values())
 

@@ -46,13 +46,13 @@ _log = structlog.get_logger()
 OnReady = Callable[[Instance, World], None]
 
 
-async def run_standalone(settings: StandaloneSettings, file: Path, on_ready: OnReady) -> None:
-    """Serve the resources in `file` until SIGTERM or SIGINT. Calls `on_ready` once DNS answers.
+async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_ready: OnReady) -> None:
+    """Serve the resources in `resource_file` until SIGTERM or SIGINT. Calls `on_ready` once DNS answers.
 
     Raises ConfigError if the state directory, an address or the first version of the file is unusable.
     """
     state_dir = prepare_state_dir(settings.state_dir)
-    store = SqliteStore(state_dir / DATABASE, deferred=_DEFERRED)
+    store = SqliteStore(state_dir / DATABASE, deferred_prefixes=_DEFERRED)
     try:
         dns = {"listen": ports.dns_addresses(settings.dns.listen, state_dir)}
         if "resolvers" not in settings.dns.model_fields_set:
@@ -60,7 +60,7 @@ async def run_standalone(settings: StandaloneSettings, file: Path, on_ready: OnR
         if settings.health:
             ports.http_address("health.listen", settings.health.listen, state_dir)
         resolved = {"state_dir": state_dir, "dns": settings.dns.model_copy(update=dns)}
-        await StandaloneApp(settings.model_copy(update=resolved), store, file, on_ready).run()
+        await StandaloneApp(settings.model_copy(update=resolved), store, resource_file, on_ready).run()
     finally:
         await store.close()
 
@@ -69,11 +69,11 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
     """The process of `gtm up`. `settings` has the final state directory and DNS addresses."""
 
     def __init__(
-        self, settings: StandaloneSettings, store: SqliteStore, file: Path, on_ready: OnReady
+        self, settings: StandaloneSettings, store: SqliteStore, resource_file: Path, on_ready: OnReady
     ) -> None:
         super().__init__(settings, store, CollectorRegistry(), is_manager=True)
         self._database = store
-        self._file = Path(os.path.abspath(file))  # keeps symlinks, which may be swapped later
+        self._file = Path(os.path.abspath(resource_file))  # keeps symlinks, which may be swapped later
         self._user = _user_name()
         self._sync = FileSync(self._file, store, lambda: self._follower.world, self._user)
         self._on_ready = on_ready
@@ -87,9 +87,11 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to load, plan, publish or save."""
-        errors = [self._sync.fault] if self._sync.fault else []
-        if self._database.fault:
-            errors.append(f"{self._database.fault}. Failover works, but a restart would lose recent changes")
+        errors = [self._sync.load_error] if self._sync.load_error else []
+        if self._database.save_error:
+            errors.append(
+                f"{self._database.save_error}. Failover works, but a restart would lose recent changes"
+            )
         return [*errors, *super().faults()]
 
     async def serve(self) -> None:
@@ -125,7 +127,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         address = ports.http_address("--api-listen", settings.api.listen, settings.state_dir)
         token = load_token(settings.state_dir)
         authenticator = OwnerAuthenticator(token, self._user)
-        api = api_application(self, self._registry, gate=authenticator, publisher=self._publications)
+        api = api_application(self, self._registry, authenticator=authenticator, publisher=self._publications)
         api[COOKIE_NAME] = f"{LOCAL_COOKIE}-{address.port}"
         await serve_http(stack, api, address, None)
         if settings.health:

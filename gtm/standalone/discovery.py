@@ -68,7 +68,7 @@ def running_instances() -> list[Instance]:
     )
 
 
-def nearby(instances: Sequence[Instance]) -> list[Instance]:
+def nearby_instances(instances: Sequence[Instance]) -> list[Instance]:
     """Return the instances whose file or state directory is in the current directory."""
     with suppress(FileNotFoundError):
         current_dir = Path.cwd()
@@ -81,7 +81,7 @@ def nearby(instances: Sequence[Instance]) -> list[Instance]:
     return []
 
 
-def only(instances: Sequence[Instance]) -> Instance | None:
+def single_instance(instances: Sequence[Instance]) -> Instance | None:
     """Return the one instance, or None. Raises ConfigError for several: a guess could drain the wrong one."""
     if len(instances) > 1:
         choices = sorted(

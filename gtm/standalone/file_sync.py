@@ -53,19 +53,19 @@ class FileChange:
     warnings: Sequence[str]
 
 
-def plan_file_change(world: World, owned: Sequence[DocumentKey], text: str) -> FileChange:
-    """Plan replacing the `owned` resources with those in `text`. Raises ConfigError with all errors."""
+def plan_file_change(world: World, owned_keys: Sequence[DocumentKey], text: str) -> FileChange:
+    """Plan replacing the `owned_keys` resources with those in `text`. Raises ConfigError with all errors."""
     loaded = _parse(text)
     documents = [resource for resource in loaded.documents if not isinstance(resource, Witness)]
     if not documents:
         raise ConfigError(["has no resources that `gtm up` serves; add a DnsZone"])
     keys = {resource.key for resource in documents}
     written = [resource for resource in documents if world.documents.get(resource.key) != resource]
-    deleted = [key for key in owned if key not in keys and key in world.documents]
+    deleted = [key for key in owned_keys if key not in keys and key in world.documents]
     check_zone_sizes(written)
     planned = prepare(world, written, deleted, findings=loaded.findings)
     if errors := [
-        str(loaded.locate(finding)) for finding in planned.findings if str(finding) in planned.refused
+        str(loaded.locate(finding)) for finding in planned.findings if str(finding) in planned.failed_checks
     ]:
         raise ConfigError(errors)
     warnings = [
@@ -79,11 +79,11 @@ def plan_file_change(world: World, owned: Sequence[DocumentKey], text: str) -> F
 class FileSync:
     """Applies the file at `path` to `store`, as `user`. `get_world` returns that store's state."""
 
-    def __init__(self, path: Path, store: Store, world: Callable[[], World], user: str) -> None:
+    def __init__(self, path: Path, store: Store, get_world: Callable[[], World], user: str) -> None:
         self._path = path
         self._store = store
-        self._world = world
-        self._actor = transactions.Actor(name=user, reason=f"loaded {path}", proof="file")
+        self._world = get_world
+        self._actor = transactions.Actor(name=user, reason=f"loaded {path}", auth_method="file")
         self._applied = _Applied()
         self._text = ""
         self.watcher = FileWatcher(path)
@@ -91,7 +91,7 @@ class FileSync:
         """The resources that came from the file."""
         self.loaded = asyncio.Event()
         """Set after the first attempt to apply the file."""
-        self.fault = ""
+        self.load_error = ""
         """Why the file's current content is not in effect, or empty."""
 
     async def prepare(self) -> None:
@@ -118,7 +118,7 @@ class FileSync:
             try:
                 if not await self._load():
                     continue
-                self.fault = ""
+                self.load_error = ""
             except ConfigError as error:
                 self._reject(error.faults)
             except (StaleWrite, StoreUnavailable) as error:  # a full disk has its own alert
@@ -149,8 +149,8 @@ class FileSync:
                 change.deleted,
                 self._actor,
                 "apply",
-                also=((), (record,)),
-                confirm=bool(change.deleted),
+                extra_guards=((), (record,)),
+                confirm_deletion=bool(change.deleted),
             )
         elif applied != self._applied:
             await self._store.commit((), (record,))
@@ -195,7 +195,7 @@ class FileSync:
         shown = [error.removeprefix("error: ") for error in errors[:_SHOWN_ERRORS]]
         if len(errors) > len(shown):
             shown.append(f"and {len(errors) - len(shown)} more errors")
-        self.fault = f"{self._path}{FILE_REJECTED}{'; '.join(shown)}"
+        self.load_error = f"{self._path}{FILE_REJECTED}{'; '.join(shown)}"
         for error in errors:
             _log.error("file_rejected", file=str(self._path), error=error, kept="the last good version")
 

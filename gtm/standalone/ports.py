@@ -18,27 +18,27 @@ DNS_PORT, API_PORT = 5300, 5380
 _ALTERNATIVES = 50
 
 
-def dns_addresses(wanted: Sequence[ListenAddress], state_dir: Path) -> tuple[ListenAddress, ...]:
+def dns_addresses(configured: Sequence[ListenAddress], state_dir: Path) -> tuple[ListenAddress, ...]:
     """Return the addresses for DNS. Raises ConfigError.
 
     Workers share their ports, so their own `bind` would not notice another server that shares it too.
     """
     socket_types = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
     worker_ports = _surviving_worker_ports(state_dir / "dns")
-    if not wanted:
+    if not configured:
         return (_default_address("--listen", DNS_PORT, socket_types, state_dir / "dns.port", worker_ports),)
     return tuple(
         address if address.port in worker_ports else _require_bindable("--listen", address, socket_types)
-        for address in wanted
+        for address in configured
     )
 
 
-def http_address(flag: str, wanted: ListenAddress | None, state_dir: Path) -> ListenAddress:
+def http_address(flag: str, configured: ListenAddress | None, state_dir: Path) -> ListenAddress:
     """Return the address for an HTTP listener; by default that of the API. Raises ConfigError."""
     socket_types = (socket.SOCK_STREAM,)
-    if wanted is None:
+    if configured is None:
         return _default_address(flag, API_PORT, socket_types, state_dir / "api.port", set())
-    return _require_bindable(flag, wanted, socket_types)
+    return _require_bindable(flag, configured, socket_types)
 
 
 def reachable_at(address: ListenAddress) -> ListenAddress:

@@ -55,6 +55,6 @@ class RemovedNamesSaver:
 
     def _summarize(self) -> list[tuple[bytes, int, float]]:
         return [
-            (removal.name, min(removal.queries, MIN_QUERIES), removal.queried_s // _QUERY_TIME_STEP_S)
+            (removal.name, min(removal.query_count, MIN_QUERIES), removal.queried_at // _QUERY_TIME_STEP_S)
             for removal in self._names.export(0.0)
         ]

@@ -108,7 +108,7 @@ class KeyKind(StrEnum):
 class ParsedKey:
     """A parsed key: its kind and its variable segments, in key order."""
 
-    slot: KeyKind
+    kind: KeyKind
     names: tuple[str, ...]
 
 
@@ -145,7 +145,7 @@ _DECODERS: dict[KeyKind, msgspec.json.Decoder[Record]] = {
 MAX_ENDPOINTS_PER_SHARD = 500
 """Maximum endpoints per record, which keeps it far below the store's request size limit."""
 
-MAX_WHOLE_BYTES = 500_000
+MAX_BYTES_WITH_DEFAULTS = 500_000
 """Size above which a resource is stored without its default values, so that thousands of routes fit in one
 store request.
 """
@@ -219,7 +219,7 @@ def _encode_document(document: DocumentBase) -> bytes:
     if (cached := _LARGE_DOCUMENT_CACHE.get(id(document))) is not None:
         return cached
     with_defaults = document.model_dump_json(exclude_none=True).encode()
-    if len(with_defaults) <= MAX_WHOLE_BYTES:
+    if len(with_defaults) <= MAX_BYTES_WITH_DEFAULTS:
         return with_defaults
     without_defaults = _LARGE_DOCUMENT_CACHE[id(document)] = document.model_dump_json(
         exclude_none=True, exclude_defaults=True
@@ -236,34 +236,34 @@ def decode(key: str, value: bytes) -> Record:
     return decode_at(parsed_key, key, value)
 
 
-def decode_if_valid(entry: Entry | None, kind: type[_T]) -> _T | None:
+def decode_if_valid(entry: Entry | None, record_type: type[_T]) -> _T | None:
     try:
         record = decode(entry.key, entry.value) if entry else None
     except RecordError:
         return None
-    return record if isinstance(record, kind) else None
+    return record if isinstance(record, record_type) else None
 
 
-def decode_at(place: ParsedKey, key: str, value: bytes) -> Record:
+def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> Record:
     """Like `decode`, for a key that is already parsed."""
     try:
-        record = _decode_record(place, value)
+        record = _decode_record(parsed_key, value)
     except pydantic.ValidationError as error:
         raise RecordError(f"{key}: {_describe_errors(error)}") from error
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise RecordError(f"{key}: {error}") from error
-    problem = _validate_record(place, record)
+    problem = _validate_record(parsed_key, record)
     if problem:
         raise RecordError(f"{key}: {problem}")
     return record
 
 
 def _decode_record(parsed_key: ParsedKey, value: bytes) -> Record:
-    match parsed_key.slot:
+    match parsed_key.kind:
         case KeyKind.DOCUMENT:
             return KINDS[parsed_key.names[0]].model_validate_json(value)
         case KeyKind.TRUST | KeyKind.OVERRIDES_REVISION:
-            return value.decode("ascii" if parsed_key.slot is KeyKind.OVERRIDES_REVISION else "utf-8")
+            return value.decode("ascii" if parsed_key.kind is KeyKind.OVERRIDES_REVISION else "utf-8")
         case KeyKind.BUNDLE:
             # The value must be a JSON object; gtm.federation interprets it.
             msgspec.json.decode(value, type=dict[str, msgspec.Raw])
@@ -300,7 +300,7 @@ def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
         for load in record.loads:
             if load.requests_per_second < 0:
                 return f"loads: {load.service} from {load.source}: requests_per_second is negative"
-    if parsed_key.slot is KeyKind.OVERRIDES_REVISION and not (isinstance(record, str) and record.isdecimal()):
+    if parsed_key.kind is KeyKind.OVERRIDES_REVISION and not (isinstance(record, str) and record.isdecimal()):
         return "is not a change counter; the next override change repairs it"
     if isinstance(record, float) and not (math.isfinite(record) and record >= 0):
         return "is not a time in seconds"

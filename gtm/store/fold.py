@@ -129,7 +129,7 @@ def _bulk_deletions(builder: WorldBuilder, deleted: Iterable[str]) -> frozenset[
     deleted_documents: dict[str, DocumentKey] = {}
     for key in deleted:
         parsed_key = codec.parse_store_key(key)
-        if parsed_key and parsed_key.slot is KeyKind.DOCUMENT and builder.has(parsed_key):
+        if parsed_key and parsed_key.kind is KeyKind.DOCUMENT and builder.has(parsed_key):
             deleted_documents[key] = DocumentKey(*parsed_key.names)
     if not deleted_documents:
         return frozenset()
@@ -148,13 +148,13 @@ def _bulk_deletions(builder: WorldBuilder, deleted: Iterable[str]) -> frozenset[
 
 
 def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
-    parsed_keys = [codec.parse_store_key(str(key)) for key in builder.whole("held")]
+    parsed_keys = [codec.parse_store_key(str(key)) for key in builder.finished_map("held")]
     pending_deletions = {
-        parsed_key.names for parsed_key in parsed_keys if parsed_key and parsed_key.slot is KeyKind.DOCUMENT
+        parsed_key.names for parsed_key in parsed_keys if parsed_key and parsed_key.kind is KeyKind.DOCUMENT
     }
     return [
         key
-        for key in builder.whole("documents")
+        for key in builder.finished_map("documents")
         if isinstance(key, DocumentKey) and key not in pending_deletions
     ]
 

@@ -45,9 +45,11 @@ class Follower:
     It starts from the saved state, which is used until the store has been listed.
     """
 
-    def __init__(self, store: Store, *, initial: World | None = None, registry: CollectorRegistry) -> None:
+    def __init__(
+        self, store: Store, *, initial_world: World | None = None, registry: CollectorRegistry
+    ) -> None:
         self._store = store
-        self._world = initial or World()
+        self._world = initial_world or World()
         self._bulk = BulkView()
         self._listed = False
         self._await_listing = False
@@ -99,7 +101,7 @@ class Follower:
                     on_world(self._world, changed)
 
     async def _pump(self, queue: "asyncio.Queue[Listing | Batch | None]") -> None:
-        async with aclosing(self._store.follow(skip=_SKIPPED_PREFIXES)) as items:
+        async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:
             async for item in items:
                 await queue.put(item)
         await queue.put(None)
@@ -116,7 +118,7 @@ class Follower:
             return changed_keys(before, self._world), True
         if self._await_listing:
             return frozenset(), False  # a batch from the lost history
-        item = self._bulk.batch(item)
+        item = self._bulk.filter_batch(item)
         fold = partial(fold_batch, before, item.changes, item.revision, confirmed=BulkView.confirms(item))
         self._world = await _fold(fold, item.changes)
         if self._world is before:
@@ -153,7 +155,7 @@ class Follower:
             if listing.cluster_id != cluster_id or listing.revision < revision:
                 self._await_listing = True
         before = self._world
-        listing = self._bulk.listing(listing)
+        listing = self._bulk.filter_listing(listing)
         self._world = await _fold(partial(fold_listing, before, listing), listing.entries)
         if 0 < before.position.epoch < self._world.position.epoch:
             self._metrics.regressions.inc()
@@ -168,7 +170,7 @@ class Follower:
         backoff = Backoff()
         while True:
             try:
-                return await self._store.list(skip=_SKIPPED_PREFIXES)
+                return await self._store.list(skip_prefixes=_SKIPPED_PREFIXES)
             except StoreUnavailable:
                 self._metrics.list_failures.inc()
                 await backoff.wait()

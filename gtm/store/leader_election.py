@@ -37,14 +37,16 @@ def leading_gauge(registry: CollectorRegistry) -> Gauge:
 class Election:
     """One process's candidacy for a role. Start `run`, and check `leading` before each leader-only action."""
 
-    def __init__(self, store: Store, role: str, name: str, gauge: Gauge, *, lease_s: int = LEASE_S) -> None:
+    def __init__(
+        self, store: Store, role: str, candidate_name: str, leader_gauge: Gauge, *, lease_s: int = LEASE_S
+    ) -> None:
         self.role = role
         self.holder: LeaderRecord | None = None
         """The last known leader."""
         self.changed = asyncio.Event()
         """Set when a `step` changes `leading`. The waiter clears it."""
         self._store = store
-        self._name = name
+        self._name = candidate_name
         self._lease_s = lease_s
         self._instance = uuid.uuid4().hex
         self._key = keys.election(role)
@@ -52,14 +54,14 @@ class Election:
         self._leader_until_s = 0.0
         self._notes: tuple[str, ...] = ()
         self._notes_changed = asyncio.Event()
-        gauge.labels(role).set_function(lambda: float(self.leading))
+        leader_gauge.labels(role).set_function(lambda: float(self.leading))
 
     @property
     def leading(self) -> bool:
         """Whether this process is certainly the leader, by the local monotonic clock."""
         return time.monotonic() < self._leader_until_s
 
-    def say(self, *notes: str) -> None:
+    def publish_notes(self, *notes: str) -> None:
         """Share these lines with other processes while leading. Only the first 20 are stored."""
         truncated = tuple(note[:_MAX_NOTE_LENGTH] for note in notes[:_MAX_NOTES])
         if truncated != self._notes:

@@ -52,10 +52,10 @@ class MemoryStore:
         limit: int = 0,
         reverse: bool = False,
         keys_only: bool = False,
-        skip: Sequence[str] = (),
+        skip_prefixes: Sequence[str] = (),
     ) -> Listing:
         self._require_reachable()
-        keys = self._range(prefix, start, skip)
+        keys = self._range(prefix, start, skip_prefixes)
         if limit:
             keys = keys[-limit:] if reverse else keys[:limit]
         entries = [self._entries[key] for key in keys]
@@ -67,9 +67,9 @@ class MemoryStore:
         return Listing(tuple(entries), self._revision, self._cluster_id)
 
     async def follow(
-        self, prefix: str = "", after: int | None = None, *, skip: Sequence[str] = ()
+        self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
     ) -> AsyncGenerator[Listing | Batch, None]:
-        last_revision = after
+        last_revision = after_revision
         restore_count = self._restore_count
         while not self._closed:
             wake = self._wake
@@ -82,7 +82,9 @@ class MemoryStore:
                 or last_revision > self._revision
                 or restore_count != self._restore_count
             ):
-                listing = replace(self._listing(prefix, skip), regressed=restore_count != self._restore_count)
+                listing = replace(
+                    self._listing(prefix, skip_prefixes), regressed=restore_count != self._restore_count
+                )
                 last_revision = listing.revision
                 restore_count = self._restore_count
                 yield listing

@@ -13,32 +13,32 @@ async def read_entry(store: Store, key: str) -> Entry | None:
 
 
 async def read_range(
-    store: Store, start: str, end: str, page: int, *, keys_only: bool = False
+    store: Store, start: str, end: str, page_size: int, *, keys_only: bool = False
 ) -> list[Entry]:
-    """The entries from `start` up to, but not including, `end`. Reads at most `page` entries too many."""
+    """The entries from `start` up to, but not including, `end`. Reads at most `page_size` entries too many."""
     prefix = start
     while not end.startswith(prefix):
         prefix = prefix[:-1]
     in_range: list[Entry] = []
     while start < end:
-        entries = (await store.list(prefix, start=start, limit=page, keys_only=keys_only)).entries
+        entries = (await store.list(prefix, start=start, limit=page_size, keys_only=keys_only)).entries
         in_range += (entry for entry in entries if entry.key < end)
-        if len(entries) < page:
+        if len(entries) < page_size:
             break
         start = key_after(entries[-1].key)
     return in_range
 
 
 async def read_values(
-    store: Store, listed: Sequence[Entry], known: Container[str] = ()
+    store: Store, listed_entries: Sequence[Entry], known_keys: Container[str] = ()
 ) -> AsyncIterator[tuple[str, list[Entry]]]:
-    """Read the values of a keys-only listing in chunks, from its end, leaving out the `known` keys.
+    """Read the values of a keys-only listing in chunks, from its end, leaving out the `known_keys` keys.
 
     Yields each chunk in key order, with the lowest key covered so far. Keys deleted meanwhile are left out.
     """
-    for stop in range(len(listed), 0, -_VALUES_PER_READ):
-        chunk = [entry.key for entry in listed[max(0, stop - _VALUES_PER_READ) : stop]]
-        if unread_keys := [key for key in chunk if key not in known]:
+    for stop in range(len(listed_entries), 0, -_VALUES_PER_READ):
+        chunk = [entry.key for entry in listed_entries[max(0, stop - _VALUES_PER_READ) : stop]]
+        if unread_keys := [key for key in chunk if key not in known_keys]:
             count = chunk.index(unread_keys[-1]) - chunk.index(unread_keys[0]) + 1
             entries = await read_range(store, unread_keys[0], key_after(unread_keys[-1]), count)
             yield chunk[0], [entry for entry in entries if entry.key in unread_keys]

@@ -38,7 +38,7 @@ class SqliteStore(MemoryStore):
     Raises ConfigError if the file is in use, corrupt, of a newer format or cannot be created.
     """
 
-    def __init__(self, path: Path, *, deferred: Sequence[str] = ()) -> None:
+    def __init__(self, path: Path, *, deferred_prefixes: Sequence[str] = ()) -> None:
         super().__init__()
         self._file = SqliteFile(path)
         with ExitStack() as on_error:
@@ -48,14 +48,14 @@ class SqliteStore(MemoryStore):
         self.replace(listing)
         self._leases = {lease: (ttl_s, self._timer(lease, ttl_s)) for lease, ttl_s in leases.items()}
         self._lease_ids = count(max(leases, default=0) + 1)
-        self._deferred_prefixes = tuple(deferred)
+        self._deferred_prefixes = tuple(deferred_prefixes)
         self._history_bytes = 0
         self._unsaved: set[str] = set()
         self._waiters: list[asyncio.Future[str]] = []
         self._save_needed = asyncio.Event()
         self._thread = ThreadPoolExecutor(1, "sqlite")
         self._saving = asyncio.create_task(self._save_until_closed())
-        self.fault = ""
+        self.save_error = ""
         """Why the latest changes are not on disk, or empty."""
 
     async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
@@ -86,7 +86,7 @@ class SqliteStore(MemoryStore):
     def _record(self, batch: Batch) -> None:
         super()._record(batch)
         self._unsaved.update(change.key for change in batch.changes)
-        if not self.fault:
+        if not self.save_error:
             self._save_needed.set()
         self._history_bytes += _size(batch)
         if len(self._history) > MAX_HISTORY_REVISIONS or self._history_bytes > MAX_HISTORY_BYTES:
@@ -97,7 +97,7 @@ class SqliteStore(MemoryStore):
         try:
             is_last_save = False
             while not is_last_save:
-                await wait_for_event(self._save_needed, _RETRY_S if self.fault else None)
+                await wait_for_event(self._save_needed, _RETRY_S if self.save_error else None)
                 self._save_needed.clear()
                 is_last_save = self._closed
                 await self._save()
@@ -119,11 +119,11 @@ class SqliteStore(MemoryStore):
         except StoreUnavailable as error:
             save_error = str(error)
             self._unsaved.update(changed)
-        if save_error and save_error != self.fault:
+        if save_error and save_error != self.save_error:
             _log.error("state_not_saved", reason=save_error)
-        elif self.fault and not save_error:
+        elif self.save_error and not save_error:
             _log.info("state_saved_again")
-        self.fault = save_error
+        self.save_error = save_error
         if self._unsaved and not save_error:
             self._save_needed.set()
         for waiter in waiters:

@@ -73,7 +73,9 @@ class SqliteFile:
             raise self._corrupt(str(error)) from error
         return Listing(tuple(entries), revision, cluster_id), leases
 
-    def write(self, changed: Mapping[str, Entry | None], revision: int, leases: Mapping[int, int]) -> None:
+    def write(
+        self, changed_entries: Mapping[str, Entry | None], revision: int, ttl_s_by_lease: Mapping[int, int]
+    ) -> None:
         """Write and delete keys in one transaction, and sync it to disk. Raises StoreUnavailable."""
         rows = (
             (
@@ -82,13 +84,13 @@ class SqliteFile:
                 entry.mod_revision,
                 entry.create_revision,
                 entry.lease,
-                leases.get(entry.lease, 0),
+                ttl_s_by_lease.get(entry.lease, 0),
                 _checksum(entry),
             )
-            for entry in changed.values()
+            for entry in changed_entries.values()
             if entry is not None
         )
-        deleted = ((key,) for key, entry in changed.items() if entry is None)
+        deleted = ((key,) for key, entry in changed_entries.items() if entry is None)
         try:
             with self._db:
                 self._db.executemany("DELETE FROM entries WHERE key = ?", deleted)

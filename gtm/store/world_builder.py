@@ -40,7 +40,7 @@ _Path = tuple[object] | tuple[object, object]
 def _path(parsed_key: ParsedKey) -> _Path:
     """Return the map keys of a record within its `World` field."""
     names = parsed_key.names
-    match parsed_key.slot:
+    match parsed_key.kind:
         case KeyKind.DOCUMENT:
             return (DocumentKey(*names),)
         case KeyKind.SERVICE | KeyKind.TARGET_VOTES:
@@ -71,7 +71,7 @@ class WorldBuilder:
         parsed_key = codec.parse_store_key(key)
         if parsed_key is None:
             return
-        if parsed_key.slot is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
+        if parsed_key.kind is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
             self._set("created", _path(parsed_key), create_revision or mod_revision)
         self._edit("revisions")[key] = mod_revision
         self._discard("held", key)
@@ -89,12 +89,12 @@ class WorldBuilder:
             return
         for field in ("revisions", "rejected", "held"):
             self._discard(field, key)
-        if parsed_key.slot is KeyKind.SIGNALS:
+        if parsed_key.kind is KeyKind.SIGNALS:
             self._index_signals(parsed_key, SignalReport())
-        field_name = _FIELDS.get(parsed_key.slot)
+        field_name = _FIELDS.get(parsed_key.kind)
         if field_name is not None:
             self._drop(field_name, _path(parsed_key))
-        if parsed_key.slot is KeyKind.DOCUMENT:
+        if parsed_key.kind is KeyKind.DOCUMENT:
             self._drop("created", _path(parsed_key))
 
     def hold(self, key: str, revision: int) -> None:
@@ -102,8 +102,8 @@ class WorldBuilder:
         parsed_key = codec.parse_store_key(key)
         if (
             parsed_key is None
-            or parsed_key.slot not in _FIELDS
-            or parsed_key.slot in {KeyKind.HEARTBEAT, KeyKind.SIGNALS}
+            or parsed_key.kind not in _FIELDS
+            or parsed_key.kind in {KeyKind.HEARTBEAT, KeyKind.SIGNALS}
             or not self.has(parsed_key)
         ):
             self.remove(key)
@@ -119,7 +119,7 @@ class WorldBuilder:
         except RecordError:
             return
         if isinstance(record, Confirm):
-            for key, deleted_revision in self.whole("held").items():
+            for key, deleted_revision in self.finished_map("held").items():
                 if (
                     isinstance(deleted_revision, int)
                     and deleted_revision < mod_revision
@@ -129,7 +129,7 @@ class WorldBuilder:
 
     def finish(self, revision: int) -> World:
         for field in list(self._mutations):
-            self.whole(field)
+            self.finished_map(field)
         return self._world.evolve(
             position=Position(self._epoch, revision),
             epoch_cluster_id=self._epoch_cluster_id,
@@ -137,16 +137,16 @@ class WorldBuilder:
             **self._finished_maps,
         )
 
-    def store(self, place: ParsedKey, record: Record) -> None:
-        if place.slot is KeyKind.CLOCK and isinstance(record, float):
+    def store(self, parsed_key: ParsedKey, record: Record) -> None:
+        if parsed_key.kind is KeyKind.CLOCK and isinstance(record, float):
             self._clock = max(self._clock, record)
         elif isinstance(record, Epoch):
             if record.number >= self._epoch:
                 self._epoch, self._epoch_cluster_id = record.number, record.cluster_id
-        elif place.slot in _FIELDS:
+        elif parsed_key.kind in _FIELDS:
             if isinstance(record, SignalReport):
-                self._index_signals(place, record)
-            self._set(_FIELDS[place.slot], _path(place), record)
+                self._index_signals(parsed_key, record)
+            self._set(_FIELDS[parsed_key.kind], _path(parsed_key), record)
 
     def _index_signals(self, parsed_key: ParsedKey, report: SignalReport) -> None:
         """Update `World.signals` for a shard that is about to be replaced by `report`."""
@@ -181,18 +181,18 @@ class WorldBuilder:
             else:
                 self._discard(field, path[0])
 
-    def has(self, place: ParsedKey) -> bool:
-        path = _path(place)
-        existing = self.view(_FIELDS[place.slot]).get(path[0])
+    def has(self, parsed_key: ParsedKey) -> bool:
+        path = _path(parsed_key)
+        existing = self.view(_FIELDS[parsed_key.kind]).get(path[0])
         if len(path) > 1 and isinstance(existing, Map):
             return path[1] in existing
         return existing is not None
 
     def view(self, field: str) -> Map[object, object] | MapMutation[object, object]:
         """Return a field's current value, for lookups."""
-        return self._mutations[field] if field in self._mutations else self.whole(field)
+        return self._mutations[field] if field in self._mutations else self.finished_map(field)
 
-    def whole(self, field: str) -> Map[object, object]:
+    def finished_map(self, field: str) -> Map[object, object]:
         """Return a field's current value, for iteration."""
         if field in self._mutations:
             self._finished_maps[field] = self._mutations.pop(field).finish()
@@ -203,7 +203,7 @@ class WorldBuilder:
 
     def _edit(self, field: str) -> MapMutation[object, object]:
         if field not in self._mutations:
-            self._mutations[field] = self.whole(field).mutate()
+            self._mutations[field] = self.finished_map(field).mutate()
         return self._mutations[field]
 
     def _discard(self, field: str, key: object) -> None:

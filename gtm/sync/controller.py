@@ -31,8 +31,8 @@ from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 
-SETTLE_S = 0.2
-RETRY_S = 3.0
+DEBOUNCE_S = 0.2
+MAX_RETRY_S = 3.0
 """The longest backoff after a failed comparison."""
 RESYNC_INTERVAL_S = 20.0
 """Interval at which shares and health are refreshed in the status when no object changes."""
@@ -61,11 +61,13 @@ def watched_kinds() -> tuple[SyncedKind, ...]:
 class SyncController:
     """Syncs one cluster. `source_cluster` marks its resources, so no other cluster overwrites them."""
 
-    def __init__(self, cluster: ClusterObjects, managers: Managers, source: str, reason: str) -> None:
+    def __init__(
+        self, cluster: ClusterObjects, managers: Managers, source_cluster: str, audit_reason: str
+    ) -> None:
         self._cluster = cluster
         self._managers = managers
-        self._source = source
-        self._reason = reason
+        self._source = source_cluster
+        self._reason = audit_reason
         self._changed = asyncio.Event()
         self._caches = tuple(ObjectCache(cluster, kind, self._changed.set) for kind in watched_kinds())
         self._last_warning: str = ""
@@ -78,8 +80,8 @@ class SyncController:
             for cache in self._caches:
                 group.create_task(cache.run())
             for cache in self._caches:
-                await cache.answered.wait()
-            backoff = Backoff(0.5, RETRY_S)
+                await cache.responded.wait()
+            backoff = Backoff(0.5, MAX_RETRY_S)
             while True:
                 self._changed.clear()
                 try:
@@ -90,21 +92,21 @@ class SyncController:
                     continue
                 backoff.reset()
                 if await wait_for_event(self._changed, RESYNC_INTERVAL_S):
-                    await asyncio.sleep(SETTLE_S)
+                    await asyncio.sleep(DEBOUNCE_S)
 
     async def _compare(self) -> None:
         """Compare all objects with the stored resources, write the differences, and update each status."""
         objects = [(cache, manifest) for cache in self._caches for manifest in cache.objects]
         # Istio and Gateway API both have a Gateway. Delete neither kind until both have been listed.
-        undetermined = {cache.kind.name for cache in self._caches if cache.standing is Standing.ASKED}
+        undetermined = {cache.kind.name for cache in self._caches if cache.availability is Standing.ASKED}
         served_kinds = {
-            cache.kind.name for cache in self._caches if cache.standing is Standing.KNOWN
+            cache.kind.name for cache in self._caches if cache.availability is Standing.KNOWN
         } - undetermined
         stored = await self._managers.get("documents")
         diff = compare([manifest for _, manifest in objects], stored, self._source, served_kinds)
-        results = dict(diff.verdicts) | await self._write(diff)
+        results = dict(diff.results) | await self._write(diff)
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
-        await self._delete(diff.delete)
+        await self._delete(diff.to_delete)
         await self._analyze(stored)
         clusters = await self._managers.get("clusters")
         services = {row["service"]: row["clusters"] for row in await self._managers.get("shares")}
@@ -154,7 +156,7 @@ class SyncController:
                 manifest,
                 results[key],
                 rows.get(name, {}),
-                refusal=rejections.get(name, ""),
+                start_error=rejections.get(name, ""),
                 findings=self._findings.get(str(key), ()),
                 now=now,
             )
@@ -162,16 +164,16 @@ class SyncController:
 
     async def _write(self, diff: SyncDiff) -> dict[DocumentKey, SyncResult]:
         """Write in batches. Retry a rejected batch one by one, so that a bad resource blocks no other."""
-        keys = list(diff.write)
+        keys = list(diff.to_write)
         results: dict[DocumentKey, SyncResult] = {}
         for start in range(0, len(keys), WRITE_BATCH_SIZE):
             batch = keys[start : start + WRITE_BATCH_SIZE]
             try:
-                await self._apply([diff.write[key] for key in batch])
+                await self._apply([diff.to_write[key] for key in batch])
                 results |= dict.fromkeys(batch, IN_EFFECT)
             except (ConfigError, GuardRefused):
                 for key in batch:
-                    results[key] = await self._apply_one(diff.write[key])
+                    results[key] = await self._apply_one(diff.to_write[key])
         return results
 
     async def _apply_one(self, document: Tree) -> SyncResult:
@@ -209,7 +211,7 @@ class SyncController:
     async def _write_status(self, cache: ObjectCache, manifest: Tree, status: Tree) -> None:
         if status != manifest.get("status"):
             try:
-                await self._cluster.tell(cache.place, manifest, status)
+                await self._cluster.tell(cache.group_version_plural, manifest, status)
             except ClusterRefused as error:
                 if error.retry_after_s:
                     raise

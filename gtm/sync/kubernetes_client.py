@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from gtm.kubernetes.client import JSON, NOT_FOUND, Answer, ApiRefused, KubernetesApi, watch_path
+from gtm.kubernetes.client import JSON, NOT_FOUND, ApiRefused, Decoded, KubernetesApi, watch_path
 from gtm.kubernetes.informer import WATCH_S
 from gtm.model.errors import ConfigError, GtmError
 from gtm.sync.reconcile import Tree
@@ -89,8 +89,8 @@ class _SubclassAdapter(KubernetesApi):
         self._cluster = cluster
 
     async def send(
-        self, method: str, path: str, shape: type[Answer], body: object = None, **_: str
-    ) -> Answer:
+        self, method: str, path: str, response_type: type[Decoded], body: object = None, **_: str
+    ) -> Decoded:
         try:
             listing = await self._cluster.list(*_parse_path(path)[:2])
         except ClusterRefused as error:
@@ -98,10 +98,10 @@ class _SubclassAdapter(KubernetesApi):
         if listing is None:
             raise ApiRefused(NOT_FOUND, path)
         page = {"metadata": {"resourceVersion": listing.revision}, "items": listing.items}
-        return msgspec.json.decode(msgspec.json.encode(page), type=shape)
+        return msgspec.json.decode(msgspec.json.encode(page), type=response_type)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, longest_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
         try:
             yield (msgspec.json.encode(event) async for event in self._cluster.changes(*_parse_path(path)))
         except ClusterRefused as error:

@@ -11,7 +11,7 @@ from gtm.model.ids import ServiceKey
 from gtm.sync.kubernetes_client import ClusterObjects, Place, collection_path
 from gtm.sync.reconcile import Tree, plural_of
 
-UNKNOWN_S = 60.0
+MISSING_KIND_POLL_S = 60.0
 """How often to check whether the CRD of a missing kind has been installed."""
 
 
@@ -26,7 +26,7 @@ class SyncedKind:
     selector: str = ""
     """A label selector. Empty selects all objects."""
 
-    def place(self, version: str) -> Place:
+    def group_version_plural(self, version: str) -> Place:
         """Group, version and plural."""
         return self.group, version, plural_of(self.name)
 
@@ -46,39 +46,41 @@ class ObjectCache:
         self.kind = kind
         self._on_change = on_change
         self._objects: dict[ServiceKey, Tree] = {}
-        self._places = {collection_path(place): place for place in map(kind.place, kind.versions)}
+        self._places = {
+            collection_path(place): place for place in map(kind.group_version_plural, kind.versions)
+        }
         resource = WatchedResource(
             f"{plural_of(kind.name)}.{kind.group}",
             tuple(self._places),
             Tree,
             may_be_absent=True,
-            labelled=kind.selector,
-            absent_poll_s=UNKNOWN_S,
+            label_selector=kind.selector,
+            absent_poll_s=MISSING_KIND_POLL_S,
         )
         self._informer = Informer(cluster.api, resource, self._update)
-        self.answered = self._informer.responded
+        self.responded = self._informer.responded
         """Set after the API server's first response, even if that is an error."""
 
     @property
-    def standing(self) -> Standing:
+    def availability(self) -> Standing:
         """Whether the cluster serves the kind."""
-        return {None: Standing.ASKED, True: Standing.KNOWN, False: Standing.UNKNOWN}[self._informer.served]
+        return {None: Standing.ASKED, True: Standing.KNOWN, False: Standing.UNKNOWN}[self._informer.is_served]
 
     @property
-    def place(self) -> Place:
+    def group_version_plural(self) -> Place:
         """The kind, in the version that the cluster serves."""
         return self._places[self._informer.path]
 
     @property
     def objects(self) -> Collection[Tree]:
         """The last known objects, or none while the cluster does not serve the kind."""
-        return self._objects.values() if self._informer.served else ()
+        return self._objects.values() if self._informer.is_served else ()
 
     async def run(self) -> None:
         await self._informer.run()
 
     def _update(self, changes: list[ObjectChange[Tree]]) -> None:
-        header = {"apiVersion": "/".join(self.place[:2]), "kind": self.kind.name}
+        header = {"apiVersion": "/".join(self.group_version_plural[:2]), "kind": self.kind.name}
         for change in changes:
             if change.object is None:
                 self._objects.pop(change.key, None)

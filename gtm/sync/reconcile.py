@@ -45,9 +45,9 @@ IN_EFFECT = SyncResult(accepted=True, reason="Accepted", message="the resource i
 class SyncDiff:
     """The resources to write (in stored form) and to delete, and the results that are already known."""
 
-    write: Mapping[DocumentKey, Tree] = field(default_factory=dict)
-    delete: tuple[DocumentKey, ...] = ()
-    verdicts: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
+    to_write: Mapping[DocumentKey, Tree] = field(default_factory=dict)
+    to_delete: tuple[DocumentKey, ...] = ()
+    results: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
 
 
 def plural_of(kind: str) -> str:
@@ -55,15 +55,15 @@ def plural_of(kind: str) -> str:
     return _PLURALS.get(kind, f"{kind.lower()}{'es' if kind.endswith('s') else 's'}")
 
 
-def key_of(tree: Tree) -> DocumentKey:
-    metadata = tree.get("metadata") or {}
-    return DocumentKey(str(tree.get("kind")), metadata.get("namespace") or "", str(metadata.get("name")))
+def key_of(manifest: Tree) -> DocumentKey:
+    metadata = manifest.get("metadata") or {}
+    return DocumentKey(str(manifest.get("kind")), metadata.get("namespace") or "", str(metadata.get("name")))
 
 
 def compare(
-    objects: Collection[Tree], stored: Iterable[Tree], source: str, kinds: Collection[str]
+    objects: Collection[Tree], stored: Iterable[Tree], source_cluster: str, listed_kinds: Collection[str]
 ) -> SyncDiff:
-    """Return the changes that sync the fleet with the objects of cluster `source`, which has `kinds`.
+    """Return the changes that sync the fleet with the objects of cluster `source_cluster`, which has `listed_kinds`.
 
     An invalid object leaves its resource unchanged. A resource from another source is reported as a conflict.
     A cluster without any objects deletes nothing, because it may be new or restored.
@@ -73,11 +73,11 @@ def compare(
     results: dict[DocumentKey, SyncResult] = {}
     oldest, duplicates = _by_name(objects)
     for key, manifest in oldest.items():
-        desired, errors = _document(manifest, source)
+        desired, errors = _document(manifest, source_cluster)
         before = stored_by_key.get(key)
         if desired is None:
             results[key] = SyncResult(accepted=False, reason="Invalid", message="; ".join(errors))
-        elif before is None or source_of(before) == source or _may_adopt(manifest, desired, before):
+        elif before is None or source_of(before) == source_cluster or _may_adopt(manifest, desired, before):
             if desired == before:
                 results[key] = (
                     _duplicate_result(manifest, duplicates[key]) if key in duplicates else IN_EFFECT
@@ -89,9 +89,12 @@ def compare(
     deleted = [
         key
         for key, manifest in stored_by_key.items()
-        if objects and source_of(manifest) == source and key not in oldest and key.kind in kinds
+        if objects
+        and source_of(manifest) == source_cluster
+        and key not in oldest
+        and key.kind in listed_kinds
     ]
-    return SyncDiff(write=write, delete=tuple(sorted(deleted)), verdicts=results)
+    return SyncDiff(to_write=write, to_delete=tuple(sorted(deleted)), results=results)
 
 
 def _by_name(objects: Iterable[Tree]) -> tuple[dict[DocumentKey, Tree], dict[DocumentKey, Tree]]:

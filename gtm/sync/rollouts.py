@@ -25,16 +25,18 @@ _RESULTS: Mapping[str, Literal["True", "False"]] = {
 }
 
 
-def rollout_name(tree: Tree) -> str:
+def rollout_name(manifest: Tree) -> str:
     """Return the object's `namespace/name`."""
-    key = key_of(tree)
+    key = key_of(manifest)
     return f"{key.namespace}/{key.name}"
 
 
-def pending_trigger(tree: Tree, row: Tree) -> str:
+def pending_trigger(manifest: Tree, run_view: Tree) -> str:
     """Return the annotation's value if it has not started a run yet, or else ''."""
-    trigger = _annotation(tree)
-    return "" if trigger in (row.get("trigger"), (tree.get("status") or {}).get("trigger")) else trigger
+    trigger = _annotation(manifest)
+    return (
+        "" if trigger in (run_view.get("trigger"), (manifest.get("status") or {}).get("trigger")) else trigger
+    )
 
 
 def competing(pending: Sequence[Tree]) -> set[str]:
@@ -48,32 +50,32 @@ def competing(pending: Sequence[Tree]) -> set[str]:
 
 
 def render_rollout_status(
-    tree: Tree, verdict: SyncResult, row: Tree, *, refusal: str, findings: Sequence[str], now: str
+    manifest: Tree, result: SyncResult, run_view: Tree, *, start_error: str, findings: Sequence[str], now: str
 ) -> Tree:
-    """Return the object's new `status`. `refusal` says why its annotation could not start a run."""
-    before = tree.get("status") or {}
+    """Return the object's new `status`. `start_error` says why its annotation could not start a run."""
+    before = manifest.get("status") or {}
     fields = {"phase": NOT_STARTED, "trigger": before.get("trigger", "")}
-    if row.get("run_id"):
+    if run_view.get("run_id"):
         fields |= {
-            "phase": row["phase"],
-            "message": row["message"],
-            "runId": row["run_id"],
-            "wave": f"{row['wave']}/{len(row['waves'])}",
-            "step": f"{row['step']}/{len(row['steps'])}",
-            "weight": f"{row['weight']}%",
+            "phase": run_view["phase"],
+            "message": run_view["message"],
+            "runId": run_view["run_id"],
+            "wave": f"{run_view['wave']}/{len(run_view['waves'])}",
+            "step": f"{run_view['step']}/{len(run_view['steps'])}",
+            "weight": f"{run_view['weight']}%",
         }
-        if row["trigger"] and row["trigger"] == _annotation(tree):
-            fields["trigger"] = row["trigger"]
+        if run_view["trigger"] and run_view["trigger"] == _annotation(manifest):
+            fields["trigger"] = run_view["trigger"]
     elif before.get("phase") in _RESULTS:  # a later rollout of the service has replaced the run
         fields |= {
             name: before.get(name, "") for name in ("phase", "message", "runId", "wave", "step", "weight")
         }
-    if pending_trigger(tree, row):
-        fields |= {"phase": PENDING, "message": refusal or verdict.message}
+    if pending_trigger(manifest, run_view):
+        fields |= {"phase": PENDING, "message": start_error or result.message}
     phase, message = fields["phase"], fields.get("message", "")
     reason = phase.title().replace("-", "")
-    succeeded = condition(tree, "Succeeded", _RESULTS.get(phase, "Unknown"), reason, message, now)
-    conditions = (accepted_condition(tree, verdict, now), succeeded)
+    succeeded = condition(manifest, "Succeeded", _RESULTS.get(phase, "Unknown"), reason, message, now)
+    conditions = (accepted_condition(manifest, result, now), succeeded)
     status = RolloutStatus.model_validate({**fields, "conditions": conditions, "findings": findings})
     return status.model_dump(mode="json", by_alias=True)
 

@@ -14,40 +14,51 @@ ACCEPTED = "Accepted"
 _MAX_FINDINGS = 20
 
 
-def render_status(tree: Tree, verdict: SyncResult, state: Tree, now: str) -> Tree:
+def render_status(manifest: Tree, result: SyncResult, status_fields: Tree, now: str) -> Tree:
     """Return the object's new `status`."""
-    status = DocumentStatus(conditions=(accepted_condition(tree, verdict, now),), **state)
+    status = DocumentStatus(conditions=(accepted_condition(manifest, result, now),), **status_fields)
     return status.model_dump(mode="json", by_alias=True)
 
 
-def accepted_condition(tree: Tree, verdict: SyncResult, now: str) -> ConditionPart:
+def accepted_condition(manifest: Tree, result: SyncResult, now: str) -> ConditionPart:
     """Return the condition that says whether the object is in effect."""
-    condition_status: Literal["True", "False"] = "True" if verdict.accepted else "False"
-    return condition(tree, ACCEPTED, condition_status, verdict.reason, verdict.message, now)
+    condition_status: Literal["True", "False"] = "True" if result.accepted else "False"
+    return condition(manifest, ACCEPTED, condition_status, result.reason, result.message, now)
 
 
 def condition(
-    tree: Tree, kind: str, holds: Literal["True", "False", "Unknown"], reason: str, message: str, now: str
+    manifest: Tree,
+    condition_type: str,
+    condition_status: Literal["True", "False", "Unknown"],
+    reason: str,
+    message: str,
+    now: str,
 ) -> ConditionPart:
     """Return a condition of the object. `lastTransitionTime` changes only with the condition's status."""
     before: Tree = next(
-        (entry for entry in (tree.get("status") or {}).get("conditions") or () if entry.get("type") == kind),
+        (
+            entry
+            for entry in (manifest.get("status") or {}).get("conditions") or ()
+            if entry.get("type") == condition_type
+        ),
         {},
     )
     return ConditionPart(
-        type=kind,
-        status=holds,
+        type=condition_type,
+        status=condition_status,
         reason=reason,
         message=message[:1000],
-        last_transition_time=before["lastTransitionTime"] if before.get("status") == holds else now,
-        observed_generation=(tree.get("metadata") or {}).get("generation", 0),
+        last_transition_time=before["lastTransitionTime"]
+        if before.get("status") == condition_status
+        else now,
+        observed_generation=(manifest.get("metadata") or {}).get("generation", 0),
     )
 
 
-def findings_by_document(told: Iterable[str]) -> dict[str, tuple[str, ...]]:
+def findings_by_document(findings: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Group findings such as `warning: GlobalService/shop/web: spec.dns.ttl: …` by resource."""
     by_resource: dict[str, tuple[str, ...]] = {}
-    for sentence in told:
+    for sentence in findings:
         severity, _, rest = sentence.partition(": ")
         name, _, message = rest.partition(": ")
         by_resource[name] = (*by_resource.get(name, ()), f"{severity}: {message}")[:_MAX_FINDINGS]

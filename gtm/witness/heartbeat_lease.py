@@ -44,9 +44,9 @@ class HeartbeatLease:
         self.round = 0
         self.connected_round = 0
         self.roles: tuple[str, ...] = ()
-        self.valid_s: tuple[float, float] | None = None
+        self.identity_validity_s: tuple[float, float] | None = None
         """The validity period of the SVID in use, as Unix times."""
-        self.identity_fault = ""
+        self.identity_error = ""
         """Why the latest SVID files were rejected."""
         self.unserved_since_s: Callable[[], float | None] = lambda: None
         """Returns the Unix time since which no manager has served this process, or None if not applicable."""
@@ -66,7 +66,7 @@ class HeartbeatLease:
         """How this process's DNS answers differ from the plan."""
         self.previous: Heartbeat | None = None
         """The heartbeat that was stored when this process claimed the name."""
-        self.claims = 0
+        self.claim_count = 0
         """How often the name was claimed. More than once means that etcd lost the heartbeat."""
         self._key = keys.heartbeat(name)
         self._store = store
@@ -105,7 +105,7 @@ class HeartbeatLease:
         await self._writable.wait()
 
     @property
-    def silent(self) -> bool:
+    def is_paused(self) -> bool:
         """Whether writes are paused."""
         return not self._writable.is_set()
 
@@ -151,7 +151,7 @@ class HeartbeatLease:
 
     def _next_beat(self) -> Put:
         self._sequence += 1
-        since_s, until_s = self.valid_s or (UNSET, UNSET)
+        since_s, until_s = self.identity_validity_s or (UNSET, UNSET)
         unserved_since_s = self.unserved_since_s()
         heartbeat = Heartbeat(
             instance=self.instance,
@@ -163,7 +163,7 @@ class HeartbeatLease:
             roles=self.roles or UNSET,
             identity_from_s=since_s,
             identity_until_s=until_s,
-            identity_fault=self.identity_fault or UNSET,
+            identity_fault=self.identity_error or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
             local_answers=self.local_answers[:_MAX_LISTED] or UNSET,
             local_answer_count=len(self.local_answers) or UNSET,
@@ -195,7 +195,7 @@ class HeartbeatLease:
             raise TakenOver(f"{self._key}: instance {heartbeat.instance} has taken this name over")
         if not self._last_own_revision:
             self.previous = heartbeat
-        self.claims += 1
+        self.claim_count += 1
         self._claims_counter.inc()
         _log.info("name_claimed", key=self._key, instance=self.instance, again=bool(self._last_own_revision))
         return (entry.mod_revision if entry else 0), False

@@ -26,7 +26,7 @@ def clusters_without_quorum(world: World) -> set[str]:
         if cluster.spec.state != "active" or name not in world.profiles:
             continue
         counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
-        if tally(all_witnesses, counted, lambda _: False, stale=False, silence=None).carried:
+        if tally(all_witnesses, counted, lambda _: False, is_stale=False, silence=None).has_quorum:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
         voters = [witness for witness in counted if witness.name in all_witnesses.rounds]
@@ -48,16 +48,16 @@ def _reaches(world: World, witness: str, cluster: str, gateway: str) -> bool | N
 class LocalGatewayProbes:
     """Probes public listeners for the DNS node `name`, starting from `saved_results`."""
 
-    def __init__(self, name: str, settings: WitnessTiming, saved: GatewayResults) -> None:
+    def __init__(self, name: str, settings: WitnessTiming, saved_results: GatewayResults) -> None:
         self._name = name
         self._thresholds = settings.thresholds
         self._prober = Prober(None, settings.probe_timeout_s)
         self._states = {
             (cluster, gateway): ProbeState(up=health.healthy)
-            for cluster, gateways in saved.items()
+            for cluster, gateways in saved_results.items()
             for gateway, health in gateways.items()
         }
-        self.results = saved
+        self.results = saved_results
 
     async def probe(self, world: World, clusters: Collection[str]) -> None:
         """Run one round, and forget all other clusters."""

@@ -61,22 +61,22 @@ class WitnessLoop:
         site: str,
         store: Store,
         identity: IdentityFiles | None,
-        world: Callable[[], World],
+        get_world: Callable[[], World],
         settings: WitnessTiming,
         registry: CollectorRegistry,
         roles: tuple[str, ...] = (),
-        beside: tuple[IdentityFiles, ...] = (),
-        checks: CheckSettings | None = None,
+        other_identities: tuple[IdentityFiles, ...] = (),
+        check_settings: CheckSettings | None = None,
     ) -> None:
         self._name = name
         self._site = site
         self._store = store
-        self._world = world
+        self._world = get_world
         self._settings = settings
         self._identity = identity
-        self._other_identities = beside
-        self.tenure = HeartbeatLease(name, store, settings.lease_ttl_s, registry)
-        self.tenure.roles = roles
+        self._other_identities = other_identities
+        self.heartbeat_lease = HeartbeatLease(name, store, settings.lease_ttl_s, registry)
+        self.heartbeat_lease.roles = roles
         self._record_identity()
         self._prober = Prober(identity, settings.probe_timeout_s)
         self._probe_error = ""
@@ -84,8 +84,8 @@ class WitnessLoop:
         self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
         self._stored: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
-        self.checker = TargetChecker(name, world, checks or CheckSettings(), registry)
-        self.checker.listeners.append(self._wake.set)
+        self.checker = TargetChecker(name, get_world, check_settings or CheckSettings(), registry)
+        self.checker.change_callbacks.append(self._wake.set)
         self._encoded: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
         self._inherited: frozenset[str] | None = None
         self._inherited_until = 0.0
@@ -109,7 +109,7 @@ class WitnessLoop:
     @property
     def instance(self) -> str:
         """The unique ID of this witness process."""
-        return self.tenure.instance
+        return self.heartbeat_lease.instance
 
     @property
     def check_error(self) -> str:
@@ -146,7 +146,7 @@ class WitnessLoop:
         due_at = loop.time()
         while True:
             targets = self._targets()
-            outcomes = await self._prober.probe((*targets.sides, *targets.peers))
+            outcomes = await self._prober.probe((*targets.listeners, *targets.peers))
             self._finish_round(targets, outcomes)
             due_at = max(due_at + self._settings.probe_interval_s, loop.time())
             await asyncio.sleep(due_at - loop.time())
@@ -170,11 +170,11 @@ class WitnessLoop:
         self._round += 1
         self._tally_round(targets, outcomes)
         connected = any(outcome.ok for outcome in outcomes.values())
-        was_connected = self.tenure.connected_round == self.tenure.round
-        self.tenure.round = self._round
+        was_connected = self.heartbeat_lease.connected_round == self.heartbeat_lease.round
+        self.heartbeat_lease.round = self._round
         self._record_identity()
         if connected:
-            self.tenure.connected_round = self._round
+            self.heartbeat_lease.connected_round = self._round
         for outcome in outcomes.values():
             self._probes.labels("passed" if outcome.ok else "failed").inc()
         self._connected.set(connected)
@@ -186,9 +186,12 @@ class WitnessLoop:
         if self._identity is None:
             return
         identity = self._identity.current()
-        errors = [files.fault for files in (self._identity, *self._other_identities) if files.fault]
-        self.tenure.identity_fault = "; ".join(errors)
-        self.tenure.valid_s = identity.not_before.timestamp(), identity.not_after.timestamp()
+        errors = [files.last_error for files in (self._identity, *self._other_identities) if files.last_error]
+        self.heartbeat_lease.identity_error = "; ".join(errors)
+        self.heartbeat_lease.identity_validity_s = (
+            identity.not_before.timestamp(),
+            identity.not_after.timestamp(),
+        )
 
     def _tally_round(
         self, targets: WitnessTargets, outcomes: Mapping[WitnessTarget, WitnessProbeResult]
@@ -205,7 +208,7 @@ class WitnessLoop:
         registered = self._name in self._world().witnesses()
         tallies = {} if registered else dict(self._tallies)
         listeners: dict[str, list[ListenerTarget]] = defaultdict(list)
-        for listener in targets.sides:
+        for listener in targets.listeners:
             listeners[listener.cluster].append(listener)
         for cluster in targets.clusters:
             before = self._tallies.get(cluster, ClusterProbeTally())
@@ -303,22 +306,22 @@ class WitnessLoop:
                 pass
 
     async def _write_once(self) -> None:
-        await self.tenure.wait_until_writable()
+        await self.heartbeat_lease.wait_until_writable()
         self._wake.clear()
-        claims = self.tenure.claims
+        claims = self.heartbeat_lease.claim_count
         if self._stored is None:
-            await self.tenure.beat()
+            await self.heartbeat_lease.beat()
             self._stored = await self._read_stored()
             self._restore_votes(self._stored)
         operations = _first_transaction(self._operations())
-        self.tenure.check_error = self.check_error
-        await self.tenure.write(operations, beat=True)
+        self.heartbeat_lease.check_error = self.check_error
+        await self.heartbeat_lease.write(operations, beat=True)
         for operation in operations:
             if isinstance(operation, Put):
                 self._stored[operation.key] = operation.value
             elif isinstance(operation, Delete):
                 self._stored.pop(operation.key, None)
-        if self.tenure.claims != claims:
+        if self.heartbeat_lease.claim_count != claims:
             self._stored = None  # etcd lost the heartbeat, so it may have lost the votes too
         if self._stored is None or self._operations():
             self._wake.set()
@@ -333,7 +336,7 @@ class WitnessLoop:
 
     def _restore_votes(self, stored: Mapping[str, bytes]) -> None:
         """Restore the votes and the round number that were published before a restart."""
-        previous = self.tenure.previous
+        previous = self.heartbeat_lease.previous
         newest = previous.round if previous else 0
         for key, value in stored.items():
             try:
@@ -361,7 +364,7 @@ def _by_cluster(
 ) -> dict[str, ClusterProbeResults]:
     """Group results by cluster. A listener is reachable if at least one of its addresses responds."""
     merged: dict[str, dict[tuple[str, Side], WitnessProbeResult]] = defaultdict(dict)
-    for target in targets.sides:
+    for target in targets.listeners:
         outcome = outcomes.get(target)
         if outcome is None:
             continue

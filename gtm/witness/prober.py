@@ -93,7 +93,7 @@ class Prober:
     def _peer_context(self) -> ssl.SSLContext:
         identity = self._required_identity()
         spiffe_id = identity.current().spiffe_id
-        return client_ssl_context(identity, allowed=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
+        return client_ssl_context(identity, authorizer=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain

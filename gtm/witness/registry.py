@@ -125,9 +125,9 @@ class WitnessView:
         affects_watches = False
         for change in changes:
             parsed_key = codec.parse_store_key(change.key)
-            if parsed_key is None or parsed_key.slot not in _CACHED_KINDS:
+            if parsed_key is None or parsed_key.kind not in _CACHED_KINDS:
                 continue
-            affects_watches = affects_watches or parsed_key.slot in _SELECTS_WATCHES
+            affects_watches = affects_watches or parsed_key.kind in _SELECTS_WATCHES
             if change.value is None:
                 builder.remove(change.key)
             else:

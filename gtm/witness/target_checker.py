@@ -42,15 +42,15 @@ class TargetChecker:
     def __init__(
         self,
         name: str,
-        world: Callable[[], World],
+        get_world: Callable[[], World],
         settings: CheckSettings,
         registry: CollectorRegistry,
         lookup: Lookup | None = None,
     ) -> None:
-        self.listeners: list[Callable[[], None]] = []
-        self.saved: dict[ServiceKey, TargetVotes] = {}
+        self.change_callbacks: list[Callable[[], None]] = []
+        self.saved_votes: dict[ServiceKey, TargetVotes] = {}
         self._name = name
-        self._world = world
+        self._world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: tuple[tuple[object, ...], object] | None = None
         self._checked: list[ServiceKey] = []
@@ -138,7 +138,7 @@ class TargetChecker:
         self._results = results
         self._errors = {key: error for key, error in self._errors.items() if key in checks_by_key}
         if world.documents:
-            self.saved = {}
+            self.saved_votes = {}
         checked = {
             key: check_target
             for key, check in checks_by_key.items()
@@ -166,7 +166,7 @@ class TargetChecker:
         if is_address(check.host) and why_forbidden(check.host, self._allowed_networks):
             return {}  # no check would ever correct the old result
         stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
-        vote = self.saved.get(service, stored)
+        vote = self.saved_votes.get(service, stored)
         return vote.targets.get(target, {}) if vote else {}
 
     def _update_lookups(self, hosts: Mapping[_Key, str], group: asyncio.TaskGroup) -> None:
@@ -229,7 +229,7 @@ class TargetChecker:
             self._notify()
 
     def _notify(self) -> None:
-        for callback in self.listeners:
+        for callback in self.change_callbacks:
             callback()
 
     def _count_addresses(self) -> Tally[bool]:

@@ -47,21 +47,25 @@ class PeerTarget:
 class WitnessTargets:
     """Everything to probe in one round."""
 
-    sides: tuple[ListenerTarget, ...] = ()
+    listeners: tuple[ListenerTarget, ...] = ()
     peers: tuple[PeerTarget, ...] = ()
     clusters: tuple[str, ...] = ()
 
 
-def find_targets(world: World, name: str, site: str, chosen: Iterable[str] | None = None) -> WitnessTargets:
-    """Return the targets of witness `name` at `site`. `chosen` limits the clusters."""
-    limit = None if chosen is None else set(chosen)
+def find_targets(
+    world: World, name: str, site: str, only_clusters: Iterable[str] | None = None
+) -> WitnessTargets:
+    """Return the targets of witness `name` at `site`. `only_clusters` limits the clusters."""
+    limit = None if only_clusters is None else set(only_clusters)
     clusters = [
         resource
         for cluster, resource in world.clusters().items()
         if resource.spec.state == "active" and resource.site != site and (limit is None or cluster in limit)
     ]
     return WitnessTargets(
-        sides=tuple(target for resource in clusters for target in _cluster_listener_targets(world, resource)),
+        listeners=tuple(
+            target for resource in clusters for target in _cluster_listener_targets(world, resource)
+        ),
         peers=tuple(
             PeerTarget(witness=peer.name, address=address, port=port)
             for peer in world.witnesses().values()

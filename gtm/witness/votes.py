@@ -12,8 +12,8 @@ from gtm.health.hysteresis import UNKNOWN, ProbeState, Thresholds, next_probe_st
 from gtm.model.ids import Side
 from gtm.model.vote import GatewayReachability, Vantage
 
-BAND_SHARE = 0.2
-BAND_MS = 5.0
+RTT_TOLERANCE_FRACTION = 0.2
+RTT_TOLERANCE_MS = 5.0
 RTT_WINDOW_ROUNDS = 10
 """The round-trip time is the minimum over this many rounds, so that a busy host does not look distant."""
 
@@ -85,14 +85,14 @@ def restore_tally(vantage: Vantage) -> ClusterProbeTally:
 
 def apply_probe_round(
     tally: ClusterProbeTally,
-    offered: Collection[tuple[str, Side]],
+    offered_listeners: Collection[tuple[str, Side]],
     results: ClusterProbeResults,
     round_number: int,
     thresholds: Thresholds,
 ) -> ClusterProbeTally:
     """Return the tally after one more round.
 
-    An offered listener that could not be probed keeps its state. Listeners not in `offered` are dropped.
+    An offered listener that could not be probed keeps its state. Listeners not in `offered_listeners` are dropped.
     """
     results = {
         key: result
@@ -103,7 +103,7 @@ def apply_probe_round(
         key: next_probe_state(tally.states.get(key, UNKNOWN), results[key].ok, thresholds)
         if key in results
         else tally.states[key]
-        for key in offered
+        for key in offered_listeners
         if key in results or key in tally.states
     }
     changed = {
@@ -147,6 +147,8 @@ def _round_trip(results: ClusterProbeResults) -> tuple[float, ...]:
 def _apply_rtt_tolerance(published: float | None, measured: float | None) -> float | None:
     if measured is None:
         return published
-    if published is not None and abs(measured - published) <= max(BAND_SHARE * published, BAND_MS):
+    if published is not None and abs(measured - published) <= max(
+        RTT_TOLERANCE_FRACTION * published, RTT_TOLERANCE_MS
+    ):
         return published
     return round(measured, 1)

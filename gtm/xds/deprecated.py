@@ -256,7 +256,7 @@ def partial_service_policy(
         speaks=PORT_PROTOCOLS.get(port.protocol, "http"),
         port=port.port,
         passes=bool(document.spec.passthrough),
-        listens_at=port.listens_at if port.listens_at not in taken else 0,
+        listens_at=port.dedicated_gateway_port if port.dedicated_gateway_port not in taken else 0,
         waits=build_timeouts(document),
         retry_budget=document.spec.retry_budget,
         adaptive_concurrency=document.spec.adaptive_concurrency,

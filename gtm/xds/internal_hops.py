@@ -41,7 +41,7 @@ _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 class _Hops:
     """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
-    limiter: str
+    limiter_listener: str
     hashed: bool
 
 
@@ -52,7 +52,7 @@ class _Rewritten:
     source: Resource
     result: Resource
     hops: _Hops | None = None
-    needs: tuple[Resource, ...] = ()
+    dependencies: tuple[Resource, ...] = ()
 
 
 @dataclass
@@ -105,13 +105,15 @@ class InternalHops:
             is_unchanged = (
                 before
                 and before.source == resource
-                and bool(before.hops and before.hops.limiter) == is_limited
+                and bool(before.hops and before.hops.limiter_listener) == is_limited
             )
             self._clusters[name] = (
                 before if before and is_unchanged else _rewrite_cluster(resource, limited=is_limited)
             )
         needed = {
-            id(dependency): dependency for cluster in self._clusters.values() for dependency in cluster.needs
+            id(dependency): dependency
+            for cluster in self._clusters.values()
+            for dependency in cluster.dependencies
         }.values()
         self._listeners = {
             dependency.name: dependency for dependency in needed if dependency.type_url == LISTENER
@@ -169,6 +171,6 @@ def _rewrite_group(body: bytes, hops: _Hops) -> bytes:
         owner = internal.owner_of(endpoint)
         if owner != names.LOCAL_ZONE:
             internal.redirect(endpoint, PeerPool(owner).name, hashed=hops.hashed)
-        elif hops.limiter:
-            internal.redirect(endpoint, hops.limiter, hashed=hops.hashed)
+        elif hops.limiter_listener:
+            internal.redirect(endpoint, hops.limiter_listener, hashed=hops.hashed)
     return as_field(endpoint_pb2.ClusterLoadAssignment.ENDPOINTS_FIELD_NUMBER, group)

@@ -28,22 +28,24 @@ LISTENER_KINDS = _FLEET_KINDS | _SELECTING_KINDS
 _SERVICE_KINDS = frozenset({"GlobalService", "ServiceEntry"})
 
 
-def drain_warnings(stored: World, wanted: World) -> list[Finding]:
+def drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
     """Warn if the change to `new_world` closes the connections of all services."""
-    old, new = stored.documents, wanted.documents
+    old, new = stored_world.documents, new_world.documents
     changed = sorted(
         key for key in {*old, *new} if old.get(key) is not new.get(key) and old.get(key) != new.get(key)
     )
     causes = [key for key in changed if key.kind in LISTENER_KINDS]
-    if not causes and any(key.kind in _SELECTING_KINDS for key in stored.documents):
+    if not causes and any(key.kind in _SELECTING_KINDS for key in stored_world.documents):
         causes = [key for key in changed if key.kind in _SERVICE_KINDS]
-    clusters = sorted(stored.gateways.keys() & stored.clusters().keys() & wanted.clusters().keys())
+    clusters = sorted(
+        stored_world.gateways.keys() & stored_world.clusters().keys() & new_world.clusters().keys()
+    )
     if not causes or not clusters:
         return []
-    catalog = read_catalog(stored)
+    catalog = read_catalog(stored_world)
     # These kinds change the listeners of all clusters alike, so one cluster represents them.
     before = _gateway_listeners(catalog, clusters[0])
-    after = _gateway_listeners(read_catalog(wanted, catalog, stored.services), clusters[0])
+    after = _gateway_listeners(read_catalog(new_world, catalog, stored_world.services), clusters[0])
     drained = [name for name in ListenerName if _is_drained(before.get(name), after.get(name))]
     if not drained:
         return []

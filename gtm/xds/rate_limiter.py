@@ -14,18 +14,18 @@ class AdmissionRate:
     A stream that would wait over `max_wait_s` is rejected. The client retries with its own random backoff.
     """
 
-    per_s: float = 200.0
+    streams_per_s: float = 200.0
     burst: int = 100
-    longest_wait_s: float = 5.0
+    max_wait_s: float = 5.0
 
-    def admit(self, booked_until_s: float, now_s: float) -> tuple[float, float | None]:
-        """Reserve the next slot. Return the new `booked_until_s` and the wait in seconds.
+    def admit(self, reserved_until_s: float, now_s: float) -> tuple[float, float | None]:
+        """Reserve the next slot. Return the new `reserved_until_s` and the wait in seconds.
 
         If the stream is rejected, the wait is None and nothing is reserved.
         """
-        interval_s = 1.0 / self.per_s
-        slot_s = max(booked_until_s, now_s)
+        interval_s = 1.0 / self.streams_per_s
+        slot_s = max(reserved_until_s, now_s)
         wait_s = max(0.0, slot_s - now_s - (self.burst - 1) * interval_s)
-        if wait_s > self.longest_wait_s:
-            return booked_until_s, None
+        if wait_s > self.max_wait_s:
+            return reserved_until_s, None
         return slot_s + interval_s, wait_s

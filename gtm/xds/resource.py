@@ -84,11 +84,11 @@ class Resource:
     def body(self) -> bytes:
         return self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)
 
-    def under(self, version: str) -> "Resource":
+    def with_version(self, version: str) -> "Resource":
         """Return a copy with a different version."""
         return Resource(self.type_url, self.name, version, self._parts, ttl_s=self.ttl_s)
 
-    def expiring(self, ttl_s: float) -> "Resource":
+    def with_ttl(self, ttl_s: float) -> "Resource":
         """Return a copy with a TTL. The version includes the TTL, so a new TTL is an update (xDS, "TTL")."""
         return Resource(self.type_url, self.name, f"{self.version}+{ttl_s:g}s", self._parts, ttl_s=ttl_s)
 
@@ -174,22 +174,22 @@ class UpdatedResources(dict[str, Resource]):
         return type(before) is UpdatedResources and self._origin is before.token
 
 
-def changed_resources(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> dict[str, Resource]:
-    if now is before:
+def changed_resources(before: Mapping[str, Resource], after: Mapping[str, Resource]) -> dict[str, Resource]:
+    if after is before:
         return {}
-    if type(now) is UpdatedResources and now.follows(before):
-        return now.changed
+    if type(after) is UpdatedResources and after.follows(before):
+        return after.changed
     return {
         name: resource
-        for name, resource in now.items()
+        for name, resource in after.items()
         if (old := before.get(name)) is not resource and (old is None or old.version != resource.version)
     }
 
 
-def removed_names(before: Mapping[str, Resource], now: Mapping[str, Resource]) -> set[str]:
-    if now is before or (type(now) is UpdatedResources and now.follows(before)):
+def removed_names(before: Mapping[str, Resource], after: Mapping[str, Resource]) -> set[str]:
+    if after is before or (type(after) is UpdatedResources and after.follows(before)):
         return set()
-    return set(filterfalse(now.__contains__, before))
+    return set(filterfalse(after.__contains__, before))
 
 
 def digest_of(resources: Iterable[Resource]) -> str:

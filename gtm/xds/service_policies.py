@@ -153,28 +153,28 @@ def translate_services(
     shelf = DocumentsByKind(world, memo)
     documents = services_of(shelf, memo)
     claims = memo.call("", _read_claims, _conflicting_services(documents, memo))
-    public = memo.each(_public_hosts, documents, claims.public)
+    public = memo.map_items(_public_hosts, documents, claims.public)
     indexes, shared = _read_documents(world, shelf, localities, memo)
-    own = memo.each(_select_resources, documents, indexes)
-    subsets, doors, grants = memo.each(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
+    own = memo.map_items(_select_resources, documents, indexes)
+    subsets, doors, grants = memo.map_items(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
     directory = index_service_hosts(documents, public, subsets, doors, grants, memo)
     routed = _read_routes(shelf, documents, directory, memo)
-    services = memo.each(_build_service, documents, own, routed, shared, public, claims.taken)
-    services = memo.each(add_destination_settings, services, services)
+    services = memo.map_items(_build_service, documents, own, routed, shared, public, claims.taken)
+    services = memo.map_items(add_destination_settings, services, services)
     services = add_session_persistence(services, routed.traffic, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
 
 
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
     """Return, in order, the services that request a contested host or port."""
-    contested = memo.each(_contested, memo.gather(_requested_hosts_and_ports, documents))
+    contested = memo.map_items(_contested, memo.map_grouped(_requested_hosts_and_ports, documents))
     keys = {key for asking in contested.values() for key in asking}
     return [document for key, document in documents.items() if key in keys]
 
 
 def _requested_hosts_and_ports(document: GlobalService) -> dict[str | int, int]:
     """Count how often a service requests each host and gateway port."""
-    ports = [port.listens_at for port in document.spec.ports if port.listens_at]
+    ports = [port.dedicated_gateway_port for port in document.spec.ports if port.dedicated_gateway_port]
     return Counter([*document.inner_hosts, *document.spec.hosts, *ports])
 
 
@@ -216,7 +216,7 @@ def _read_documents(
     access, entrance_access = _index_security_resources(AuthorizationPolicy, shelf, memo)
     tokens, entrance_tokens = _index_security_resources(RequestAuthentication, shelf, memo)
     written = shelf.by_key(DestinationRule)
-    rules = memo.call("", index_rules_by_host, written, memo.each(rule_index_keys, written))
+    rules = memo.call("", index_rules_by_host, written, memo.map_items(rule_index_keys, written))
     peers = memo.call("peers", by_target, shelf.by_age(PeerAuthentication))
     telemetries = memo.call("telemetries", by_target, shelf.by_age(Telemetry))
     mixer = memo.call("", read_mixer, shelf.of(MixerDocument))
@@ -233,8 +233,8 @@ def _index_security_resources(
     kind: type[Targeting], shelf: DocumentsByKind, memo: Memo
 ) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
     documents, name = shelf.by_key(kind), kind.__name__
-    index = memo.call(name, by_target, documents, memo.each(selector_index_keys, documents, name=name))
-    return index, sort_by_rank(memo.each(_if_for_ingress_gateway, documents, name=name))
+    index = memo.call(name, by_target, documents, memo.map_items(selector_index_keys, documents, name=name))
+    return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, name=name))
 
 
 def _if_for_ingress_gateway(document: Targeting) -> Targeting | None:
@@ -276,7 +276,9 @@ def _build_service(
             number=spec.port,
             protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
             is_additional=spec is not document.spec.ports[0],
-            gateway_port=0 if spec.listens_at in lost_ports.get(key, ()) else spec.listens_at,
+            gateway_port=0
+            if spec.dedicated_gateway_port in lost_ports.get(key, ())
+            else spec.dedicated_gateway_port,
             listeners_without_sni=listeners_without_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
             http_routes=routes.traffic.get(key, ()),
@@ -347,8 +349,8 @@ def _build_security(
         if not port.is_http or document.spec.passthrough:
             connections = connection_security(single_port, resources.access)
         if fleet.identity and fleet.identity.enforce and is_strict(document, port.port, resources.peers):
-            requests = replace(requests, strict=port.is_http)
-            connections = replace(connections, strict=not port.is_http)
+            requests = replace(requests, strict_mtls=port.is_http)
+            connections = replace(connections, strict_mtls=not port.is_http)
     return Security(
         requests=requests,
         connections=connections,
@@ -363,12 +365,12 @@ def services_of(shelf: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, Globa
     Services without ports exist only in DNS, and are left out.
     """
     written, entries = shelf.by_age(GlobalService), shelf.of(ServiceEntry)
-    documents = memo.call("", _by_service, written, memo.each(_key, written))
+    documents = memo.call("", _by_service, written, memo.map_items(_key, written))
     if not entries:
         return documents
     labels = memo.call("", first_labels, entries)
-    services = sort_by_rank(memo.each(service_if_related, written, labels))
-    rules = sort_by_rank(memo.each(rule_if_related, shelf.by_key(DestinationRule), labels))
+    services = sort_by_rank(memo.map_items(service_if_related, written, labels))
+    rules = sort_by_rank(memo.map_items(rule_if_related, shelf.by_key(DestinationRule), labels))
     return {**documents, **memo.call("", translate_service_entries, entries, services, rules)}
 
 
@@ -386,18 +388,18 @@ def _read_routes(
     shelf: DocumentsByKind, services: Mapping[ServiceKey, GlobalService], directory: HostIndex, memo: Memo
 ) -> _TranslatedRoutes:
     """Translate all VirtualServices and Gateway API routes into rules for each service."""
-    written = memo.each(
+    written = memo.map_items(
         remove_egress_hop, shelf.by_age(VirtualService), egress_gateway_names(shelf.of(Gateway))
     )
-    virtual = memo.each(_root, written, index_delegates(memo.each(_delegate, written).values()))
+    virtual = memo.map_items(_root, written, index_delegates(memo.map_items(_delegate, written).values()))
     routed: Mapping[Rank, RouteDocument] = shelf.by_age(HTTPRoute, GRPCRoute)
     directory = add_unowned_hosts(directory, [virtual, routed], memo)
     traffic = _read_traffic(virtual, routed, directory, memo)
     ways = translate_connection_routes(shelf.of(TCPRoute, TLSRoute), directory, services)
-    ways |= connection_rules(sort_by_rank(memo.each(_if_tcp_or_tls, written)), directory, services)
+    ways |= connection_rules(sort_by_rank(memo.map_items(_if_tcp_or_tls, written)), directory, services)
     guests: dict[ServiceKey, dict[str, bool]] = {}
-    for host, home in sorted(directory.guests.items()):
-        guests.setdefault(home, {})[host] = host in directory.strays
+    for host, home in sorted(directory.unowned_hosts.items()):
+        guests.setdefault(home, {})[host] = host in directory.hosts_without_backend
     return _TranslatedRoutes(traffic, guests, ways, longest_timeouts(traffic, memo))
 
 

@@ -69,10 +69,10 @@ class AssembledAssignment:
 
     snapshot: XdsSnapshot
     findings: tuple[str, ...]
-    edition: TranslationInput
+    translation: TranslationInput
     memo: Memo
-    scoped: ScopedCatalog | None = None
-    unscoped: TranslationInput | None = None
+    scoped_catalog: ScopedCatalog | None = None
+    unscoped_translation: TranslationInput | None = None
     """The input before it was narrowed to the cluster's scope."""
     marker: Marker | None = None
 
@@ -88,22 +88,24 @@ def build_listeners(catalog: Catalog, cluster: ClusterName) -> Named:
 
 
 def assemble_assignment(
-    edition: TranslationInput, cluster: ClusterName, before: AssembledAssignment | None = None
+    translation: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None = None
 ) -> AssembledAssignment:
-    """Build one cluster's assignment and findings, reusing the unchanged parts of `before`."""
-    if before is not None and (updated := _with_new_shares(edition, cluster, before)):
+    """Build one cluster's assignment and findings, reusing the unchanged parts of `previous`."""
+    if previous is not None and (updated := _with_new_shares(translation, cluster, previous)):
         return updated
-    unscoped = edition
-    edition, scoped = _narrow(edition, cluster, before)
-    catalog = edition.catalog
-    is_drained = cluster in edition.drained
-    is_reusable = before is not None and is_drained is (cluster in before.edition.drained)
-    split_hosts = _split_hosts(edition, cluster)
-    is_reusable = is_reusable and before is not None and split_hosts == _split_hosts(before.edition, cluster)
-    if before is not None and is_reusable and before.edition.catalog is catalog:
-        parts, findings, memo = before.snapshot.resources, before.findings, before.memo
+    unscoped = translation
+    translation, scoped = _narrow(translation, cluster, previous)
+    catalog = translation.catalog
+    is_drained = cluster in translation.drained
+    is_reusable = previous is not None and is_drained is (cluster in previous.translation.drained)
+    split_hosts = _split_hosts(translation, cluster)
+    is_reusable = (
+        is_reusable and previous is not None and split_hosts == _split_hosts(previous.translation, cluster)
+    )
+    if previous is not None and is_reusable and previous.translation.catalog is catalog:
+        parts, findings, memo = previous.snapshot.resources, previous.findings, previous.memo
     else:
-        memo = before.memo.following() if before else Memo()
+        memo = previous.memo.next_generation() if previous else Memo()
         parts = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
         findings = _findings(catalog, cluster)
         if is_drained:
@@ -111,73 +113,82 @@ def assemble_assignment(
                 **parts,
                 LISTENER: {name: drained_listener(listener) for name, listener in parts[LISTENER].items()},
             }
-    old = before.snapshot.of(ENDPOINT) if before else {}
+    old = previous.snapshot.of(ENDPOINT) if previous else {}
     resources = {
         **parts,
-        ENDPOINT: load_assignments(edition, cluster, before.edition if before else None, old),
-        IMPORT: edition.imports.resources,
+        ENDPOINT: load_assignments(translation, cluster, previous.translation if previous else None, old),
+        IMPORT: translation.imports.resources,
     }
-    snapshot, marker = _finish_snapshot(edition.plan.position, resources, before)
+    snapshot, marker = _finish_snapshot(translation.plan.position, resources, previous)
     return AssembledAssignment(
         snapshot=snapshot,
         findings=findings,
-        edition=edition,
+        translation=translation,
         memo=memo,
-        scoped=scoped,
-        unscoped=unscoped,
+        scoped_catalog=scoped,
+        unscoped_translation=unscoped,
         marker=marker,
     )
 
 
 def _with_new_shares(
-    edition: TranslationInput, cluster: ClusterName, previous: AssembledAssignment
+    translation: TranslationInput, cluster: ClusterName, previous: AssembledAssignment
 ) -> AssembledAssignment | None:
     """Update only the load assignments of the replanned services. Return None if more than shares changed.
 
     This is the path of a failover. It does not visit the other services.
     """
-    replanned = edition.replanned_since(previous.unscoped) if previous.unscoped else None
+    replanned = (
+        translation.replanned_since(previous.unscoped_translation) if previous.unscoped_translation else None
+    )
     if replanned is None or previous.marker is None:
         return None
-    narrowed = edition
-    if previous.scoped is not None:
-        replanned = [key for key in replanned if key in previous.edition.ways]
-        ways = previous.edition.ways
-        ways = {**ways, **{key: edition.ways[key] for key in replanned}} if replanned else ways
-        narrowed = replace(previous.edition, plan=edition.plan, reports=edition.reports, ways=ways)
-    position = edition.plan.position
+    narrowed = translation
+    if previous.scoped_catalog is not None:
+        replanned = [key for key in replanned if key in previous.translation.ways]
+        ways = previous.translation.ways
+        ways = {**ways, **{key: translation.ways[key] for key in replanned}} if replanned else ways
+        narrowed = replace(
+            previous.translation, plan=translation.plan, reports=translation.reports, ways=ways
+        )
+    position = translation.plan.position
     resources = previous.snapshot.resources
     marker = previous.marker
     old = resources[ENDPOINT]
     if changed := changed_load_assignments(narrowed, cluster, replanned, old):
         digest = updated_digest(marker.digest, old, changed)
-        marker = Marker(position=position, digest=digest, imports=marker.imports, sidecars=marker.sidecars)
+        marker = Marker(
+            position=position,
+            digest=digest,
+            imports_digest=marker.imports_digest,
+            sidecars_digest=marker.sidecars_digest,
+        )
         snapshot = _with_marker(marker, {**resources, ENDPOINT: UpdatedResources(old, changed)})
     else:
         snapshot = XdsSnapshot(position=position, resources=resources)
     return AssembledAssignment(
         snapshot=snapshot,
         findings=previous.findings,
-        edition=narrowed,
+        translation=narrowed,
         memo=previous.memo,
-        scoped=previous.scoped,
-        unscoped=edition,
+        scoped_catalog=previous.scoped_catalog,
+        unscoped_translation=translation,
         marker=marker,
     )
 
 
 def _narrow(
-    edition: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None
+    translation: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None
 ) -> tuple[TranslationInput, ScopedCatalog | None]:
     """Return the input with only the services that the cluster needs."""
-    old = previous.scoped if previous else None
-    scopes = edition.scopes
-    scoped = scope_catalog(scopes, cluster, edition.plan, edition.splits, old) if scopes else None
+    old = previous.scoped_catalog if previous else None
+    scopes = translation.scopes
+    scoped = scope_catalog(scopes, cluster, translation.plan, translation.splits, old) if scopes else None
     if scoped is None:
-        return edition, None
-    ways = {key: edition.ways[key] for key in scoped.catalog.services if key in edition.ways}
-    imports = scoped.imports(edition.imports, previous.edition.imports if previous else None)
-    return replace(edition, catalog=scoped.catalog, ways=ways, imports=imports, splits=None), scoped
+        return translation, None
+    ways = {key: translation.ways[key] for key in scoped.catalog.services if key in translation.ways}
+    imports = scoped.imports(translation.imports, previous.translation.imports if previous else None)
+    return replace(translation, catalog=scoped.catalog, ways=ways, imports=imports, splits=None), scoped
 
 
 def add_marker(position: Position, resources: Mapping[str, Named]) -> XdsSnapshot:
@@ -204,8 +215,8 @@ def _finish_snapshot(
     return _with_marker(marker, resources), marker
 
 
-def _split_hosts(edition: TranslationInput, cluster: ClusterName) -> Mapping[ServiceKey, VirtualHosts]:
-    return edition.splits.hosts_in(cluster) if edition.splits else {}
+def _split_hosts(translation: TranslationInput, cluster: ClusterName) -> Mapping[ServiceKey, VirtualHosts]:
+    return translation.splits.hosts_in(cluster) if translation.splits else {}
 
 
 def _served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceParts]:
@@ -228,7 +239,7 @@ def _resources_without_endpoints(
     telemetry = catalog.telemetry
     envoy_clusters = _envoy_clusters(catalog, cluster, exported, [*service_security, *public_security])
     local_domains = frozenset(
-        host for parts in services if catalog.partners for host in parts.policy.hosts.domains
+        host for parts in services if catalog.partners for host in parts.service.hosts.domains
     )
     partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
     tcp_ports = [port for parts in services for port in parts.entrances]
@@ -246,7 +257,7 @@ def _resources_without_endpoints(
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
     if catalog.anchors.pem:
-        plaintext = any(parts.policy.accepts_plaintext for parts in exported)
+        plaintext = any(parts.service.accepts_plaintext for parts in exported)
         ingress_listener = listeners.build_ingress_listener(
             cluster, catalog.callers, service_security, telemetry, catalog.partners, plaintext=plaintext
         )

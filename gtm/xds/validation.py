@@ -44,21 +44,21 @@ MAX_WEIGHTS = 2**32 - 1
 """Envoy sums the locality weights of a priority, and the endpoint weights of a locality, in 32 bits."""
 
 
-def check_snapshot(snapshot: XdsSnapshot, sound: XdsSnapshot | None = None) -> list[str]:
+def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None) -> list[str]:
     """Return a message for each inconsistency. An empty list means that the snapshot can be published.
 
     A manager's assignment, which has a marker, may refer to the agent's two key pairs and may lack the local
     endpoints. `last_valid` is an earlier snapshot of the same kind. Resources that are unchanged from it, and
     whose dependencies are unchanged, are not checked again.
     """
-    if sound is not None and (updated := _updated_endpoints(snapshot, sound)) is not None:
+    if last_valid is not None and (updated := _updated_endpoints(snapshot, last_valid)) is not None:
         return list(_check_assignments(snapshot, updated))
-    to_check = _resources_to_check(snapshot, sound or XdsSnapshot())
+    to_check = _resources_to_check(snapshot, last_valid or XdsSnapshot())
     messages = [
         *_check_clusters(snapshot, to_check[CLUSTER]),
         *_check_assignments(snapshot, to_check[ENDPOINT]),
     ]
-    if sound is None or not _listeners_unchanged(snapshot, sound):
+    if last_valid is None or not _listeners_unchanged(snapshot, last_valid):
         messages.extend(_check_listeners(snapshot))
     messages.extend(_check_routes(snapshot, to_check[ROUTE]))
     messages.extend(_check_secrets(to_check[SECRET]))
@@ -411,7 +411,7 @@ def _check_routes(snapshot: XdsSnapshot, to_check: Named) -> Iterator[str]:
     cluster_names = set(snapshot.of(CLUSTER) if to_check else ())
     for name, resource in to_check.items():
         hosts = read_outlines(resource)
-        listed = [domain for host in hosts for domain in host.listed]
+        listed = [domain for host in hosts for domain in host.listed_domains]
         if len(set(listed)) < len(listed):
             for domain, count in Counter(listed).items():
                 if count > 1:

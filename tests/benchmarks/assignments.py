@@ -45,7 +45,7 @@ from gtm.xds.rollout.phases import PhaseState, advance_rollout
 from gtm.xds.snapshot import AssembledAssignment, TranslationInput, assemble_assignment, prepare_translation
 from gtm.xds.validation import check_snapshot
 from tests.benchmarks.routing_worlds import Size, large_world
-from tests.support.policy_documents import with_documents, written
+from tests.support.policy_documents import sample_document, with_documents
 
 _FIRST_MS, _CHANGE_MS = 1000, 20
 """Budgets for one gateway: from nothing, and after a change to one service."""
@@ -200,7 +200,9 @@ def _without_reports(world: World, cluster: str) -> World:
 
 def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment) -> tuple[float, float]:
     """Milliseconds that an agent needs until its gateway may be told of all, and of a change."""
-    services = {key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in after.edition.catalog.services}
+    services = {
+        key: (LocalEndpoint(address="10.0.0.1", port=80),) for key in after.translation.catalog.services
+    }
     gateway = LocalGateway(name=cluster, address="127.0.0.1", egress=1, ingress=2, public=3)
     keys = GatewayKeys(certificate_chain=b"", private_key=b"")
     start = time.process_time()
@@ -211,7 +213,7 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
     first_ms = (time.process_time() - start) * 1000
     acknowledged = {
         type_url: {name: resource.version for name, resource in named.items()}
-        for type_url, named in first.publish.resources.items()
+        for type_url, named in first.snapshot_to_publish.resources.items()
     }
     state = advance_rollout(first.state, held, acknowledged, 0.0).state
     durations = []
@@ -219,7 +221,10 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
         start = time.process_time()
         target = build_gateway_snapshot(add_local_endpoints(after.snapshot, services, filled), gateway, keys)
         assert not check_snapshot(target, held)
-        assert advance_rollout(state, target, acknowledged, 0.0).publish is not first.publish
+        assert (
+            advance_rollout(state, target, acknowledged, 0.0).snapshot_to_publish
+            is not first.snapshot_to_publish
+        )
         durations.append(time.process_time() - start)
     return first_ms, sorted(durations)[10] * 1000
 
@@ -264,7 +269,7 @@ def main() -> None:
     kinds = (arguments.policies, "DestinationRule", "AuthorizationPolicy") if arguments.policies else ()
     world = reachable_world(Size(services=arguments.services, clusters=arguments.clusters))
     filtered = sorted(world.services)[::-1][: arguments.filters]
-    world = with_documents(world, [written("EnvoyFilter script", key.name) for key in filtered])
+    world = with_documents(world, [sample_document("EnvoyFilter script", key.name) for key in filtered])
     world, cluster, builder = with_policies(world, kinds), min(world.profiles), Builder()
     print(f"{arguments.services} services, {arguments.clusters} clusters, {_memory_mib():.0f} MiB before")
     print(

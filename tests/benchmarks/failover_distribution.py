@@ -41,8 +41,8 @@ from gtm.api.client import ApiClient
 from gtm.api.schemas.fleet import Status
 from gtm.lab.demo.runner import weights_for
 from gtm.lab.envoy_admin import count_requests
-from gtm.lab.faults.network_partition import missing_for_cuts
-from gtm.lab.lab import unsteady
+from gtm.lab.faults.network_partition import partition_unsupported_reason
+from gtm.lab.lab import unsteady_reasons
 from gtm.lab.process import LabError
 from gtm.model.errors import GtmError
 from gtm.model.ids import ServiceKey
@@ -136,10 +136,10 @@ class Benchmark:
         unhealthy = [
             row.name for row in status.clusters if row.liveness != "FRESH" or row.healthy < row.endpoints
         ]
-        if problems := [*unsteady(status), *(f"{name} is not healthy" for name in unhealthy)]:
+        if problems := [*unsteady_reasons(status), *(f"{name} is not healthy" for name in unhealthy)]:
             return problems
         for node in (*self._lab.topology.managers, *self._lab.topology.dns_nodes):
-            async with ApiClient([node.api], self._lab.folder.operator) as api:
+            async with ApiClient([node.api], self._lab.paths.operator) as api:
                 if not (await api.get("status"))["etcd_connected"]:
                     return [f"{node.name} is not connected to etcd"]
         return []
@@ -154,7 +154,7 @@ class Benchmark:
         fair_share = PER_SECOND * len(traffic) * BASELINE_S / len(gateways)
 
         async def counts() -> list[int]:
-            return [(await count_requests(f"{each.address}:{each.admin}")).total for each in gateways]
+            return [(await count_requests(f"{each.address}:{each.admin_port}")).total for each in gateways]
 
         problem = "its gateways did not report their counters"
         while (began := time.monotonic()) < deadline:
@@ -258,7 +258,7 @@ async def run(schedule: Sequence[str], services: int, trials: list[Trial]) -> No
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     with tempfile.TemporaryDirectory(prefix="gtm-failover-") as folder:
         async with DefaultTimersLab(Path(folder) / "lab", log, services) as lab, AsyncExitStack() as stack:
-            survivor = ApiClient([lab.topology.managers[1].api], lab.folder.operator)
+            survivor = ApiClient([lab.topology.managers[1].api], lab.paths.operator)
             store = Speaker(lab).store
             stack.push_async_callback(store.close)
             benchmark = Benchmark(lab, await stack.enter_async_context(survivor), store)
@@ -327,7 +327,7 @@ def main() -> int:
     given, on = parse_arguments(), machine()
     configure_logging("error", json=False)
     counts = {name: given.trials or FAULTS[name].trials for name in given.faults}
-    if "link" in counts and (reason := missing_for_cuts()):
+    if "link" in counts and (reason := partition_unsupported_reason()):
         print(f"Skipping the link fault: {reason}")
         del counts["link"]
     # The faults take turns, so that an interrupted run has samples of each.

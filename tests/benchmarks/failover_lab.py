@@ -42,7 +42,7 @@ class DefaultTimersLab(Lab):
         pick = FreePorts()
         for number in range(services):
             name = f"bench-{number}"
-            addresses = tuple(f"127.0.{self.eu.net}.{first + number}" for first in (110, 180))
+            addresses = tuple(f"127.0.{self.eu.subnet_octet}.{first + number}" for first in (110, 180))
             self.backends[name] = BackendSite(
                 name=name, zone="a", addresses=addresses, port=pick(addresses[0])
             )
@@ -60,7 +60,7 @@ class DefaultTimersLab(Lab):
             services.append({"namespace": "shop", "name": name, "port": 80, "endpoints": endpoints})
         for service in services:
             service["probe"] = {"http": "/healthz", "rise": 1}
-        self.folder.services(cluster.name).write_text(yaml.safe_dump({"services": services}))
+        self.paths.services(cluster.name).write_text(yaml.safe_dump({"services": services}))
         await super().start_agent(cluster)
 
     async def start_load(self) -> None:
@@ -80,7 +80,7 @@ class DefaultTimersLab(Lab):
             await api.post("documents", {"text": yaml.safe_dump_all(resources), "reason": "benchmark"})
 
     def _use_default_timers(self, process: str) -> None:
-        file = self.folder.config(process)
+        file = self.paths.config(process)
         settings = yaml.safe_load(file.read_text())
         settings["witness"] = {"probe": {"rise": 1}}
         settings["etcd"].pop("request_timeout", None)
@@ -116,7 +116,7 @@ async def _cut_link(lab: DefaultTimersLab, _service: str, undo: AsyncExitStack) 
 async def _kill_cluster(lab: DefaultTimersLab, _service: str, undo: AsyncExitStack) -> None:
     names = lab.names(site="eu")
     await _kill(lab, undo, *names)
-    await lab.processes.kill("dns-1", whole=True)  # Its worker outlives it.
+    await lab.processes.kill("dns-1", with_descendants=True)  # Its worker outlives it.
 
 
 class Fault(NamedTuple):
@@ -191,7 +191,7 @@ async def load(lab: DefaultTimersLab) -> AsyncIterator[dict[str, Traffic]]:
 
     async def call(name: str, sent: float) -> None:
         method, cluster = random.choice(("GET", "POST")), ""
-        url, headers = f"http://{gateway.address}:{gateway.egress}/", {"Host": f"{name}.shop.global"}
+        url, headers = f"http://{gateway.address}:{gateway.egress_port}/", {"Host": f"{name}.shop.global"}
         with suppress(aiohttp.ClientError, TimeoutError):
             async with http.request(method, url, headers=headers) as response:
                 await response.read()

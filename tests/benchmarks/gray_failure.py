@@ -24,10 +24,10 @@ SYMPTOMS, ACTIONS = ("errors", "latency"), ("shift", "alert")
 COLUMNS = {
     "impaired after (s)": lambda run: run.detected_s,
     "trickle after (s)": lambda run: run.shifted_s,
-    "gateway share (%)": lambda run: 100 * run.during.gateway_share,
-    "DNS share (%)": lambda run: 100 * run.during.dns_share,
-    "failed (%)": lambda run: 100 * run.during.failed,
-    "median (ms)": lambda run: run.during.median_ms,
+    "gateway share (%)": lambda run: 100 * run.during_fault.gateway_share,
+    "DNS share (%)": lambda run: 100 * run.during_fault.dns_share,
+    "failed (%)": lambda run: 100 * run.during_fault.failed,
+    "median (ms)": lambda run: run.during_fault.median_ms,
     "back after (s)": lambda run: run.returned_s,
 }
 
@@ -35,10 +35,12 @@ COLUMNS = {
 async def measure(symptom, action) -> GrayFailureResult:
     with tempfile.TemporaryDirectory() as directory:
         async with Lab(Path(directory, "lab"), lambda _text: None) as lab:
-            observer = Observer(lab.folder, lab.topology)
+            observer = Observer(lab.paths, lab.topology)
             observing = asyncio.create_task(observer.run())
             try:
-                return await measure_gray_failure(Stage(lab, observer.seen, print), "ap", symptom, action)
+                return await measure_gray_failure(
+                    Stage(lab, observer.observations, print), "ap", symptom, action
+                )
             finally:
                 observing.cancel()
                 await asyncio.gather(observing, return_exceptions=True)

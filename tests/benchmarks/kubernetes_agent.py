@@ -87,7 +87,7 @@ async def measure(api: KubernetesApi, store: EtcdStore, pid: int, began: float) 
             name, turned = f"s{flip // 2}", {"endpoints": endpoints(flip // 2, ready=bool(flip % 2))}
             place = keys.service_report("eu", ServiceKey("default", name))
             began = time.monotonic()
-            await api.send("PATCH", f"{SLICES}/{name}", dict, turned, form=MERGE)
+            await api.send("PATCH", f"{SLICES}/{name}", dict, turned, content_type=MERGE)
             async for batch in batches:
                 if not isinstance(batch, Listing) and any(one.key == place for one in batch.changes):
                     break

@@ -98,7 +98,7 @@ async def measure(api: KubernetesApi) -> None:
             f"{SLICES}/{key.name}",
             dict,
             {"endpoints": endpoints(flip // 2, ready=ready)},
-            form=MERGE,
+            content_type=MERGE,
         )
         while (await told.get())[key].endpoints[0].ready is not ready:
             pass

@@ -106,7 +106,7 @@ def write_services(lab: Lab, services: int) -> None:
         for number in range(services):
             service = {"namespace": "shop", "name": name_of(number), "port": 80, "endpoints": endpoints}
             tree["services"].append(service)
-        path = lab.folder.services(name)
+        path = lab.paths.services(name)
         fresh = path.with_suffix(".new")
         fresh.write_text(yaml.safe_dump(tree))
         fresh.replace(path)
@@ -143,7 +143,7 @@ async def planned(lab: Lab, revision: int) -> bool:
         if lab.processes.pid(planner.name) is None:
             continue
         with suppress(ApiUnreachable):
-            async with ApiClient([planner.api], lab.folder.operator) as api:
+            async with ApiClient([planner.api], lab.paths.operator) as api:
                 status = await api.get("status")
             if Position.parse(status["position"]).revision >= revision:
                 continue
@@ -175,7 +175,7 @@ async def stopped(lab: Lab, *names: str) -> AsyncIterator[None]:
     await lab.processes.stop(*names)
     yield
     for name in names:
-        file = lab.folder.config(name)
+        file = lab.paths.config(name)
         settings = yaml.safe_load(file.read_text())
         del settings["witness"]
         file.write_text(yaml.safe_dump(settings))
@@ -239,7 +239,7 @@ class Speaker:
     """Writes what eu's agent would write, and says when etcd had it."""
 
     def __init__(self, lab: Lab) -> None:
-        files = lab.folder.identity("root")
+        files = lab.paths.identity("root")
         tls = TlsFiles(ca=files / "bundle.pem", certificate=files / "svid.pem", key=files / "key.pem")
         endpoints = tuple(lab.topology.etcd_endpoints)
         self.store = EtcdStore(EtcdOptions(endpoints=endpoints, tls=tls), CollectorRegistry())

@@ -59,7 +59,7 @@ class Caller:
 
     def __init__(self, lab: Lab) -> None:
         gateway = lab.topology.cluster("ap").gateways[0]
-        self._place = (gateway.address, gateway.egress)
+        self._place = (gateway.address, gateway.egress_port)
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self.failed = 0
 

@@ -103,8 +103,8 @@ def _removal(memory: PlanMemory, world: World, *, at_once: bool) -> tuple[float,
     dead = Withdrawal(at=world.clock)
     lost = ClusterLedger(lost=dead, sides={"ingress": dead, "public": dead})
     gone = world.evolve(cluster_ledgers=world.cluster_ledgers.set("c000", lost))
-    results = [_timed(lambda: replan(memory, gone, at_once=at_once)) for _ in range(2)]
-    return min(took for _, took in results), len(results[0][0].changed)
+    results = [_timed(lambda: replan(memory, gone, removals_only=at_once)) for _ in range(2)]
+    return min(took for _, took in results), len(results[0][0].changed_services)
 
 
 def _forecast(planned: Replanned, world: World) -> float:

@@ -110,7 +110,7 @@ async def start_gtm(stack: AsyncExitStack, streams: int) -> Server:
     """Start gtm's server in this process."""
     cache, acks = SnapshotCache(), AckCounter(streams)
     server = XdsServer(
-        cache, identify=lambda _peer, _node: VIEW, on_status=acks.on_status, registry=CollectorRegistry()
+        cache, view_for_peer=lambda _peer, _node: VIEW, on_status=acks.on_status, registry=CollectorRegistry()
     )
     current: dict[tuple[str, str], Resource] = {}
     revision = 0

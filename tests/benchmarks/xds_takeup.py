@@ -40,7 +40,9 @@ def large_target(size: Size, folder: Path) -> XdsSnapshot:
     world = reachable_world(size)
     cluster = min(world.clusters())
     made = assemble_assignment(prepare_translation(world, replan(None, world).plan, None), cluster, None)
-    services = {key: (LocalEndpoint(address="127.0.88.2", port=80),) for key in made.edition.catalog.services}
+    services = {
+        key: (LocalEndpoint(address="127.0.88.2", port=80),) for key in made.translation.catalog.services
+    }
     own = make_pki(folder / "pki", ["eu"]).gateway("eu").current()
     return build_gateway_snapshot(
         add_local_endpoints(made.snapshot, services),

@@ -63,14 +63,14 @@ class Fleet(Lab):
     """Bystanders call from eu to services in eu and us. ap is the cluster that drains, leaves and joins."""
 
     gateway_memory_bytes = GATEWAY_MEMORY_BYTES
-    ready_s = DEADLINE_S
+    ready_timeout_s = DEADLINE_S
 
     def __init__(self, folder: Path, progress: Callable[[str], None]) -> None:
         super().__init__(folder, progress, sidecars=True)
         pick = FreePorts()
         self.backends = {}
         for cluster in self.topology.clusters:
-            hosts = (f"127.0.{cluster.net}.61", f"127.0.{cluster.net}.62")
+            hosts = (f"127.0.{cluster.subnet_octet}.61", f"127.0.{cluster.subnet_octet}.62")
             self.backends[cluster.name] = BackendAddress(hosts, *(pick(hosts[0]) for _ in range(3)))
         self._tcp_ports = {LOCAL: free_port(), REMOTE: free_port()}
 
@@ -79,10 +79,10 @@ class Fleet(Lab):
         super().write_files()
         names = [node.name for node in (*self.topology.managers, *self.topology.dns_nodes)]
         for name in (*names, *(f"agent-{cluster}" for cluster in self.backends)):
-            settings = yaml.safe_load(self.folder.config(name).read_text())
+            settings = yaml.safe_load(self.paths.config(name).read_text())
             settings["witness"] = _TOLERANT_WITNESS
             settings["etcd"]["request_timeout"] = "10s"
-            self.folder.config(name).write_text(yaml.safe_dump(settings))
+            self.paths.config(name).write_text(yaml.safe_dump(settings))
         for cluster in self.backends:
             self._write_services_file(cluster, [])
 
@@ -116,10 +116,10 @@ class Fleet(Lab):
 
     def _write_services_file(self, cluster: str, services: Sequence[dict]) -> None:
         lab_services = yaml.safe_load(render_services(self.topology.cluster(cluster)))["services"]
-        replacement = self.folder.services(cluster).with_suffix(".new")
+        replacement = self.paths.services(cluster).with_suffix(".new")
         entries = [service | {"probe": _TOLERANT_PROBE} for service in (*lab_services, *services)]
         replacement.write_text(yaml.dump({"services": entries}, Dumper=_Dumper))
-        replacement.replace(self.folder.services(cluster))
+        replacement.replace(self.paths.services(cluster))
 
     def issue_public_certificate(self, cluster: str) -> None:
         self.issue_certificate(
@@ -133,10 +133,10 @@ class Fleet(Lab):
         authority = self.authority(cluster)
         identity = SpiffeId(authority.trust_domain, f"/gtm/{role}/{name}")
         issued = authority.issue(identity, dns_names=hosts, ttl_s=IDENTITY_TTL_S)
-        write_identity(self.folder.identity(f"agent-{cluster}") / directory, issued)
+        write_identity(self.paths.identity(f"agent-{cluster}") / directory, issued)
 
     def authority(self, cluster: str) -> Authority:
-        return Authority.open(self.folder.authority(self.topology.cluster(cluster).trust_domain))
+        return Authority.open(self.paths.authority(self.topology.cluster(cluster).trust_domain))
 
     # Paths.
 
@@ -144,18 +144,18 @@ class Fleet(Lab):
         gateway = self.topology.cluster(cluster).gateways[0]
         name = f"{cluster}-egress>{service.name}"
         return TrafficPath(
-            name, gateway.address, gateway.egress, service.host, self._tcp_ports.get(service, 0)
+            name, gateway.address, gateway.egress_port, service.host, self._tcp_ports.get(service, 0)
         )
 
     def public(self, cluster: str, service: Service) -> TrafficPath:
         gateway = self.topology.cluster(cluster).gateways[0]
-        ca_file = self.folder.root / "identities" / "public-anchors.pem"
+        ca_file = self.paths.root / "identities" / "public-anchors.pem"
         name = f"{cluster}-public>{service.name}"
-        return TrafficPath(name, gateway.address, gateway.public, service.public_host, ca_file=ca_file)
+        return TrafficPath(name, gateway.address, gateway.public_port, service.public_host, ca_file=ca_file)
 
     def sidecar(self, service: Service) -> TrafficPath:
         sidecar = self.topology.cluster("eu").sidecars[0]
-        return TrafficPath(f"eu-sidecar>{service.name}", sidecar.address, sidecar.outbound, service.host)
+        return TrafficPath(f"eu-sidecar>{service.name}", sidecar.address, sidecar.outbound_port, service.host)
 
     def bystander_paths(self) -> list[TrafficPath]:
         return [
@@ -254,7 +254,7 @@ class Fleet(Lab):
             await wait_until(lambda: fetch(f"http://{addresses[name]}/readyz"), name)
         else:
             member = next(member for member in self.topology.etcd if member.name == name)
-            await wait_until(lambda: _accepts(member.address, member.client), name)
+            await wait_until(lambda: _accepts(member.address, member.client_port), name)
         if name.startswith("agent-"):
             for gateway in self.topology.cluster(name.removeprefix("agent-")).gateways:
                 await wait_until(

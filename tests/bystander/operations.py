@@ -116,8 +116,7 @@ async def cluster_membership(scene: Scene) -> None:
     """Remove the third cluster as the manual describes, and add it again."""
     fleet, agent = scene.fleet, f"agent-{THIRD_CLUSTER}"
     initial = {
-        resource_key(manifest): manifest
-        for manifest in yaml.safe_load_all(fleet.folder.documents.read_text())
+        resource_key(manifest): manifest for manifest in yaml.safe_load_all(fleet.paths.documents.read_text())
     }
     cluster = initial["Cluster", "", THIRD_CLUSTER]
 

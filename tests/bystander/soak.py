@@ -38,7 +38,7 @@ async def closed_loop_callers(fleet: Fleet, run: Observations) -> AsyncIterator[
         yield
     finally:
         stop.set()
-        await stop_tasks(tasks, again_after_s=1.0)
+        await stop_tasks(tasks, recancel_after_s=1.0)
 
 
 async def _call(path: TrafficPath, run: Observations, stop: asyncio.Event) -> None:
@@ -58,7 +58,7 @@ async def check_gateways(fleet: Fleet, run: Observations) -> None:
     for cluster in fleet.topology.clusters:
         for gateway in cluster.gateways:
             await fleet.wait_until_serving(
-                TrafficPath(gateway.name, gateway.address, gateway.egress, NOISY.host)
+                TrafficPath(gateway.name, gateway.address, gateway.egress_port, NOISY.host)
             )
             for name, pattern in _UPDATE_COUNTERS.items():
                 run.counts[f"{gateway.name} {name}"] = await fleet.sum_stats(gateway.name, pattern)

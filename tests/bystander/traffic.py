@@ -119,7 +119,7 @@ class Traffic:
         finally:
             self._probes = [probe for probe in self._probes if probe not in probes]
             stop.set()
-            await stop_tasks(tasks, again_after_s=1.0)
+            await stop_tasks(tasks, recancel_after_s=1.0)
 
     async def settle(self) -> None:
         """Wait until every probe has made several more exchanges, or has failed.

@@ -30,12 +30,12 @@ def run(program: str, *words: str | Path) -> str:
 def test_keys_are_binds(tmp_path: Path, algorithm: Algorithm, entry: bool) -> None:
     kind = ("-f", "KSK") if entry else ()
     stem = run("dnssec-keygen", "-K", tmp_path, "-a", algorithm.name, *kind, "a.test").strip()
-    (pair,) = KeyDirectory(tmp_path).read().pairs
-    assert (pair.stem, pair.key.entry, phase_of(pair.key, NOW * 2)) == (stem, entry, KeyPhase.ACTIVE)
+    (pair,) = KeyDirectory(tmp_path).read().key_pairs
+    assert (pair.stem, pair.key.is_ksk, phase_of(pair.key, NOW * 2)) == (stem, entry, KeyPhase.ACTIVE)
     if entry:
         told = run("dnssec-dsfromkey", "-2", tmp_path / f"{stem}.key").split()
         assert told[-1].lower() == pair.key.ds[4:].hex()
-    ours = active_pair("b.test", algorithm=algorithm, entry=entry)
+    ours = active_pair("b.test", algorithm=algorithm, is_entry_point=entry)
     write_keys(tmp_path, [ours], 3600)
     times = run("dnssec-settime", "-u", "-p", "all", tmp_path / ours.stem)
     assert f"Activate: {ours.key.times.activate}" in times

@@ -42,7 +42,7 @@ async def test_of_two_one_holds_and_both_know_which_and_what_it_says(store: Stor
     assert await one.step()
     assert not await two.step()
     assert (one.leading, two.leading) == (True, False)
-    one.say("first", "second")
+    one.publish_notes("first", "second")
     assert await one.step()
     assert not await two.step()
     assert two.holder

@@ -26,7 +26,7 @@ def test_a_record_is_written_and_read_as_in_its_golden_file(key: str) -> None:
 
 def test_every_slot_has_an_example() -> None:
     places = [codec.parse_store_key(key) for key in EXAMPLES]
-    assert {place.slot for place in places if place} == set(KeyKind)
+    assert {place.kind for place in places if place} == set(KeyKind)
 
 
 def test_every_golden_file_is_still_read() -> None:

@@ -92,7 +92,7 @@ async def test_a_listing_can_be_narrowed(store: Store) -> None:
 
 async def test_a_follower_skips_keys_in_listings_but_not_in_batches(store: Store) -> None:
     await store.commit([], [Put("a/1", b""), Put("b/1", b"")])
-    async with asyncio.timeout(90), aclosing(store.follow(skip=["a/"])) as items:
+    async with asyncio.timeout(90), aclosing(store.follow(skip_prefixes=["a/"])) as items:
         assert [entry.key for entry in (await anext(items)).entries] == ["b/1"]
         await store.commit([], [Put("a/2", b"")])
         assert [change.key for change in (await anext(items)).changes] == ["a/2"]
@@ -157,7 +157,7 @@ async def test_following_starts_with_a_listing_and_then_gives_every_revision_who
 
 async def test_following_from_a_revision_gives_the_history_after_it(store: Store) -> None:
     made = [await store.commit([], [Put(f"k{i}", b"")]) for i in range(5)]
-    async with asyncio.timeout(90), aclosing(store.follow(after=made[1].revision)) as items:
+    async with asyncio.timeout(90), aclosing(store.follow(after_revision=made[1].revision)) as items:
         got = [await anext(items) for _ in range(3)]
     assert [item.revision for item in got] == [commit.revision for commit in made[2:]]
     assert all(isinstance(item, Batch) for item in got)
@@ -177,7 +177,7 @@ async def test_history_that_was_compacted_means_a_new_listing(
     store = opened[0]
     made = [await store.commit([], [Put("k", b"%d" % i)]) for i in range(5)]
     await _compact(opened, made[3].revision)
-    async with asyncio.timeout(90), aclosing(store.follow(after=made[0].revision)) as items:
+    async with asyncio.timeout(90), aclosing(store.follow(after_revision=made[0].revision)) as items:
         listing = await anext(items)
         assert isinstance(listing, Listing)
         assert not listing.regressed
@@ -188,7 +188,7 @@ async def test_history_that_was_compacted_means_a_new_listing(
 
 async def test_a_revision_that_is_not_there_yet_counts_as_a_regression(store: Store) -> None:
     made = await store.commit([], [Put("k", b"1")])
-    async with asyncio.timeout(90), aclosing(store.follow(after=made.revision + 100)) as items:
+    async with asyncio.timeout(90), aclosing(store.follow(after_revision=made.revision + 100)) as items:
         listing = await anext(items)
     assert isinstance(listing, Listing)
     assert listing.revision == made.revision

@@ -58,14 +58,14 @@ async def lab() -> AsyncIterator[World]:
     async with Lab(folder, said.append) as running:
         await running.processes.stop("load")  # the cases send their own requests
         managers = ",".join(node.api for node in running.topology.managers)
-        gtm = Command(folder, GTM_API=managers, GTM_IDENTITY=str(running.folder.operator))
+        gtm = Command(folder, GTM_API=managers, GTM_IDENTITY=str(running.paths.operator))
         yield World(running, gtm)
         for ended in running.processes.unexpected_exits:
             exits.record(ended)
         token = running.processes._token
     assert not await asyncio.to_thread(marked_pids, token)
     assert not folder.exists()
-    assert not running.folder.data.exists()
+    assert not running.paths.data.exists()
     assert shared_memory() <= before
 
 

@@ -10,14 +10,14 @@ pytestmark = MARKS
 
 
 async def test_the_command_prints_what_a_running_gateway_started_with(lab: World, tmp_path: Path) -> None:
-    folder = lab.lab.folder
+    folder = lab.lab.paths
     cluster = lab.lab.topology.cluster("ap")
     gateway = cluster.gateways[0]
     started = folder.config(gateway.name).with_suffix(".json")
     printed = await lab.gtm(
         *("xds", "bootstrap", "--node", gateway.name, "--cluster", cluster.name),
         *("--trust-domain", cluster.trust_domain, "--region", cluster.name, "--zone", gateway.zone),
-        *("--agent", cluster.agent_xds, "--admin", f"{gateway.address}:{gateway.admin}"),
+        *("--agent", cluster.agent_xds, "--admin", f"{gateway.address}:{gateway.admin_port}"),
         *("--identity", str(folder.identity("agent-ap") / "gateway"), "--secrets", str(tmp_path)),
         *("--memory-limit", str(lab.lab.gateway_memory_bytes)),
     )

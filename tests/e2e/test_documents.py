@@ -55,7 +55,7 @@ async def test_what_gateways_refuse_is_shown_with_its_document_until_that_is_men
     name, gateway = "EnvoyFilter/shop/script", lab.topology.cluster("eu").gateways[0]
 
     async def scripted() -> bool:
-        url, headers = f"http://{gateway.address}:{gateway.egress}/", {"host": "web.shop.global"}
+        url, headers = f"http://{gateway.address}:{gateway.egress_port}/", {"host": "web.shop.global"}
         async with aiohttp.ClientSession() as session, session.get(url, headers=headers) as answer:
             assert answer.status == 200
             return "x-lua" in answer.headers
@@ -130,7 +130,7 @@ def export(lab: World, *more: str) -> None:
     for cluster in lab.topology.clusters:
         content = yaml.safe_load(render_services(cluster))
         content["services"] += [{**content["services"][0], "name": name} for name in more]
-        path = lab.lab.folder.services(cluster.name)
+        path = lab.lab.paths.services(cluster.name)
         fresh = path.with_suffix(".new")
         fresh.write_text(yaml.safe_dump(content))
         fresh.replace(path)
@@ -159,7 +159,7 @@ async def test_a_mass_deletion_is_refused(lab: World) -> None:
 async def test_a_corrupt_value_is_rejected_alone_and_mended_by_apply(lab: World) -> None:
     key = "config/globalservice/shop/web"
     try:
-        async with lab.store(lab.lab.folder.identity("root")) as store:
+        async with lab.store(lab.lab.paths.identity("root")) as store:
             await store.commit([], [Put(key, b'{"broken')])
         shown = await eventually(lambda: alarmed(lab, key), "the alarm")
         assert key in (await lab.gtm("status")).out
@@ -169,7 +169,7 @@ async def test_a_corrupt_value_is_rejected_alone_and_mended_by_apply(lab: World)
         assert lab.cluster_of(await lab.addresses("web.shop.example.com", "ap")) == "ap"
         assert (await lab.gtm("services")).out.count("shop/checkout") == 6
     finally:
-        mended = await lab.gtm("apply", "-f", str(lab.lab.folder.documents), "--reason", "mend")
+        mended = await lab.gtm("apply", "-f", str(lab.lab.paths.documents), "--reason", "mend")
     assert mended.out.splitlines()[-1] == "1 written", mended.err
     await eventually(lambda: quiet(lab), "no alarm")
 
@@ -185,7 +185,7 @@ async def quiet(lab: World) -> bool:
 
 @pytest.mark.parametrize("key", ["clusters/us/profile", "witnesses/us/heartbeat", "config/cluster/_/eu"])
 async def test_an_agent_writes_only_what_is_its_own(lab: World, key: str) -> None:
-    control = lab.lab.folder.identity("agent-eu") / "control"
+    control = lab.lab.paths.identity("agent-eu") / "control"
     async with lab.store(control) as store:
         with pytest.raises(Exception, match=r"(?i)permission|denied|not allowed"):
             await store.commit([], [Put(key, b"{}")])

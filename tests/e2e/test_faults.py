@@ -14,8 +14,8 @@ import msgspec
 import pytest
 
 from gtm.drill.report.result import Report
-from gtm.lab.faults.clock_skew import missing_for_clocks
-from gtm.lab.faults.network_partition import missing_for_cuts
+from gtm.lab.faults.clock_skew import clock_skew_unsupported_reason
+from gtm.lab.faults.network_partition import partition_unsupported_reason
 from gtm.store import keys
 from tests.e2e.test_intent import home
 from tests.e2e.world import MARKS, World, eventually
@@ -87,7 +87,7 @@ async def test_gateways_end_or_refuse(lab: World, tmp_path: Path, how: str, gone
     assert "HTTP 418" not in await lab.call(refusing, "web.shop.global", 10)
 
 
-@pytest.mark.skipif(bool(missing_for_cuts()), reason=missing_for_cuts() or "never")
+@pytest.mark.skipif(bool(partition_unsupported_reason()), reason=partition_unsupported_reason() or "never")
 async def test_a_cluster_that_is_cut_off_is_voted_out_and_returns(lab: World, tmp_path: Path) -> None:
     async def is_out() -> bool:
         async with lab.api() as api:
@@ -101,7 +101,7 @@ async def test_a_cluster_that_is_cut_off_is_voted_out_and_returns(lab: World, tm
     await eventually(lambda: home(lab, "ap"), "ap is back at full share")
 
 
-@pytest.mark.skipif(bool(missing_for_cuts()), reason=missing_for_cuts() or "never")
+@pytest.mark.skipif(bool(partition_unsupported_reason()), reason=partition_unsupported_reason() or "never")
 async def test_one_cut_link_votes_nobody_out(lab: World, tmp_path: Path) -> None:
     async def is_known() -> bool:
         async with lab.api() as api:
@@ -166,7 +166,7 @@ async def test_who_is_killed_at_any_moment_leaves_nothing_broken(
     async def is_whole() -> bool:
         async with lab.api() as api:
             busy = (await api.get("drills"))["running"] or await api.get("overrides")
-        async with lab.store(lab.lab.folder.identity("root")) as store:
+        async with lab.store(lab.lab.paths.identity("root")) as store:
             orders = (await store.list(keys.drill_orders(""))).entries
         served = [await lab.call(cluster, "web.shop.global", 5) for cluster in ("us", "ap")]
         return not busy and not orders and not any("HTTP" in name for found in served for name in found)
@@ -174,7 +174,7 @@ async def test_who_is_killed_at_any_moment_leaves_nothing_broken(
     await eventually(is_whole, f"nothing is left of it, killed at {moment!r}", timeout_s=90)
 
 
-@pytest.mark.skipif(bool(missing_for_clocks()), reason=missing_for_clocks() or "never")
+@pytest.mark.skipif(bool(clock_skew_unsupported_reason()), reason=clock_skew_unsupported_reason() or "never")
 @pytest.mark.parametrize("wrong", [{"agent": "ap"}, {"manager": "manager-1", "dns": "dns-1"}], ids=len)
 async def test_a_wrong_clock_moves_nothing_and_is_named(
     lab: World, tmp_path: Path, wrong: dict[str, str]

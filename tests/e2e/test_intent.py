@@ -59,8 +59,8 @@ async def test_waiting_shows_clients_that_ignore_dns_and_how_they_are_served(lab
 async def ask_for_ever(lab: World, cluster: str) -> None:
     """A client that resolved once and never again."""
     gateway = lab.topology.cluster(cluster).gateways[0]
-    tls = ssl.create_default_context(cafile=str(lab.lab.folder.root / "identities" / "public-anchors.pem"))
-    url = f"https://{gateway.address}:{gateway.public}/"
+    tls = ssl.create_default_context(cafile=str(lab.lab.paths.root / "identities" / "public-anchors.pem"))
+    url = f"https://{gateway.address}:{gateway.public_port}/"
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls)) as session:
         while True:
             async with session.get(url, headers={"host": WEB_HOST}, server_hostname=WEB_HOST) as answer:

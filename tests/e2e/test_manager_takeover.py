@@ -35,7 +35,7 @@ async def test_traffic_can_be_moved_during_a_takeover_and_no_request_fails(lab):
     await lab.reached()
     await eventually(is_balanced, "each agent is at its first-ranked manager", timeout_s=200)
     async with traffic(lab) as counts:
-        await lab.lab.processes.kill(lost, whole=True)
+        await lab.lab.processes.kill(lost, with_descendants=True)
         try:
             drained = await lab.gtm("drain", "ap", "--reason", "test", "--for", "5m", "--step", "100%")
             assert drained.code == 0, drained.out + drained.err

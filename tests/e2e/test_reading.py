@@ -184,14 +184,14 @@ async def test_health_and_metrics_of_every_process(lab: World) -> None:
 
 
 async def test_no_secret_is_printed(lab: World) -> None:
-    config = lab.lab.folder.config("manager-1")
+    config = lab.lab.paths.config("manager-1")
     shown, checked, identity, read = await asyncio.gather(
         lab.gtm("config", "show", str(config)),
         lab.gtm("config", "check", str(config)),
-        lab.gtm("ca", "show", str(lab.lab.folder.operator)),
+        lab.gtm("ca", "show", str(lab.lab.paths.operator)),
         lab.gtm("get", "-o", "yaml"),
     )
     assert [ran.code for ran in (shown, checked, identity, read)] == [0, 0, 0, 0]
-    key = (lab.lab.folder.identity("manager-1") / "key.pem").read_text().splitlines()[1]
+    key = (lab.lab.paths.identity("manager-1") / "key.pem").read_text().splitlines()[1]
     assert not any(key in ran.out or "PRIVATE KEY" in ran.out for ran in (shown, checked, identity, read))
     assert "operator/lab" in identity.out

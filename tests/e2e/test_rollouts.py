@@ -38,7 +38,7 @@ async def traffic(lab):
     versions = {
         address: version
         for cluster in lab.topology.clusters
-        for backend in (*cluster.backends, *cluster.replacements)
+        for backend in (*cluster.backends, *cluster.replacement_backends)
         for version, address in backend.versions.items()
     }
     counts, done = Counter(), asyncio.Event()
@@ -81,7 +81,7 @@ async def test_a_good_version_survives_a_managers_loss_and_a_bad_one_is_rolled_b
         async with lab.store(lab.lab.folder.operator) as store, traffic(lab) as counts:
             await start(lab, path, GOOD)
             await wait_for(store, "the second wave", lambda record: record.wave == 1)
-            await lab.lab.processes.kill("manager-1", whole=True)
+            await lab.lab.processes.kill("manager-1", with_descendants=True)
             try:
                 record = await wait_for(store, "the end", lambda record: False)
                 assert record.phase is RolloutPhase.SUCCEEDED, record.events

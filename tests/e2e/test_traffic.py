@@ -120,7 +120,7 @@ async def answered(lab: World, cluster: str) -> bool:
 
 async def test_an_ingress_lets_only_known_gateways_in(lab: World, tmp_path: Path) -> None:
     eu, us = lab.topology.cluster("eu"), lab.topology.cluster("us")
-    known = lab.lab.folder.identity("agent-us") / "gateway"
+    known = lab.lab.paths.identity("agent-us") / "gateway"
     assert await ready(lab, eu, known) == "HTTP/1.1 200 OK"
     assert await ready(lab, eu, None) != "HTTP/1.1 200 OK"
     # The right name of the right trust domain, from an authority of one's own.
@@ -139,7 +139,7 @@ async def ready(lab: World, cluster: ClusterSite, identity: Path | None) -> str:
     gateway = cluster.gateways[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # SPIFFE IDs stand in for host names
-    context.load_verify_locations(lab.lab.folder.identity(f"agent-{cluster.name}") / "gateway" / "bundle.pem")
+    context.load_verify_locations(lab.lab.paths.identity(f"agent-{cluster.name}") / "gateway" / "bundle.pem")
     if identity is not None:
         context.load_cert_chain(identity / "svid.pem", identity / "key.pem")
     try:
@@ -147,7 +147,7 @@ async def ready(lab: World, cluster: ClusterSite, identity: Path | None) -> str:
             return await status_line(
                 *await asyncio.open_connection(
                     gateway.address,
-                    gateway.ingress,
+                    gateway.ingress_port,
                     ssl=context,
                     server_hostname=f"{cluster.name}.gateway.gtm.internal",
                 )
@@ -159,7 +159,7 @@ async def ready(lab: World, cluster: ClusterSite, identity: Path | None) -> str:
 async def plain(cluster: ClusterSite) -> str:
     gateway = cluster.gateways[0]
     async with asyncio.timeout(90):
-        return await status_line(*await asyncio.open_connection(gateway.address, gateway.ingress))
+        return await status_line(*await asyncio.open_connection(gateway.address, gateway.ingress_port))
 
 
 async def status_line(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:

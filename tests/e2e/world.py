@@ -47,7 +47,7 @@ class World:
     @asynccontextmanager
     async def api(self, address: str = "") -> AsyncIterator[ApiClient]:
         """One manager's or DNS node's API, by default the first manager's, as the operator."""
-        async with ApiClient([address or self.topology.managers[0].api], self.lab.folder.operator) as client:
+        async with ApiClient([address or self.topology.managers[0].api], self.lab.paths.operator) as client:
             yield client
 
     @asynccontextmanager
@@ -86,7 +86,7 @@ class World:
     async def call(self, source: str, authority: str, requests: int = 1) -> Counter[str]:
         """Requests through the first gateway of `source`; counts by `cluster zone`, or `HTTP n`."""
         gateway = self.topology.cluster(source).gateways[0]
-        url = f"http://{gateway.address}:{gateway.egress}/"
+        url = f"http://{gateway.address}:{gateway.egress_port}/"
         answers: Counter[str] = Counter()
         timeout = aiohttp.ClientTimeout(total=10)
         async with aiohttp.ClientSession(timeout=timeout) as session:

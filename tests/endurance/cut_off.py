@@ -81,7 +81,7 @@ async def _load(world: World, records: Path, per_second: float) -> None:
         nameservers=(),
         dns_hosts=(),
         dns_per_second=0,
-        ca_file=str(world.pki.manager().folder / "bundle.pem"),
+        ca_file=str(world.pki.manager().directory / "bundle.pem"),
         records=str(records),
     )
     with records.open("a") as lines:

@@ -31,9 +31,11 @@ LONGEST_S = 600.0
 async def run(files: Sequence[Path], times: int) -> bool:
     """Whether all passed; the lab has ended when this returns."""
     with tempfile.TemporaryDirectory() as place:
-        async with Lab(Path(place) / "lab", lambda text: print(text, file=sys.stderr), capacity=True) as lab:
+        async with Lab(
+            Path(place) / "lab", lambda text: print(text, file=sys.stderr), with_capacity=True
+        ) as lab:
             api = ",".join(node.api for node in lab.topology.managers)
-            gtm = Command(Path(place), GTM_API=api, GTM_IDENTITY=str(lab.folder.operator))
+            gtm = Command(Path(place), GTM_API=api, GTM_IDENTITY=str(lab.paths.operator))
             runs = [(path, await _rehearse(gtm, path, Path(place))) for path in files for _ in range(times)]
     found = [code == 0 for _, (code, _) in runs]
     print(f"{sum(found)} of {len(found)} drills passed")

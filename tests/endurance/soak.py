@@ -160,7 +160,7 @@ class Soak:
         status = await self.client.get("status")
         assert not status["rejected"]
         await catch_up(self.audit)
-        assert not self.audit.faults
+        assert not self.audit.chain_errors
         records = len((await stage.store.list("audit/0", keys_only=True)).entries)
         assert (await audit_store.read_head(stage.store)).sequence == self.changes + 1
         sample = Sample(

@@ -74,7 +74,9 @@ def periodic_writes(hour, start_s):
         source = str(Source(SourceKind.CLUSTER, cluster))
         rates = {(service, source): 100.125 + hour % 24 for service in SERVICES}
         for shard, record in load.shard_load_reports(rates).items():
-            writes.append(PeriodicWrite(keys.load(cluster, shard), codec.encode(record), load.EVERY_S))
+            writes.append(
+                PeriodicWrite(keys.load(cluster, shard), codec.encode(record), load.REPORT_INTERVAL_S)
+            )
     return writes
 
 

@@ -89,13 +89,13 @@ class World:
 
     async def ask(self, path: str) -> Any:
         """The manager's answer, as an operator gets it."""
-        async with ApiClient([self.api], self.pki.operator().folder) as client:
+        async with ApiClient([self.api], self.pki.operator().directory) as client:
             return await client.get(path)
 
     async def apply(self, *documents: Any) -> None:
         """Apply documents as an operator does."""
         texts = [document.model_dump(mode="json", by_alias=True, exclude_none=True) for document in documents]
-        async with ApiClient([self.api], self.pki.operator().folder) as client:
+        async with ApiClient([self.api], self.pki.operator().directory) as client:
             body = {"text": yaml.safe_dump_all(texts), "reason": "the run's documents"}
             await client.post("documents", body)
 
@@ -139,7 +139,7 @@ class World:
     async def start_gateway(self, cluster: str, name: str) -> None:
         """Start an Envoy; all it knows comes from its cluster's agent."""
         place, folder = self.places[name], self.root / name
-        identity = self.pki.gateway(cluster).folder
+        identity = self.pki.gateway(cluster).directory
         folder.mkdir(exist_ok=True)
         domain = cluster_trust_domain(cluster)
         for file, text in render_file_secrets(
@@ -171,7 +171,7 @@ class World:
             "api": {"listen": self.api},
             "xds": {"listen": self.xds},
             "state_dir": str(self.root / "state-m1"),
-            "identity": {"dir": str(self.pki.manager().folder)},
+            "identity": {"dir": str(self.pki.manager().directory)},
         }
         config = self.root / "m1.yaml"
         config.write_text(yaml.safe_dump(content))

@@ -45,7 +45,7 @@ async def lab():
         async with Lab(Path(directory, "lab"), lambda _text: None) as running:
             await running.processes.stop("load")
             managers = ",".join(node.api for node in running.topology.managers)
-            command = Command(Path(directory), GTM_API=managers, GTM_IDENTITY=str(running.folder.operator))
+            command = Command(Path(directory), GTM_API=managers, GTM_IDENTITY=str(running.paths.operator))
             world = World(running, command)
             await world.reached()
             yield world

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.lab.demo.gray_failure import MAX_FAILED, MAX_SHARE
+from gtm.lab.demo.gray_failure import MAX_FAILED_SHARE, MAX_SHARE
 from tests.benchmarks.gray_failure import measure
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
 async def test_a_failing_cluster_is_reduced_to_a_trickle_and_returns():
     # The measurement raises an error unless the cluster is impaired, shifted and then back.
-    during = (await measure("errors", "shift")).during
+    during = (await measure("errors", "shift")).during_fault
     assert during.gateway_share <= MAX_SHARE, during
     assert during.dns_share <= MAX_SHARE, during
-    assert during.failed < MAX_FAILED, during
+    assert during.failed_share < MAX_FAILED_SHARE, during

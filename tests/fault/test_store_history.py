@@ -34,7 +34,7 @@ async def _following(
     etcd: EtcdCluster, initial: World | None = None
 ) -> AsyncIterator[tuple[EtcdStore, Follower, Seen]]:
     store, seen = EtcdStore(EtcdOptions(etcd.endpoints), CollectorRegistry()), Seen()
-    follower = Follower(store, initial=initial, registry=CollectorRegistry())
+    follower = Follower(store, initial_world=initial, registry=CollectorRegistry())
     task = asyncio.create_task(follower.run(seen))
     try:
         yield store, follower, seen

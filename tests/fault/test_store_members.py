@@ -117,7 +117,7 @@ async def test_those_that_wait_for_a_frozen_member_turn_from_it_once() -> None:
         links = EtcdChannelPool(EtcdOptions(endpoints, request_timeout_s=20), registry)
         read = partial(links.request, "Range", etcdrpc.RangeRequest(key=b"k"), repeatable=True)
         await read()
-        assert links.preferred("requests") == 0
+        assert links.preferred_index("requests") == 0
         frozen.stop()
         # As many at once as there are members: did each turn to the next, the frozen one would be next again.
         await asyncio.gather(*(read() for _ in etcd.members))

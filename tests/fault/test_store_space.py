@@ -162,7 +162,7 @@ async def test_a_listing_that_a_compaction_overtakes_is_whole_and_of_one_revisio
 async def test_a_manager_with_the_bootstrap_role_compacts_or_reports_that_nothing_does(tmp_path) -> None:
     pki = make_pki(tmp_path / "pki", ["eu"])
     async with EtcdCluster(
-        tls=EtcdTls.of(pki.etcd().folder, pki.etcd_root().folder), arguments=SMALL
+        tls=EtcdTls.of(pki.etcd().directory, pki.etcd_root().directory), arguments=SMALL
     ) as etcd:
         secured = TlsEtcd(etcd, pki)
         await secured.bootstrap("eu")

@@ -45,7 +45,7 @@ async def test_a_disconnect_in_the_middle_of_history_loses_and_repeats_nothing()
         start = (await direct.list()).revision
         revisions = await _write(direct, 3300, keys=4, size=100)
         proxy.cut_after(900_000)  # etcd sends 1000 revisions at a time, about 650 kB; the second one is cut
-        async with asyncio.timeout(40), aclosing(cut.follow(after=start)) as items:
+        async with asyncio.timeout(40), aclosing(cut.follow(after_revision=start)) as items:
             got = await _batches(items, revisions[-1])
         assert proxy.connections >= 4
         assert [batch.revision for batch in got] == revisions

@@ -49,7 +49,7 @@ TABLE = table()
 SECRETS = (
     Secrets(),
     Secrets(nsid=b"n", cookies=CookieSecrets((bytes(16),))),
-    Secrets(cookies=CookieSecrets((bytes(16),)), strict=True, nocookie_size=600),
+    Secrets(cookies=CookieSecrets((bytes(16),)), require_cookie=True, nocookie_size=600),
 )
 HEAD = "$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n"
 NAMES = (
@@ -126,11 +126,11 @@ def one_zone(data: bytes) -> None:
 
 
 KEY = TsigKey(b"\1k\0", "hmac-sha256", b"secret")
-SIGNING = Secrets(keys={KEY.name: KEY})
+SIGNING = Secrets(tsig_keys={KEY.name: KEY})
 RULES = TransferPart.model_validate({"allow": [{"key": "k"}]})
 GUARDED = compile_table([replace(parse_zone(ZONE, "example.com"), transfer=RULES)])
 JOURNAL = Journal()
-JOURNAL.note(GUARDED)
+JOURNAL.record_table(GUARDED)
 
 
 def one_signed(data: bytes) -> None:

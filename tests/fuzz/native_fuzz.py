@@ -28,7 +28,7 @@ def run(table: AnswerTable, queries: Sequence[bytes], seed: int, rounds: int) ->
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         DNS_LOOP.compile(folder / "harness", [HARNESS], FLAGS)
-        (folder / "table").write_bytes(table.octets)
+        (folder / "table").write_bytes(table.encoded_body)
         (folder / "queries").write_bytes(b"".join(len(each).to_bytes(2, "big") + each for each in queries))
         command = ["./harness", "table", "queries", str(seed), str(rounds)]
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)

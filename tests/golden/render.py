@@ -83,7 +83,7 @@ def world_of(case):
 @cache
 def ir_of(case):
     """Return the IR of each service as plain data."""
-    return {str(key): to_plain(parts.policy) for key, parts in read_catalog(world_of(case)).services.items()}
+    return {str(key): to_plain(parts.service) for key, parts in read_catalog(world_of(case)).services.items()}
 
 
 def to_plain(value):
@@ -177,7 +177,9 @@ def zone_file(world, plan):
         zones, plan, client_map, serial=1, services=service_dns(world.global_services().values())
     )
     views = range(len(client_map.localities))
-    return "\n".join(zone_text(table, table.zones[zone.key], view).text() for zone in zones for view in views)
+    return "\n".join(
+        zone_text(table, table.zones[zone.key], view).to_text() for zone in zones for view in views
+    )
 
 
 def by_name(items):

@@ -27,7 +27,7 @@ from gtm.xds.validation import check_snapshot
 from tests.benchmarks.assignments import reachable_world
 from tests.benchmarks.routing_worlds import Size
 from tests.support.effort import tries
-from tests.support.policy_documents import SAMPLES, with_documents, written
+from tests.support.policy_documents import SAMPLES, sample_document, with_documents
 
 Change = Callable[[World], World]
 
@@ -90,11 +90,11 @@ def close_gateways(cluster: int, world: World) -> World:
 
 
 def write(sample: str, name: str, to: str, number: int, world: World) -> World:
-    return with_documents(world, [written(sample, name, to, number)])
+    return with_documents(world, [sample_document(sample, name, to, number)])
 
 
 def erase(sample: str, name: str, world: World) -> World:
-    key = written(sample, name).key
+    key = sample_document(sample, name).key
     is_last = key.kind == "GlobalService" and len(world.global_services()) < 2
     return (
         world
@@ -104,7 +104,7 @@ def erase(sample: str, name: str, world: World) -> World:
 
 
 def age(sample: str, name: str, revision: int, world: World) -> World:
-    return world.evolve(created=world.created.set(written(sample, name).key, revision))
+    return world.evolve(created=world.created.set(sample_document(sample, name).key, revision))
 
 
 _NAMES = ("s0000", "s0001", "s0002")
@@ -171,7 +171,7 @@ def test_step_by_step_is_as_from_nothing(world: World, changes: list[list[Change
 def _held(catalog: Catalog) -> list[object]:
     services = [
         (
-            each.policy,
+            each.service,
             each.egress,
             each.local,
             each.hosts,
@@ -191,13 +191,13 @@ def _follow(world: World, changes: list[Change]) -> bool:
     (plan, _), cluster = compute_plan(world), min(world.clusters())
     made, differed = assemble_assignment(prepare_translation(world, plan), cluster), False
     for change in changes:
-        before, world = made.edition, change(world)
+        before, world = made.translation, change(world)
         made = assemble_assignment(prepare_translation(world, plan, before), cluster, made)
         whole = assemble_assignment(prepare_translation(world, plan), cluster)
-        assert _held(made.edition.catalog) == _held(whole.edition.catalog), change
+        assert _held(made.translation.catalog) == _held(whole.translation.catalog), change
         assert made.snapshot.resources == whole.snapshot.resources, change
-        differed |= _held(made.edition.catalog) != _held(before.catalog)
-        differed |= made.edition.catalog.plugins.by_service != before.catalog.plugins.by_service
+        differed |= _held(made.translation.catalog) != _held(before.catalog)
+        differed |= made.translation.catalog.plugins.by_service != before.catalog.plugins.by_service
     return differed
 
 
@@ -225,7 +225,9 @@ _BESIDE = {
 def test_no_kind_of_document_leaves_a_policy_stale(world: World, sample: str) -> None:
     one, other, _ = _NAMES
     for beside in _BESIDE.get(sample, ("VirtualService",)):
-        world = with_documents(world, [written(beside, one, other), written(beside, other, one)])
+        world = with_documents(
+            world, [sample_document(beside, one, other), sample_document(beside, other, one)]
+        )
     changes: list[Change] = [partial(write, sample, one, other, number) for number in (1, 2)]
     changes += [partial(write, sample, other, one, 2), partial(age, sample, other, 1)]
     assert _follow(world, [*changes, partial(erase, sample, one), partial(erase, sample, other)])

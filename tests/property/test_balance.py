@@ -116,13 +116,17 @@ def test_the_plan_costs_no_more_than_greedy_spill(
     """Each source in turn takes what is left of the cheapest: what uncoordinated callers at best come to."""
     now = shop(strategy, healthy, asked)
     scene = fleet_inputs_of(now)
-    (case,) = all_service_inputs(now, scene.fleet)
+    (case,) = all_service_inputs(now, scene.cluster_views)
     found = build_service_problem(case, build_candidates(case), scene)
     if found is None:
         return
     instance = found.instance
-    flows = np.zeros(instance.cost.shape, dtype=np.int64)
-    left = instance.widths[:, 0].copy() if len(instance.units) < 20 else instance.widths[:, :20].sum(axis=1)
+    flows = np.zeros(instance.cost.object_type, dtype=np.int64)
+    left = (
+        instance.step_widths[:, 0].copy()
+        if len(instance.step_costs) < 20
+        else instance.step_widths[:, :20].sum(axis=1)
+    )
     for source, supply in enumerate(instance.supply.tolist()):
         for cluster in np.argsort(instance.cost[source], kind="stable").tolist():
             taken = min(supply, int(left[cluster])) if instance.cost[source, cluster] >= 0 else 0

@@ -36,7 +36,7 @@ NOW = 1_700_000_000
 COOKIES = CookieSecrets((bytes(16),))
 PAIRS = [active_pair("example.com")]
 SECRETS = Secrets(nsid=b"node-1", cookies=COOKIES, signer=signer(PAIRS))
-STRICT = Secrets(cookies=COOKIES, strict=True, nocookie_size=600, signer=signer(PAIRS))
+STRICT = Secrets(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=signer(PAIRS))
 
 
 def hot_path(answers: object = TABLE, start: int = 0, secrets: Secrets = SECRETS) -> ResponseCache:
@@ -48,7 +48,7 @@ def hot_path(answers: object = TABLE, start: int = 0, secrets: Secrets = SECRETS
 def through(hot: ResponseCache, query: bytes, host: str) -> bytes | None:
     """As the socket loop does it: the cache first."""
     entry = hot.cache_of(host).get(query[2:])
-    return hot.draw(entry, query[:2]) if entry is not None else hot.answer(query, host)
+    return hot.next_response(entry, query[:2]) if entry is not None else hot.answer(query, host)
 
 
 def meaning(wire: bytes | None) -> object:
@@ -214,7 +214,7 @@ def test_counters_go_on_over_a_swap_that_leaves_the_name_as_it_was() -> None:
         assert wire is not None
         seen["us" if addresses(dns.message.from_wire(wire)) == ["203.0.113.11"] else "eu"] += 1
         if turn % 3 == 2:
-            hot.swap(table(plan(revision=turn)))
+            hot.set_table(table(plan(revision=turn)))
     assert seen == {"eu": 6, "us": 4}
     assert sum(count for (_, _, _, cluster), count in hot.counts() if cluster == "us weighted") == 4
 

@@ -54,7 +54,7 @@ PAIRS = [active_pair("example.com"), active_pair("sub.example.com"), active_pair
 SIGNER = signer(PAIRS)
 SECRETS = (
     Secrets(nsid=b"node-1", cookies=COOKIES, signer=SIGNER),
-    Secrets(cookies=COOKIES, strict=True, nocookie_size=600, signer=SIGNER),
+    Secrets(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=SIGNER),
     Secrets(cookies=COOKIES, nocookie_size=300, signer=SIGNER),
     Secrets(),
 )
@@ -182,7 +182,7 @@ class Pair:
     """Python alone, and Python behind the compiled loop."""
 
     def __init__(self, table: AnswerTable, secrets: Secrets, start: int, entry_octets: int = 1 << 24) -> None:
-        self.loop = CompiledLoop(LIBRARY, 7, entry_octets=entry_octets)
+        self.loop = CompiledLoop(LIBRARY, 7, cache_bytes=entry_octets)
         self.alone = ResponseCache(table, secrets, lambda length: start % length)
         self.behind = ResponseCache(table, secrets, lambda length: start % length, self.loop)
         self.alone.now = self.behind.now = NOW
@@ -190,7 +190,7 @@ class Pair:
 
     def ask(self, query: bytes, host: str, transport: str = "udp") -> None:
         expected = self.alone.answer(query, host, transport)
-        found = self.loop.answer(query, ip_address(host).packed, NOW, tcp=transport == "tcp")
+        found = self.loop.answer(query, ip_address(host).packed, NOW, over_tcp=transport == "tcp")
         self.compiled += found is not None
         assert (self.behind.answer(query, host, transport) if found is None else found) == expected, (
             query.hex()
@@ -214,8 +214,8 @@ def test_responses_and_counts_are_those_of_python_alone(
             pair.ask(query, host, transport)
         if turn == 60:
             other = chance.choice(TABLES).with_serial(9)
-            pair.alone.swap(other)
-            pair.behind.swap(other)
+            pair.alone.set_table(other)
+            pair.behind.set_table(other)
     pair.agree_on_counts()
 
 
@@ -276,7 +276,7 @@ def test_compiled_signed_answers_follow_new_signatures_and_keys(transport: str) 
     signatures = set()
     for current, table in stages:
         for cache in (pair.alone, pair.behind):
-            cache.use(dataclasses.replace(SECRETS[0], signer=current), table)
+            cache.set_secrets(dataclasses.replace(SECRETS[0], signer=current), table)
         pair.compiled = 0
         for _ in range(50):
             pair.ask(query, HOSTS[0], transport)
@@ -324,12 +324,12 @@ def test_localities_and_scopes_are_those_of_python(spec: ClientMapSpec, numbers:
 
 
 def test_a_table_of_another_shape_is_refused_whole() -> None:
-    octets = TABLES[0].octets
-    larger = TABLES[0].octets[:1].replace(b"\x96", b"\x97") + octets[1:] + b"\0"  # one field more
+    octets = TABLES[0].encoded_body
+    larger = TABLES[0].encoded_body[:1].replace(b"\x96", b"\x97") + octets[1:] + b"\0"  # one field more
     pair = Pair(TABLES[0], SECRETS[0], 0)
-    assert not pair.loop.refused
-    pair.loop.take(build_like(TABLES[0], larger), SECRETS[0])
-    assert pair.loop.refused
+    assert not pair.loop.table_rejected
+    pair.loop.set_table(build_like(TABLES[0], larger), SECRETS[0])
+    assert pair.loop.table_rejected
     pair.ask(some_query(random.Random(1), HOSTS[0]), HOSTS[0])
     assert not pair.compiled
     chance = random.Random(5)

@@ -88,8 +88,8 @@ def test_limited_responses_and_counts_are_those_of_python_alone(
         second += chance.choice((1, 1, 2, 20, -1)) if chance.random() < 0.02 else 0
         limited.ask(chance.choice(queries), chance.choice(hosts), second)
         if turn == 150:  # accounts outlive a table
-            limited.pair.alone.swap(table.with_serial(9))
-            limited.pair.behind.swap(table.with_serial(9))
+            limited.pair.alone.set_table(table.with_serial(9))
+            limited.pair.behind.set_table(table.with_serial(9))
     limited.agree_on_counts()
 
 
@@ -135,7 +135,7 @@ def test_a_flood_evicts_the_same_accounts_as_in_python() -> None:
     python, compiled = RateLimiter(limits), CompiledRateLimiter(CompiledLoop(LIBRARY, 7), limits)
     for _ in range(90_000):
         charge = (chance.randrange(60_000).to_bytes(4, "big"), ResponseKind.ANSWER, b"\0\0\1", 5.0)
-        assert compiled.judge(*charge) is python.judge(*charge)
+        assert compiled.charge(*charge) is python.charge(*charge)
     assert compiled.counts == python.counts
 
 

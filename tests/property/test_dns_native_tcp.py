@@ -171,7 +171,7 @@ def test_compiled_answers_postpone_eviction_and_the_idle_timeout() -> None:
         assert server.ask(first)
         server.tcp.expire(idle_since + TcpLimits().idle_s)
         assert server.python == 0
-        assert server.tcp.endings == {CloseReason.MADE_ROOM: 1, CloseReason.IDLE: 1}
+        assert server.tcp.close_counts == {CloseReason.MADE_ROOM: 1, CloseReason.IDLE: 1}
         for closed in (second, third):
             closed.setblocking(True)
             assert closed.recv(1) == b""
@@ -184,7 +184,7 @@ def test_a_partial_query_after_a_compiled_answer_has_a_deadline() -> None:
         while not select.select([client], [], [], 0)[0]:
             server.step()
         server.tcp.expire(time.monotonic() + TcpLimits().query_s + 0.001)
-        assert (server.python, server.tcp.endings) == (0, {CloseReason.SLOW: 1})
+        assert (server.python, server.tcp.close_counts) == (0, {CloseReason.SLOW: 1})
 
 
 def test_a_reused_descriptor_cannot_skip_the_proxy_header() -> None:

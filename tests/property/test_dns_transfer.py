@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gtm.dns.transfer.journal import Journal
 from tests.support.dns import ZONE, plan, route, service
-from tests.support.dns_transfer import content, fresh, held, taken
+from tests.support.dns_transfer import content, fresh, transfer_into, worker_table
 from tests.support.effort import tries
 
 WEIGHTS = st.fixed_dictionaries({}, optional={"eu": st.integers(1, 99), "us": st.integers(1, 99)})
@@ -26,12 +26,12 @@ def test_steps_lead_where_everything_leads(
     for (rise, lines, weights), ask in zip(states, asks, strict=False):
         serial = (serial + 1 + rise) & 0xFFFFFFFF
         routing = plan(5, web=service(route("east", **weights), route("west", **weights)))
-        table = held(ZONE + "".join(f"{line}\n" for line in lines), routing, serial)
-        journal.note(table)
+        table = worker_table(ZONE + "".join(f"{line}\n" for line in lines), routing, serial)
+        journal.record_table(table)
         if ask or has is None:
-            taken(copy, table, journal, serial=has)
+            transfer_into(copy, table, journal, serial=has)
             has = serial
-    taken(copy, table, journal, serial=has)
+    transfer_into(copy, table, journal, serial=has)
     whole = fresh()
-    taken(whole, table, journal)
+    transfer_into(whole, table, journal)
     assert content(copy) == content(whole)

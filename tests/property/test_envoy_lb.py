@@ -127,7 +127,7 @@ def test_localities_share_what_their_priority_gets(
         locality_weighted=weighted,
     )
     given_out = sum(each.total for level in loads.localities for each in level)
-    assert given_out + loads.refused == pytest.approx(100)
+    assert given_out + loads.rejected_percent == pytest.approx(100)
     for level, healthy, degraded, parts in zip(
         found, loads.priorities.healthy, loads.priorities.degraded, loads.localities, strict=True
     ):

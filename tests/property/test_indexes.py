@@ -64,7 +64,7 @@ def _check(
 def test_rules_by_host(services: list[GlobalService], rules: list[DestinationRule]) -> None:
     _check(index_rules_by_host(rules), services, rules, lambda one, rule: rules_for(one, [rule]))
     _check(
-        index_rules_by_host(rules, anywhere=True),
+        index_rules_by_host(rules, include_caller_scoped=True),
         services,
         rules,
         lambda one, rule: host_match_rank(one, rule) is not None,
@@ -92,7 +92,9 @@ _BOUND = _mapping(name=_NAME, namespace=_NAMESPACE) | _mapping(service=_HOST)
     ),
 )
 def test_bindings_by_name(services: list[GlobalService], bindings: list[QuotaSpecBinding]) -> None:
-    _check(read_mixer(bindings).bound, services, bindings, lambda one, binding: binds(binding, one))
+    _check(
+        read_mixer(bindings).bindings_by_service, services, bindings, lambda one, binding: binds(binding, one)
+    )
 
 
 _PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
@@ -110,7 +112,7 @@ _PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
 )
 def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFilter]) -> None:
     patches = [
-        Patch(document=each.key, edition="", index=0, scope=scope_of(each), config=config, value=None)
+        Patch(document=each.key, content_hash="", index=0, scope=scope_of(each), config=config, value=None)
         for each in filters
         for config in each.spec.config_patches
     ]

@@ -47,22 +47,22 @@ def fits(condition: Condition, true: set[Check]) -> bool:
     if isinstance(condition, Check):
         return condition in true
     if isinstance(condition, Not):
-        return not fits(condition.part, true)
-    return (all if isinstance(condition, All) else any)(fits(part, true) for part in condition.parts)
+        return not fits(condition.condition, true)
+    return (all if isinstance(condition, All) else any)(fits(part, true) for part in condition.conditions)
 
 
 def admission(held: ServiceSecurity) -> Condition:
-    allowed = All() if held.allow is None else AnyOf(tuple(each.when for each in held.allow))
-    return All((allowed, *(Not(each.when) for each in held.deny)))
+    allowed = All() if held.allow is None else AnyOf(tuple(each.condition for each in held.allow))
+    return All((allowed, *(Not(each.condition) for each in held.deny)))
 
 
 def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[Check, int]]:
     if isinstance(condition, Check):
         yield condition, sign
     elif isinstance(condition, Not):
-        yield from signs(condition.part, -sign)
+        yield from signs(condition.condition, -sign)
     else:
-        for part in condition.parts:
+        for part in condition.conditions:
             yield from signs(part, sign)
 
 

@@ -75,16 +75,16 @@ def test_routes_never_dangle_and_everything_ends_at_the_target(
     for kind, value in story:
         apply(run, kind, value)
         assert not run.gateway.dangling(), kind
-        published = run.step().publish
+        published = run.step().snapshot_to_publish
         consistent(published)
         never_late_for_weights(published, run.wanted)
     run.settle()
     run.now += 61
     run.settle()
     done = run.step()
-    assert done.late == ()
-    assert done.next_at is None
-    bodies_equal(done.publish, run.wanted)
+    assert done.overdue_switches == ()
+    assert done.next_step_at_s is None
+    bodies_equal(done.snapshot_to_publish, run.wanted)
     for side in SIDES:
         assert run.gateway.hosts(side) == set(read_table(run.wanted.of(ROUTE)[side]).hosts)
     assert not run.gateway.dangling()
@@ -117,7 +117,7 @@ def test_an_agent_that_starts_anew_beside_a_running_gateway_settles(
     run.settle()
     run.state, run.wanted = PhaseState(), second
     run.settle()
-    bodies_equal(run.step().publish, second)
+    bodies_equal(run.step().snapshot_to_publish, second)
     assert not run.gateway.dangling()
 
 

@@ -92,9 +92,9 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
 ) -> None:
     memory = replan(None, first).memory
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
-    quick = replan(memory, second, at_once=True)
+    quick = replan(memory, second, removals_only=True)
     found = same(quick.memory, second)
-    assert found.changed >= quick.owed
+    assert found.changed >= quick.incomplete
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
             full = service.route(route.source)
@@ -102,7 +102,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
             assert full is not None
             gone = {each.cluster for each in full.excluded}
             assert full.outcome is not None or gone.isdisjoint(each.cluster for each in route.targets)
-    assert replan(quick.memory, second, at_once=True).owed >= quick.owed
+    assert replan(quick.memory, second, removals_only=True).incomplete >= quick.incomplete
 
 
 @MANY
@@ -122,7 +122,7 @@ def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int
     for _ in range(steps):
         if found.plan.next_change_at is None:
             break
-        world = apply_facts(found.memory.scene.world, found.writes)
+        world = apply_facts(found.memory.fleet.world, found.writes)
         found = same(found.memory, world.evolve(clock=found.plan.next_change_at))
 
 
@@ -144,12 +144,12 @@ def test_senseless_times_change_nothing_of_that(
 def test_one_service_changed_is_one_service_planned(world: World) -> None:
     world = settle_ledgers(world)
     memory = replan(None, world).memory
-    assert replan(memory, world).changed == frozenset()
+    assert replan(memory, world).changed_services == frozenset()
     reported = world.services.get(WEB, Map())
     second = world.evolve(
         services=world.services.set(WEB, reported.delete("eu") if "eu" in reported else reported)
     )
-    changed = replan(memory, second).changed
+    changed = replan(memory, second).changed_services
     assert changed <= {WEB} or _one_group(world)
 
 

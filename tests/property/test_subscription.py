@@ -108,7 +108,7 @@ def test_after_any_dialogue_a_client_holds_exactly_what_it_asked_for(
             break
     else:
         raise AssertionError("the dialogue doesn't come to rest")
-    held = client.model.held
+    held = client.model.versions
     assert client.model.astray(content) == {}, held
     accepted = names_of_versions(talk.subscription(type_url).accepted)
     assert {name: version for name, version in accepted.items() if name in held} == held

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from gtm import __version__
-from gtm.api.handlers.traffic import SHORTEST_RANGE_S
+from gtm.api.handlers.traffic import MIN_RANGE_S
 from gtm.api.http.pagination import MAX_PAGE_ROWS
 from gtm.api.http.route import PREFIX, ApiRoute
 from gtm.api.roles import TRUST_KINDS, Role
@@ -204,19 +204,19 @@ def _parameters(route: ApiRoute) -> Iterator[dict[str, object]]:
     path = route.path
     for name in re.findall(r"\{(\w+)\}", path):
         yield _parameter(path, name, "path") | {"required": True}
-    if route.conditional:
+    if route.supports_if_match:
         yield _parameter(path, "If-Match", "header")
     if _is_tagged(route):
         yield _parameter(path, "If-None-Match", "header")
     if route.response is None:
         yield _parameter(path, "Last-Event-ID", "header")
-    for name in route.queries if route.method == "GET" or route.conditional else ():
+    for name in route.queries if route.method == "GET" or route.supports_if_match else ():
         yield _parameter(path, name, "query")
 
 
 def _parameter(path: str, name: str, place: str) -> dict[str, object]:
     about = _PARAMETERS.get(f"{path} {name}") or _PARAMETERS[name]
     number = {"type": "integer", "minimum": 1, "maximum": MAX_PAGE_ROWS}
-    seconds = {"type": "integer", "minimum": SHORTEST_RANGE_S, "maximum": RETENTION_S}
+    seconds = {"type": "integer", "minimum": MIN_RANGE_S, "maximum": RETENTION_S}
     schema = {"limit": number, "range_s": seconds}.get(name, {"type": "string"})
     return {"name": name, "in": place, "description": about, "schema": schema}

@@ -65,7 +65,7 @@ class DnsCompiler:
 
     def _resolve(self, region, family):
         client = ip_address(resources.resolver_address(self._scenario, region))
-        selection = respond(_QUERIES[family], client, self._table).outcome.use
+        selection = respond(_QUERIES[family], client, self._table).lookup_result.selection
         # One cycle of the weighted round robin reaches every variant of an answer.
         draws = sum(weight for _, weight in selection.shares) if selection and selection.shares[1:] else 1
         responses = Counter(answer(_QUERIES[family], client, self._table, draw=draw) for draw in range(draws))

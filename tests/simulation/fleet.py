@@ -164,7 +164,7 @@ class Fleet(ControlPlane):
         self._drained = conditions.drained
         if self.scenario.rollout and now_s >= self.scenario.rollout.start_s and not self.rollout:
             resource = resources.rollout(self.scenario)
-            record = commands.start(self.store.world, resource, run_id="1", by="operator")
+            record = commands.start(self.store.world, resource, run_id="1", actor="operator")
             self.store.put(keys.rollout(SERVICE), record)
 
     def _advance_rollout(self):

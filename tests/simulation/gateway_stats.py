@@ -36,7 +36,7 @@ def load_report(rates, attempts=(), interval_s=INTERVAL_S):
         requests_per_second={SERVICE: sum(rates.values())},
         clients_per_second={(SERVICE, region): rate for region, rate in rates.items() if region},
         attempts=attempts,
-        attempts_s=interval_s,
+        attempts_interval_s=interval_s,
     )
 
 
@@ -98,12 +98,14 @@ class GatewayStats:
                 SERVICE,
                 *series,
                 errors=due[series, "errors"],
-                latency=latency[series].tolist(),
+                latency_bucket_counts=latency[series].tolist(),
                 failed=due[series, "failed"],
                 late_errors=due[series, "late errors"],
                 answered_late=due[series, "late"],
-                waiting=[due[series, wait_s] for wait_s in _WAITS_S],
-                statuses={code: due[series, name] for name, code in _STATUSES.items() if due[series, name]},
+                waiting_bucket_counts=[due[series, wait_s] for wait_s in _WAITS_S],
+                counts_by_status={
+                    code: due[series, name] for name, code in _STATUSES.items() if due[series, name]
+                },
             )
             for series in sorted({*latency, *(series for series, _ in due)})
         ]

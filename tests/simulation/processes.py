@@ -108,8 +108,8 @@ class Agent(Witness):
         if report is None:
             self._signals.expire(now_s)
         else:
-            self._signals.take(self._gateway, report, now_s)
-            self._load.take(self._gateway, report, now_s)
+            self._signals.record(self._gateway, report, now_s)
+            self._load.record(self._gateway, report, now_s)
         self._writer.update(self._signals.signals, now_s)
 
 

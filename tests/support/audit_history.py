@@ -13,14 +13,16 @@ from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry
 
 
-async def add_records(store: Store, count: int, size: int = 10) -> None:
+async def add_records(store: Store, count: int, payload_bytes: int = 10) -> None:
     head = await audit_store.read_head(store)
     puts = []
     for number in range(1, count + 1):
-        put, head_put = audit_log.next_records(head, {"who": "ann", "action": "apply", "before": "x" * size})
+        put, head_put = audit_log.next_records(
+            head, {"who": "ann", "action": "apply", "before": "x" * payload_bytes}
+        )
         head = audit_log.read_head(head_put.value, 0)
         puts.append(put)
-        if number == count or len(puts) == 100 or len(puts) * size > 1_000_000:
+        if number == count or len(puts) == 100 or len(puts) * payload_bytes > 1_000_000:
             await store.commit([], [*puts, head_put])
             puts = []
 
@@ -29,7 +31,7 @@ def drill_id(number: int) -> str:
     return f"drill-20260101-{number:06d}-0000"
 
 
-async def add_drills(store: Store, numbers, size: int = 10, **state) -> None:
+async def add_drills(store: Store, numbers, payload_bytes: int = 10, **state) -> None:
     """Finished drills. Their reports are chained in the order of `numbers`."""
     stored = await read_entry(store, records.HEAD)
     head = (
@@ -40,7 +42,7 @@ async def add_drills(store: Store, numbers, size: int = 10, **state) -> None:
     for drill in map(drill_id, numbers):
         fields = {"title": "t", "owner": "ann", "reason": "", "began_at": 0.0, "wall_time_s": 0.0, **state}
         value = msgspec.json.encode(records.State(id=drill, phase="over", outcome="passed", **fields))
-        report, head = records.chain(head, drill, {"text": "x" * size})
+        report, head = records.chain(head, drill, {"text": "x" * payload_bytes})
         puts = [Put(records.state_key(drill), value), Put(records.report_key(drill), report)]
         await store.commit([], [*puts, Put(records.HEAD, msgspec.json.encode(head))])
 

@@ -62,7 +62,7 @@ spec:
 QUOTAS = f"{HANDLER}---\n{INSTANCE}---\n{RULE}---\n{SPEC}"
 """One handler, one instance, one rule, a spec and its binding."""
 
-OLDER = """apiVersion: config.istio.io/v1alpha2
+LEGACY_QUOTAS = """apiVersion: config.istio.io/v1alpha2
 kind: memquota
 metadata: {name: handler, namespace: istio-system}
 spec:

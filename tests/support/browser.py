@@ -39,7 +39,7 @@ class Browser:
         self._socket = socket
         self._command_ids = itertools.count(1)
         self._pending_replies: dict[int, asyncio.Future[dict[str, Any]]] = {}
-        self.faults: list[str] = []
+        self.console_errors: list[str] = []
         self.requests: list[str] = []
 
     async def read(self) -> None:
@@ -51,10 +51,12 @@ class Browser:
             elif event["method"] == "Network.requestWillBeSent":
                 self.requests.append(event["params"]["request"]["url"])
             elif event["method"] == "Runtime.exceptionThrown":
-                self.faults.append(event["params"]["exceptionDetails"]["exception"].get("description", "?"))
+                self.console_errors.append(
+                    event["params"]["exceptionDetails"]["exception"].get("description", "?")
+                )
             elif event["method"] == "Log.entryAdded" and event["params"]["entry"]["level"] == "error":
                 entry = event["params"]["entry"]
-                self.faults.append(f"{entry['text']} {entry.get('url', '')}")
+                self.console_errors.append(f"{entry['text']} {entry.get('url', '')}")
 
     async def ask(self, method: str, **params: object) -> dict[str, Any]:
         """Send one DevTools command and return its result."""
@@ -91,13 +93,13 @@ class Browser:
             await until_answered(holds)
         except TimeoutError:
             text = await self.run("document.body.innerText")
-            raise AssertionError(f"never became true: {script}\n{self.faults}\n{text}") from None
+            raise AssertionError(f"never became true: {script}\n{self.console_errors}\n{text}") from None
 
     async def until_text(self, text: str) -> None:
         """Wait until the page shows a text."""
         await self.until(f"document.body.innerText.includes({json.dumps(text)})")
 
-    async def press(self, key: str, code: int = 0, *, shift: bool = False) -> None:
+    async def press(self, key: str, key_code: int = 0, *, shift: bool = False) -> None:
         """Press and release one key."""
         text = {"text": "\r"} if key == "Enter" else {}
         for kind in ("keyDown", "keyUp"):
@@ -106,7 +108,7 @@ class Browser:
                 type=kind,
                 key=key,
                 code=key,
-                windowsVirtualKeyCode=code,
+                windowsVirtualKeyCode=key_code,
                 modifiers=8 if shift else 0,
                 **text,
             )
@@ -123,15 +125,15 @@ class Browser:
 
 
 @asynccontextmanager
-async def open_browser(folder: Path) -> AsyncIterator[Browser]:
-    """Run Chromium with an empty profile in `folder`."""
+async def open_browser(directory: Path) -> AsyncIterator[Browser]:
+    """Run Chromium with an empty profile in `directory`."""
     assert CHROMIUM is not None
     sandbox = ["--no-sandbox"] if os.getuid() == 0 else []  # the sandbox does not work as root
     process = await asyncio.create_subprocess_exec(
         CHROMIUM,
         *_FLAGS,
         *sandbox,
-        f"--user-data-dir={folder / 'profile'}",
+        f"--user-data-dir={directory / 'profile'}",
         "about:blank",
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.DEVNULL,
@@ -139,7 +141,7 @@ async def open_browser(folder: Path) -> AsyncIterator[Browser]:
     )
     try:
         async with aiohttp.ClientSession() as session:
-            tab = await _first_tab(session, folder / "profile" / "DevToolsActivePort")
+            tab = await _first_tab(session, directory / "profile" / "DevToolsActivePort")
             async with session.ws_connect(tab, max_msg_size=0) as socket:
                 browser = Browser(socket)
                 reading = asyncio.create_task(browser.read())

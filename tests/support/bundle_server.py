@@ -55,12 +55,12 @@ class BundleServer:
 
 
 @asynccontextmanager
-async def bundle_server(context: ssl.SSLContext, made: BundleServer) -> AsyncIterator[BundleServer]:
+async def bundle_server(context: ssl.SSLContext, endpoint: BundleServer) -> AsyncIterator[BundleServer]:
     """Run the server with this TLS context."""
-    server = await asyncio.start_server(made.serve, "127.0.0.1", 0, ssl=context)
-    made.port = server.sockets[0].getsockname()[1]
+    server = await asyncio.start_server(endpoint.serve, "127.0.0.1", 0, ssl=context)
+    endpoint.port = server.sockets[0].getsockname()[1]
     try:
-        yield made
+        yield endpoint
     finally:
         server.close()
 
@@ -69,7 +69,7 @@ async def bundle_server(context: ssl.SSLContext, made: BundleServer) -> AsyncIte
 class WebPki:
     """The PEM files of a Web PKI CA, and of one server certificate that it issued for HOST."""
 
-    anchor: Path
+    ca_certificate: Path
     certificate: Path
     key: Path
 
@@ -81,19 +81,19 @@ class WebPki:
 
     def client(self) -> ssl.SSLContext:
         """Return a client TLS context that trusts only this CA."""
-        return ssl.create_default_context(cafile=str(self.anchor))
+        return ssl.create_default_context(cafile=str(self.ca_certificate))
 
 
-def make_web_pki(folder: Path, host: str = HOST) -> WebPki:
+def make_web_pki(directory: Path, host: str = HOST) -> WebPki:
     """Create a CA and a certificate for `host`."""
-    folder.mkdir(parents=True)
+    directory.mkdir(parents=True)
     root_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     root_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "web root")])
     root = _builder(root_name, root_name, root_key, ca=True).sign(root_key, hashes.SHA256())
     leaf = _builder(x509.Name([]), root_name, key, ca=False)
     leaf = leaf.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=True)
-    pki = WebPki(folder / "root.pem", folder / "web.pem", folder / "web.key")
-    pki.anchor.write_bytes(root.public_bytes(Encoding.PEM))
+    pki = WebPki(directory / "root.pem", directory / "web.pem", directory / "web.key")
+    pki.ca_certificate.write_bytes(root.public_bytes(Encoding.PEM))
     pki.certificate.write_bytes(leaf.sign(root_key, hashes.SHA256()).public_bytes(Encoding.PEM))
     pki.key.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     return pki

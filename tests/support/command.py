@@ -53,9 +53,9 @@ class Ran:
 class Command:
     """Runs `gtm` in an isolated environment, without the caller's settings or lab."""
 
-    def __init__(self, folder: Path, **environment: str) -> None:
+    def __init__(self, directory: Path, **environment: str) -> None:
         inherited = {name: value for name, value in os.environ.items() if name not in _CLEARED_VARIABLES}
-        self._environment = {**inherited, "TMPDIR": str(folder), **environment}
+        self._environment = {**inherited, "TMPDIR": str(directory), **environment}
 
     async def start(self, *arguments: str, **environment: str) -> asyncio.subprocess.Process:
         """Start the command with its standard streams on pipes."""

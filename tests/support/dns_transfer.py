@@ -23,24 +23,24 @@ from gtm.model.plan import RoutingPlan
 from tests.support.dns import CLIENT, CLIENT_MAP
 
 ORIGIN = dns.name.from_text("example.com.")
-ANYBODY = TransferPart.model_validate({"allow": [{"address": "0.0.0.0/0"}]})
+ALLOW_ALL = TransferPart.model_validate({"allow": [{"address": "0.0.0.0/0"}]})
 
 
-def zone_of(text: str, rules: TransferPart | None = ANYBODY, *, derived: bool = True) -> Zone:
+def zone_of(text: str, rules: TransferPart | None = ALLOW_ALL, *, derived: bool = True) -> Zone:
     """A zone that may be transferred."""
     return replace(parse_zone(text, "example.com"), transfer=rules, serial_derived=derived)
 
 
-def held(
-    text: str, plan: RoutingPlan | None, serial: int, rules: TransferPart | None = ANYBODY
+def worker_table(
+    text: str, plan: RoutingPlan | None, serial: int, rules: TransferPart | None = ALLOW_ALL
 ) -> AnswerTable:
     """Return the table after serialization, as a worker receives it."""
     table = compile_table([zone_of(text, rules)], plan, CLIENT_MAP, serial=serial)
     return AnswerTable.from_bytes(table.to_bytes())
 
 
-def taken(
-    copy: dns.zone.Zone,
+def transfer_into(
+    secondary_zone: dns.zone.Zone,
     answers: AnswerTable,
     journal: Journal,
     *,
@@ -50,7 +50,7 @@ def taken(
 ) -> int | None:
     """Update a secondary's zone. Return the number of records sent, or None if the transfer is refused."""
     query, requested_serial = dns.xfr.make_query(
-        copy, serial=serial, keyring=key, keyalgorithm=key.algorithm if key else ""
+        secondary_zone, serial=serial, keyring=key, keyalgorithm=key.algorithm if key else ""
     )
     wire = query.to_wire()
     messages = transfer(wire, CLIENT, answers, journal, now=time.time(), secrets=secrets or Secrets())
@@ -58,7 +58,9 @@ def taken(
         return None
     count, context = 0, None
     with dns.xfr.Inbound(
-        copy, dns.rdatatype.IXFR if requested_serial is not None else dns.rdatatype.AXFR, requested_serial
+        secondary_zone,
+        dns.rdatatype.IXFR if requested_serial is not None else dns.rdatatype.AXFR,
+        requested_serial,
     ) as inbound:
         done = False
         for number, message in enumerate(messages):
@@ -76,13 +78,13 @@ def taken(
     return count
 
 
-def content(copy: dns.zone.Zone) -> dict[str, set[str]]:
+def content(secondary_zone: dns.zone.Zone) -> dict[str, set[str]]:
     """Records by owner and type."""
     return {
         f"{name} {dns.rdatatype.to_text(rdataset.rdtype)} {rdataset.ttl}": {
             rdata.to_text() for rdata in rdataset
         }
-        for name, rdataset in copy.iterate_rdatasets()
+        for name, rdataset in secondary_zone.iterate_rdatasets()
     }
 
 
@@ -91,6 +93,8 @@ def fresh() -> dns.zone.Zone:
     return dns.zone.Zone(ORIGIN, relativize=False)
 
 
-def of_type(found: Mapping[str, Iterable[str]], name: str, rtype: str) -> set[str]:
+def of_type(records: Mapping[str, Iterable[str]], name: str, rtype: str) -> set[str]:
     """Return the records of one RRset, whatever its TTL."""
-    return {record for key, rrset in found.items() if key.startswith(f"{name} {rtype} ") for record in rrset}
+    return {
+        record for key, rrset in records.items() if key.startswith(f"{name} {rtype} ") for record in rrset
+    }

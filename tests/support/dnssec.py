@@ -24,13 +24,17 @@ NOW = 1_700_000_000
 
 
 def active_pair(
-    zone: str, *, entry: bool = True, algorithm: Algorithm = Algorithm.ECDSAP256SHA256, now: int = NOW
+    zone: str,
+    *,
+    is_entry_point: bool = True,
+    algorithm: Algorithm = Algorithm.ECDSAP256SHA256,
+    now: int = NOW,
 ) -> KeyPair:
     """Return a key that has been active for 30 days."""
     since = now - 30 * 86400
-    offer = since if entry else None
-    times = KeyTimes(created=since, publish=since, activate=since, offer=offer)
-    return generate_key_pair(zone, algorithm, times, entry=entry)
+    offer = since if is_entry_point else None
+    times = KeyTimes(created=since, publish=since, activate=since, sync_publish=offer)
+    return generate_key_pair(zone, algorithm, times, is_ksk=is_entry_point)
 
 
 def signed(zones: Sequence[Zone], pairs: Sequence[KeyPair], now: float = NOW) -> list[Zone]:

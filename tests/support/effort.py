@@ -3,9 +3,9 @@
 
 import os
 
-EVERYDAY = 0.125
+DEFAULT_FRACTION = 0.125
 
 
-def tries(number: int) -> int:
+def tries(full_count: int) -> int:
     """Return the number of examples for this run, given the number for a full run."""
-    return number if os.environ.get("TRIES") == "all" else max(5, round(number * EVERYDAY))
+    return full_count if os.environ.get("TRIES") == "all" else max(5, round(full_count * DEFAULT_FRACTION))

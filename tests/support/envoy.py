@@ -33,16 +33,18 @@ def get_envoy_path() -> str:
     return os.environ.get("TEST_ENVOY") or str(wheel_envoy_path())
 
 
-def why_no_anchors() -> str:
+def why_no_custom_ca_bundle() -> str:
     """Return why a test cannot replace Envoy's system CA bundle, or '' if it can."""
     exit_code = subprocess.run((*_UNSHARE, "true"), check=False, capture_output=True).returncode
     return "this machine does not allow user and mount namespaces" if exit_code else ""
 
 
 async def eventually(
-    condition: Callable[[], Awaitable[bool]] | Callable[[], bool], what: str, deadline_s: float = DEADLINE_S
+    condition: Callable[[], Awaitable[bool]] | Callable[[], bool],
+    description: str,
+    deadline_s: float = DEADLINE_S,
 ) -> None:
-    """Wait until the condition holds. After the deadline, raise an AssertionError that names `what`."""
+    """Wait until the condition holds. After the deadline, raise an AssertionError that names `description`."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + deadline_s
     while True:
@@ -52,7 +54,7 @@ async def eventually(
         if result:
             return
         if loop.time() > deadline:
-            raise AssertionError(f"not within {deadline_s} s: {what}")
+            raise AssertionError(f"not within {deadline_s} s: {description}")
         await asyncio.sleep(0.02)
 
 
@@ -66,37 +68,37 @@ def write_file(path: Path, text: str) -> Path:
 class Envoy:
     """One Envoy process, with its admin interface on TCP and its standard output captured."""
 
-    def __init__(self, process: asyncio.subprocess.Process, admin: str, log: Path, said: "Said") -> None:
+    def __init__(self, process: asyncio.subprocess.Process, admin: str, log: Path, stdout: "Said") -> None:
         self._process = process
         self._admin = admin
         self.log = log
-        self.said = said
+        self.stdout = stdout
 
     @classmethod
     async def start(
-        cls, folder: Path, bootstrap: str, admin: str, *extra_arguments: str, anchors: Path | None = None
+        cls, directory: Path, bootstrap: str, admin: str, *extra_arguments: str, ca_bundle: Path | None = None
     ) -> Self:
         """Start Envoy with this bootstrap, whose admin interface listens on `admin` (host:port).
 
-        `anchors` replaces the system CA bundle.
+        `ca_bundle` replaces the system CA bundle.
         """
-        config, log = write_file(folder / "bootstrap.json", bootstrap), folder / "envoy.log"
+        config, log = write_file(directory / "bootstrap.json", bootstrap), directory / "envoy.log"
         arguments = ["-c", str(config), "--disable-hot-restart", "--concurrency", "1"]
         arguments += ["--log-path", str(log), "-l", "warning", "--file-flush-interval-msec", "100"]
-        stdout = Said()
-        wrapper = (*_WITH_CA_BUNDLE, str(anchors), SYSTEM_CA_BUNDLE) if anchors is not None else ()
+        stdout = OutputSocket()
+        wrapper = (*_WITH_CA_BUNDLE, str(ca_bundle), SYSTEM_CA_BUNDLE) if ca_bundle is not None else ()
         with log.open("ab") as errors:  # An abort in the allocator bypasses Envoy's logger.
             process = await asyncio.create_subprocess_exec(
                 *wrapper,
                 get_envoy_path(),
                 *arguments,
                 *extra_arguments,
-                stdout=stdout.other,
+                stdout=stdout.child_socket,
                 stderr=errors,
-                cwd=folder,
+                cwd=directory,
             )
         exits.watch(process, f"the Envoy at {admin}", log)
-        stdout.other.close()
+        stdout.child_socket.close()
         return cls(process, admin, log, stdout)
 
     @property
@@ -152,14 +154,14 @@ class Envoy:
         if self._process.returncode is None:
             self._process.kill()
         await self._process.wait()
-        self.said.close()
+        self.stdout.close()
 
 
-class Said:
+class OutputSocket:
     """Captures a process's standard output through a socket, as systemd does."""
 
     def __init__(self) -> None:
-        self._reader, self.other = socket.socketpair()
+        self._reader, self.child_socket = socket.socketpair()
         self._reader.setblocking(False)
         self._text = b""
         asyncio.get_running_loop().add_reader(self._reader, self._read)

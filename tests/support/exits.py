@@ -26,7 +26,7 @@ def watch(process: asyncio.subprocess.Process, name: str, log: Path) -> None:
     def describe() -> ProcessExit:
         core = keep_core(process.returncode, log.parent)
         return ProcessExit(
-            name=name, returncode=process.returncode, log=log, last_lines=log_tail(log), core=core
+            name=name, returncode=process.returncode, log=log, last_lines=log_tail(log), core_file_note=core
         )
 
     _watched[process] = describe

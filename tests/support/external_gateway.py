@@ -23,13 +23,13 @@ def external_bootstrap(
     hosts: list[str],
     endpoints: list[tuple[str, int]],
     identity: Path,
-    trusted: bytes,
+    trust_bundle: bytes,
     alpn: tuple[str, ...] = ("h2", "http/1.1"),
 ) -> str:
     """Return a bootstrap that serves one service under its hosts.
 
     The public port serves plaintext. The ingress port uses the certificate in the directory `identity`, and
-    requires a client certificate that `trusted` (PEM) verifies.
+    requires a client certificate that `trust_bundle` (PEM) verifies.
     """
     tls = {
         "@type": f"{_TYPES}.transport_sockets.tls.v3.DownstreamTlsContext",
@@ -43,7 +43,7 @@ def external_bootstrap(
                     "private_key": {"filename": str(identity / "key.pem")},
                 }
             ],
-            "validation_context": {"trusted_ca": {"inline_string": trusted.decode()}},
+            "validation_context": {"trusted_ca": {"inline_string": trust_bundle.decode()}},
         },
     }
     ingress = _listener("ingress", address, ports["ingress"], cluster, hosts)

@@ -16,17 +16,17 @@ CHARTS = Path(__file__).parents[2] / "deploy" / "helm"
 Tree = dict[str, Any]
 
 
-async def helm(*arguments: str, given: object = None) -> str:
-    """Run helm with the chart values `given`, and return its output. Raises RuntimeError if it fails."""
+async def helm(*arguments: str, values: object = None) -> str:
+    """Run helm with the chart values `values`, and return its output. Raises RuntimeError if it fails."""
     process = await asyncio.create_subprocess_exec(
         tool("helm") or "helm",
         *arguments,
-        *(("--values", "-") if given is not None else ()),
+        *(("--values", "-") if values is not None else ()),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    output, stderr = await process.communicate(yaml.safe_dump(given).encode())
+    output, stderr = await process.communicate(yaml.safe_dump(values).encode())
     if process.returncode:
         raise RuntimeError(f"helm {' '.join(arguments)}: {stderr.decode().strip()}")
     return output.decode()
@@ -34,7 +34,7 @@ async def helm(*arguments: str, given: object = None) -> str:
 
 async def render(chart: str, values: Tree, release: str = "gtm", *options: str) -> list[Tree]:
     """The objects of a chart."""
-    text = await helm("template", release, str(CHARTS / chart), "--namespace", "gtm", *options, given=values)
+    text = await helm("template", release, str(CHARTS / chart), "--namespace", "gtm", *options, values=values)
     return parse(text)
 
 

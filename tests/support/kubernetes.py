@@ -69,7 +69,7 @@ class ControlPlane:
         self._etcd = tuple(etcd)
         self.tokens = {user: secrets.token_hex(16) for user in (ADMIN, *users)}
         self.port = free_port()
-        self.folder = Path()
+        self.directory = Path()
         self._server: asyncio.subprocess.Process | None = None
         self._controllers: asyncio.subprocess.Process | None = None
 
@@ -79,17 +79,17 @@ class ControlPlane:
         return f"https://127.0.0.1:{self.port}"
 
     async def __aenter__(self) -> Self:
-        self.folder = scratch_dir(f"kubernetes-{self.name}")
+        self.directory = scratch_dir(f"kubernetes-{self.name}")
         lines = [
             f'{token},{user},{user},"{"system:masters" if user == ADMIN else "tests"}"'
             for user, token in self.tokens.items()
         ]
-        (self.folder / "tokens.csv").write_text("\n".join(lines) + "\n")
+        (self.directory / "tokens.csv").write_text("\n".join(lines) + "\n")
         process = await asyncio.create_subprocess_exec(
             "openssl",
             "genrsa",
             "-out",
-            str(self.folder / "accounts.key"),
+            str(self.directory / "accounts.key"),
             "2048",
             stderr=asyncio.subprocess.DEVNULL,
         )
@@ -106,7 +106,7 @@ class ControlPlane:
     async def __aexit__(self, *_: object) -> None:
         for process in (self._controllers, self._server):
             await _kill(process)
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     async def start(self) -> None:
         """Start the API server (again) and wait until it is ready."""
@@ -132,11 +132,11 @@ class ControlPlane:
 
     def log(self, program: str) -> str:
         """Return a program's log."""
-        return (self.folder / f"{program}.log").read_text()
+        return (self.directory / f"{program}.log").read_text()
 
     def kubeconfig(self, user: str = ADMIN) -> Path:
         """Write a kubeconfig for `user` and return its path."""
-        path = self.folder / f"{user}.kubeconfig"
+        path = self.directory / f"{user}.kubeconfig"
         content = {
             "apiVersion": "v1",
             "kind": "Config",
@@ -150,18 +150,18 @@ class ControlPlane:
         path.write_text(yaml.safe_dump(content))
         return path
 
-    async def kubectl(self, *arguments: str, given: str = "", user: str = ADMIN) -> str:
+    async def kubectl(self, *arguments: str, stdin: str = "", user: str = ADMIN) -> str:
         """Run kubectl and return its output. Raises RuntimeError with its error message."""
         process = await asyncio.create_subprocess_exec(
             tool("kubectl") or "kubectl",
             f"--kubeconfig={self.kubeconfig(user)}",
-            f"--cache-dir={self.folder / 'cache'}",
+            f"--cache-dir={self.directory / 'cache'}",
             *arguments,
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )
-        output, stderr = await process.communicate(given.encode())
+        output, stderr = await process.communicate(stdin.encode())
         if process.returncode:
             raise RuntimeError(f"kubectl {' '.join(arguments)}: {stderr.decode().strip()}")
         return output.decode()
@@ -173,12 +173,12 @@ class ControlPlane:
     async def apply(self, *objects: dict[str, Any]) -> None:
         """Create or change objects."""
         await self.kubectl(
-            "apply", "-f", "-", given=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+            "apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
         )
 
     @property
     def _ca(self) -> str:
-        return str(self.folder / "certificates" / "apiserver.crt")
+        return str(self.directory / "certificates" / "apiserver.crt")
 
     def _server_arguments(self) -> list[str]:
         return [
@@ -187,13 +187,13 @@ class ControlPlane:
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
             f"--secure-port={self.port}",
-            f"--cert-dir={self.folder / 'certificates'}",
+            f"--cert-dir={self.directory / 'certificates'}",
             "--endpoint-reconciler-type=none",
             "--service-cluster-ip-range=10.96.0.0/16",
             f"--service-account-issuer=https://{self.name}.test",
-            f"--service-account-key-file={self.folder / 'accounts.key'}",
-            f"--service-account-signing-key-file={self.folder / 'accounts.key'}",
-            f"--token-auth-file={self.folder / 'tokens.csv'}",
+            f"--service-account-key-file={self.directory / 'accounts.key'}",
+            f"--service-account-signing-key-file={self.directory / 'accounts.key'}",
+            f"--token-auth-file={self.directory / 'tokens.csv'}",
             "--authorization-mode=RBAC",
             "--disable-admission-plugins=ServiceAccount",
             *self._flags,
@@ -205,14 +205,14 @@ class ControlPlane:
             f"--controllers={_CONTROLLERS}",
             "--leader-elect=false",
             "--secure-port=0",
-            f"--service-account-private-key-file={self.folder / 'accounts.key'}",
+            f"--service-account-private-key-file={self.directory / 'accounts.key'}",
             "--min-resync-period=1h",
         ]
 
     async def _run(self, program: str, arguments: Sequence[str]) -> asyncio.subprocess.Process:
         path = tool(program)
         assert path, f"no {program}: make kubernetes-tools"
-        with (self.folder / f"{program}.log").open("ab") as log:
+        with (self.directory / f"{program}.log").open("ab") as log:
             return await asyncio.create_subprocess_exec(
                 *_DIE_WITH_PARENT, path, *arguments, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log
             )

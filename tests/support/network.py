@@ -12,7 +12,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _NEW_NETWORK = 0x40000000
-WHY_NOT = "" if os.geteuid() == 0 and shutil.which("ip") else "a network namespace needs root and iproute2"
+SKIP_REASON = (
+    "" if os.geteuid() == 0 and shutil.which("ip") else "a network namespace needs root and iproute2"
+)
 
 
 @contextmanager

@@ -38,7 +38,7 @@ class Service:
     weights: int = 0
 
 
-def target(services: Iterable[Service], sides: Iterable[str] = SIDES) -> XdsSnapshot:
+def target(services: Iterable[Service], listeners: Iterable[str] = SIDES) -> XdsSnapshot:
     """Return a complete snapshot with these services on every listener."""
     services = list(services)
     names = sorted({name for service in services for name in service.clusters})
@@ -49,7 +49,7 @@ def target(services: Iterable[Service], sides: Iterable[str] = SIDES) -> XdsSnap
         assignment = endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
         assignment.endpoints.add().priority = weights[name]
         resources.append(make_resource(ENDPOINT, name, assignment))
-    for listener in sides:
+    for listener in listeners:
         resources.append(make_resource(LISTENER, listener, listener_pb2.Listener(name=listener)))
         resources.append(make_resource(ROUTE, listener, _routes(listener, services)))
     return make_snapshot(Position(1, 1), resources)
@@ -72,8 +72,8 @@ def _routes(listener: str, services: Iterable[Service]) -> route_pb2.RouteConfig
 class Gateway:
     """One gateway's resources, and its acknowledgements that are still in flight."""
 
-    held: dict[str, dict[str, Resource]] = field(default_factory=lambda: {url: {} for url in PUSH_ORDER})
-    on_the_way: list[tuple[str, dict[str, str]]] = field(default_factory=list)
+    resources: dict[str, dict[str, Resource]] = field(default_factory=lambda: {url: {} for url in PUSH_ORDER})
+    pending_acks: list[tuple[str, dict[str, str]]] = field(default_factory=list)
     acknowledged: dict[str, Mapping[str, str]] = field(default_factory=dict)
 
     def deliver(self, published: XdsSnapshot, type_url: str) -> None:
@@ -82,36 +82,38 @@ class Gateway:
             name not in self.acknowledged.get(ROUTE, {}) for name in published.of(ROUTE)
         ):
             for needed in (CLUSTER, ENDPOINT):
-                if any(name not in self.held[needed] for name in published.of(needed)):
+                if any(name not in self.resources[needed] for name in published.of(needed)):
                     return
-        if self.held[type_url] != published.of(type_url):
-            self.held[type_url] = dict(published.of(type_url))
-            versions = {name: resource.version for name, resource in self.held[type_url].items()}
-            self.on_the_way.append((type_url, versions))
+        if self.resources[type_url] != published.of(type_url):
+            self.resources[type_url] = dict(published.of(type_url))
+            versions = {name: resource.version for name, resource in self.resources[type_url].items()}
+            self.pending_acks.append((type_url, versions))
 
     def answer(self) -> None:
         """Deliver the oldest acknowledgement."""
-        if self.on_the_way:
-            type_url, versions = self.on_the_way.pop(0)
+        if self.pending_acks:
+            type_url, versions = self.pending_acks.pop(0)
             self.acknowledged = {**self.acknowledged, type_url: versions}
 
     def reconnect(self) -> None:
         """Open a new stream. The gateway reports its versions again, in the order of Envoy's requests."""
         self.acknowledged = {}
-        self.on_the_way = [
-            (url, {name: resource.version for name, resource in self.held[url].items()})
+        self.pending_acks = [
+            (url, {name: resource.version for name, resource in self.resources[url].items()})
             for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE)
-            if url == CLUSTER or self.held[url]
+            if url == CLUSTER or self.resources[url]
         ]
 
     def dangling(self) -> set[str]:
         """Return the Envoy clusters that the routes use, but whose definition or endpoints are missing."""
-        wanted = {name for resource in self.held[ROUTE].values() for name in read_table(resource).clusters}
-        return wanted - (self.held[CLUSTER].keys() & self.held[ENDPOINT].keys())
+        wanted = {
+            name for resource in self.resources[ROUTE].values() for name in read_table(resource).clusters
+        }
+        return wanted - (self.resources[CLUSTER].keys() & self.resources[ENDPOINT].keys())
 
-    def hosts(self, side: str) -> set[str]:
+    def hosts(self, listener: str) -> set[str]:
         """Return the virtual hosts of one listener."""
-        resource = self.held[ROUTE].get(side)
+        resource = self.resources[ROUTE].get(listener)
         return set(read_table(resource).hosts) if resource else set()
 
 
@@ -137,6 +139,6 @@ class Run:
             for type_url in PUSH_ORDER:
                 assert self.state.published is not None
                 self.gateway.deliver(self.state.published, type_url)
-            while self.gateway.on_the_way:
+            while self.gateway.pending_acks:
                 self.gateway.answer()
         self.step()

@@ -48,7 +48,7 @@ class LabPki:
     def renew(self, *identities: IdentityFiles) -> None:
         """Issue these identities again, in place."""
         for files in identities:
-            self._issue(*self._issued[files.folder], files.folder)
+            self._issue(*self._issued[files.directory], files.directory)
 
     def add_cluster(self, cluster: str) -> None:
         """Create a cluster's trust domain, its agent's two identities and its gateways' identity."""
@@ -126,9 +126,9 @@ def make_pki(root: Path, clusters: Sequence[str] = (), *, ttl_s: float = DEFAULT
     return pki
 
 
-def pass_time(authority: Path) -> None:
+def pass_time(ca_directory: Path) -> None:
     """Make the next step of a root rotation due, as if its waiting time had passed."""
-    path = authority / "authority.json"
+    path = ca_directory / "authority.json"
     state = json.loads(path.read_text())
     state["turn"]["signs_at" if state["turn"].get("retires_at") is None else "retires_at"] = 0.0
     temporary = path.with_suffix(".new")
@@ -160,11 +160,11 @@ class Leaf:
     ends_s: float = 3600
 
 
-def forge(authority: Path, leaf: Leaf) -> tuple[bytes, bytes]:
+def forge(ca_directory: Path, leaf: Leaf) -> tuple[bytes, bytes]:
     """Return the PEM chain and key of a valid or invalid leaf, signed by this CA's intermediate."""
-    issuer_pem = (authority / "intermediate.pem").read_bytes()
+    issuer_pem = (ca_directory / "intermediate.pem").read_bytes()
     issuer = x509.load_pem_x509_certificate(issuer_pem)
-    issuer_key = load_pem_private_key((authority / "intermediate.key").read_bytes(), password=None)
+    issuer_key = load_pem_private_key((ca_directory / "intermediate.key").read_bytes(), password=None)
     assert isinstance(issuer_key, ec.EllipticCurvePrivateKey)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _unsigned(leaf, key).issuer_name(issuer.subject).sign(issuer_key, hashes.SHA256())

@@ -96,13 +96,13 @@ _NAMESPACES = {
 }
 
 
-def written(sample: str, name: str, to: str = "", number: int = 1) -> Document:
-    """Return a sample resource for the service `name` that routes to `to`. `number` varies its content."""
+def sample_document(sample: str, name: str, destination: str = "", number: int = 1) -> Document:
+    """Return a sample resource for the service `name` that routes to `destination`. `number` varies its content."""
     group, spec = SAMPLES[sample]
     documents, findings = load_documents(
         f"apiVersion: {group}\nkind: {sample.partition(' ')[0]}\n"
         f"metadata: {{name: {name}, namespace: {_NAMESPACES.get(sample, 'bench')}}}\n"
-        f"spec: {{{Template(spec).substitute(name=name, to=to or name, n=number)}}}\n"
+        f"spec: {{{Template(spec).substitute(name=name, to=destination or name, n=number)}}}\n"
     )
     assert documents, [str(finding) for finding in findings]
     return documents[0]

@@ -22,15 +22,15 @@ _random = random.SystemRandom()
 
 
 def free_port(
-    address: str = "127.0.0.1", kind: socket.SocketKind = socket.SOCK_STREAM, among: range = PORTS
+    address: str = "127.0.0.1", kind: socket.SocketKind = socket.SOCK_STREAM, candidates: range = PORTS
 ) -> int:
     """Reserve a port that is free on `address`. Only this process's latest 500 ports stay reserved."""
-    start = _random.randrange(len(among))
-    for offset in range(len(among)):
-        port = among[(start + offset) % len(among)]
+    start = _random.randrange(len(candidates))
+    for offset in range(len(candidates)):
+        port = candidates[(start + offset) % len(candidates)]
         if port not in _reserved and _is_free(address, kind, port) and _reserve(port):
             return port
-    raise OSError(f"no free port on {address} from {among[0]} to {among[-1]}")
+    raise OSError(f"no free port on {address} from {candidates[0]} to {candidates[-1]}")
 
 
 def _is_free(address: str, kind: socket.SocketKind, port: int) -> bool:

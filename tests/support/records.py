@@ -80,7 +80,7 @@ from gtm.model.vote import AddressVote, GatewayReachability, Heartbeat, TargetVo
 from gtm.policy.load import load_documents
 from gtm.store import keys
 from gtm.store.codec import Confirm, Epoch, LeaderRecord, Record
-from tests.support.bookinfo import OLDER, QUOTAS
+from tests.support.bookinfo import LEGACY_QUOTAS, QUOTAS
 from tests.support.gateway_records import gateway_kinds
 
 _SIGNAL = Signal(
@@ -253,7 +253,7 @@ def report(healthy: int = 3, total: int = 4, subset: str = "") -> ServiceReport:
 
 def quotas() -> dict[str, Record]:
     """Return Mixer's quota resources in both formats."""
-    documents = [document for text in (OLDER, QUOTAS) for document in load_documents(text)[0]]
+    documents = [document for text in (LEGACY_QUOTAS, QUOTAS) for document in load_documents(text)[0]]
     return {keys.document(document.key): document for document in documents}
 
 
@@ -369,7 +369,7 @@ def others_kinds() -> dict[str, Record]:
     }
 
 
-def told() -> dict[str, Record]:
+def reported_records() -> dict[str, Record]:
     """Return the records that agents and witnesses write, by store key."""
     profile = ClusterProfile(
         gateways=(
@@ -431,7 +431,7 @@ def told() -> dict[str, Record]:
     }
 
 
-def decided() -> dict[str, Record]:
+def decision_records() -> dict[str, Record]:
     """Return the records that operators and planners write, by store key."""
     drain = Override(
         cluster="eu-1",
@@ -491,4 +491,4 @@ def rollouts() -> dict[str, Record]:
 
 def examples() -> dict[str, Record]:
     """Return an example of every kind of record, by store key."""
-    return {**own_kinds(), **others_kinds(), **told(), **decided(), **rollouts()}
+    return {**own_kinds(), **others_kinds(), **reported_records(), **decision_records(), **rollouts()}

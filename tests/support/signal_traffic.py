@@ -63,7 +63,7 @@ def report(attempts):
     for counts in attempts:
         rates[counts.service] += sum(counts.latency) / INTERVAL_S
     return GatewayLoad(
-        interval_s=INTERVAL_S, requests_per_second=rates, attempts=attempts, attempts_s=INTERVAL_S
+        interval_s=INTERVAL_S, requests_per_second=rates, attempts=attempts, attempts_interval_s=INTERVAL_S
     )
 
 
@@ -104,7 +104,7 @@ class SimulatedAgent:
     def take(self, load, gateway="gw-1", after_s=INTERVAL_S):
         self.store.now_s += after_s
         began, before = time.process_time(), self.gateways.signals
-        self.gateways.take(gateway, load, self.store.now_s)
+        self.gateways.record(gateway, load, self.store.now_s)
         if self.gateways.signals is not before:
             self._writer.update(self.gateways.signals, self.store.now_s)
         self.cpu_s += time.process_time() - began
@@ -156,7 +156,7 @@ def steady_state_writes(seed, services, warm_up_s, measure_s, noise=0.15):
         )
         agent.take(load)
         others.now_s = agent.store.now_s
-        tracker.take("gw-1", load, others.now_s)
+        tracker.record("gw-1", load, others.now_s)
     heartbeat = Heartbeat(
         instance="0" * 32, sequence=1, round=1, connected_round=1, wall_time_s=1.0, version=__version__
     )
@@ -172,7 +172,7 @@ def steady_state_writes(seed, services, warm_up_s, measure_s, noise=0.15):
             for unit in UNITS
         },
         "quietest": {
-            unit: timer_store.writes[unit] / load_reporting.EVERY_S
+            unit: timer_store.writes[unit] / load_reporting.REPORT_INTERVAL_S
             + heartbeat_store.writes[unit] / heartbeat_interval_s
             for unit in UNITS
         },

@@ -67,39 +67,39 @@ async def _run(*command: str) -> tuple[int, str]:
 
 @asynccontextmanager
 async def running_spire(
-    folder: Path, trust_domain: str, federation: str = "", environment: Mapping[str, str] | None = None
+    directory: Path, trust_domain: str, federation: str = "", environment: Mapping[str, str] | None = None
 ) -> AsyncIterator[Spire]:
     """Run a server. `federation` is a settings section, in which `PORT` is the bundle endpoint's port."""
     program = find_spire()
     assert program is not None
     spire = Spire(
         program=program,
-        socket=folder / "api.sock",
+        socket=directory / "api.sock",
         trust_domain=trust_domain,
         port=free_port(),
         endpoint=free_port(),
     )
-    config = write_file(folder / "server.conf", _server_settings(folder, spire, federation))
+    config = write_file(directory / "server.conf", _server_settings(directory, spire, federation))
     command = (program, "run", "-config", str(config))
-    async with _running(folder / "server.log", command, lambda: spire("healthcheck"), environment or {}):
+    async with _running(directory / "server.log", command, lambda: spire("healthcheck"), environment or {}):
         yield spire
 
 
 @asynccontextmanager
-async def running_agent(spire: Spire, folder: Path) -> AsyncIterator[Path]:
+async def running_agent(spire: Spire, directory: Path) -> AsyncIterator[Path]:
     """Run an agent that joins the server with a token, and yield its Workload API socket."""
     program = find_spire("spire-agent")
     assert program is not None
     code, bundle = await spire("bundle", "show")
     assert code == 0, bundle
-    write_file(folder / "bundle.pem", bundle)
+    write_file(directory / "bundle.pem", bundle)
     code, token = await spire("token", "generate", "-spiffeID", spire._node)
     assert code == 0, token
-    socket = folder / "agent.sock"
-    config = write_file(folder / "agent.conf", _agent_settings(folder, spire, socket))
+    socket = directory / "agent.sock"
+    config = write_file(directory / "agent.conf", _agent_settings(directory, spire, socket))
     command = (program, "run", "-config", str(config), "-joinToken", token.split()[1])
     health_command = (program, "healthcheck", "-socketPath", str(socket))
-    async with _running(folder / "agent.log", command, lambda: _run(*health_command), {}):
+    async with _running(directory / "agent.log", command, lambda: _run(*health_command), {}):
         yield socket
 
 

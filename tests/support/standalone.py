@@ -61,8 +61,8 @@ class Standalone:
         await until(lambda: "gtm is serving" in self.log.read_text() or self.process.returncode is not None)
         assert self.process.returncode is None, self.log.read_text()
 
-    async def stop(self, number=signal.SIGTERM):
-        self.process.send_signal(number)
+    async def stop(self, signal_number=signal.SIGTERM):
+        self.process.send_signal(signal_number)
         return await asyncio.wait_for(self.process.wait(), 90)
 
     def workers(self):

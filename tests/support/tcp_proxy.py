@@ -53,9 +53,9 @@ class TcpProxy:
             writer.transport.abort()
         self._writers.clear()
 
-    def cut_after(self, count: int | None) -> None:
-        """Reset each new connection after `count` bytes of responses. None turns this off."""
-        self._cut_after_bytes = count
+    def cut_after(self, response_bytes: int | None) -> None:
+        """Reset each new connection after `response_bytes` bytes of responses. None turns this off."""
+        self._cut_after_bytes = response_bytes
 
     def stall(self) -> None:
         """Keep the connections open, but forward nothing in either direction."""

@@ -19,10 +19,10 @@ class ClientModel:
     def __init__(self, variant: Variant, type_url: str, dialect: ClientKind = ClientKind.OTHER) -> None:
         self.type_url = type_url
         self.names: frozenset[str] = frozenset()
-        self.held: dict[str, str] = {}
+        self.versions: dict[str, str] = {}
         self._delta = variant is Variant.DELTA
         self._is_full_state = type_url == CLUSTER and not self._delta
-        self._legacy_wildcard = dialect.means_all(type_url)
+        self._legacy_wildcard = dialect.is_legacy_wildcard(type_url)
         self._legacy = False
         self._nonce = self._version = ""
 
@@ -38,8 +38,8 @@ class ClientModel:
         return XdsRequest(
             type_url=self.type_url,
             names=tuple(names),
-            version=self._version if self.held and not self._delta else "",
-            initial_versions=dict(self.held) if self._delta else {},
+            version=self._version if self.versions and not self._delta else "",
+            initial_versions=dict(self.versions) if self._delta else {},
         )
 
     def reopen(self) -> XdsRequest:
@@ -61,7 +61,7 @@ class ClientModel:
         """Forget a subscribed resource and request it again. Only a delta client can do this."""
         if not self._delta or name not in self.names:
             return None
-        self.held.pop(name, None)
+        self.versions.pop(name, None)
         return XdsRequest(type_url=self.type_url, names=(name,))
 
     def take(
@@ -72,10 +72,10 @@ class ClientModel:
         bad = [name for name in resources if resources[name] == BAD and self.wants(name)]
         if not bad:
             if self._is_full_state:
-                self.held = {}
-            self.held.update(resources)
+                self.versions = {}
+            self.versions.update(resources)
             for name in removed:
-                self.held.pop(name, None)
+                self.versions.pop(name, None)
             self._forget()
             self._version = version
         message = "no such thing" if self.type_url == ROUTE else f"can't take {', '.join(bad)}"
@@ -90,14 +90,14 @@ class ClientModel:
     def astray(self, content: Mapping[str, str]) -> dict[str, str | None]:
         """Return the expected version of each resource that differs from `content`. None means absent."""
         differences = {}
-        for name in {*content, *self.held}:
+        for name in {*content, *self.versions}:
             wanted = content.get(name) if self.wants(name) else None
             is_silent_removal = (
                 wanted is None and self.wants(name) and not (self._delta or self._is_full_state)
             )
-            if wanted != BAD and not is_silent_removal and self.held.get(name) != wanted:
+            if wanted != BAD and not is_silent_removal and self.versions.get(name) != wanted:
                 differences[name] = wanted
         return differences
 
     def _forget(self) -> None:
-        self.held = {name: version for name, version in self.held.items() if self.wants(name)}
+        self.versions = {name: version for name, version in self.versions.items() if self.wants(name)}

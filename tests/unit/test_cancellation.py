@@ -52,5 +52,5 @@ async def test_a_task_that_loses_its_cancellation_is_cancelled_again():
 
     task = asyncio.create_task(forgetful())
     await started.wait()
-    await stop_tasks([task], again_after_s=0.01)
+    await stop_tasks([task], recancel_after_s=0.01)
     assert (task.cancelled(), task.cancelling()) == (True, 2)

@@ -47,9 +47,9 @@ async def test_a_failed_task_is_reported_and_restarted(fail, cause):
             await fail(KeyError("secret"))
 
     with capture_logs() as logs:
-        await supervisor.keep("audit log", run, lambda: events.append("catch up"))
+        await supervisor.keep_running("audit log", run, lambda: events.append("catch up"))
     assert events == ["run", "catch up", "run"]
-    assert supervisor.faults == [f"audit log failed and was restarted: {cause}"]
+    assert supervisor.alerts == [f"audit log failed and was restarted: {cause}"]
     assert supervisor.heartbeat_alerts() == [f"audit log failed and was restarted: {cause.split(':')[0]}"]
     assert registry.get_sample_value("gtm_part_failures_total", {"part": "audit log"}) == 1
     assert registry.get_sample_value("gtm_tasks_failing") == 1
@@ -79,7 +79,7 @@ async def test_an_error_during_shutdown_restarts_nothing():
     await started.wait()
     await cancel_and_wait(running)
     assert running.cancelled()
-    assert supervisor.faults == []
+    assert supervisor.alerts == []
 
 
 async def test_starting_a_task_during_shutdown_is_no_failure():
@@ -106,9 +106,9 @@ def test_a_failing_item_is_logged_once_and_its_alert_expires():
             with supervisor.isolated("rollouts", "shop/web"):
                 raise ValueError("bad")
     assert len(logs) == 1
-    assert supervisor.faults == ["shop/web keeps failing: ValueError: bad"]
+    assert supervisor.alerts == ["shop/web keeps failing: ValueError: bad"]
     assert supervisor.failing_essential_tasks == []
     now_s = 61.0
-    assert supervisor.faults == []
+    assert supervisor.alerts == []
     with pytest.raises(StoreUnavailable), supervisor.isolated("rollouts", "a", reraise=StoreUnavailable):
         raise StoreUnavailable

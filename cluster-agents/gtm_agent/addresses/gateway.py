@@ -22,7 +22,7 @@ from gtm_agent.settings import GatewaySettings
 
 _log = structlog.get_logger()
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +37,11 @@ class GatewayAddressTracker:
     def __init__(
         self,
         settings: Sequence[GatewaySettings],
-        find: Callable[[ServiceKey], Service | None],
+        find_service: Callable[[ServiceKey], Service | None],
         on_change: Callable[[], None],
     ) -> None:
         self._settings = settings
-        self._find_service = find
+        self._find_service = find_service
         self._on_change = on_change
         self._resolver = CachingResolver()
         self._addresses_by_gateway = {
@@ -70,10 +70,10 @@ class GatewayAddressTracker:
     async def run(self) -> None:
         """Follow load balancers until cancelled."""
         while True:
-            await self.look()
-            await asyncio.sleep(LOOK_EVERY_S)
+            await self.refresh()
+            await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def look(self) -> None:
+    async def refresh(self) -> None:
         """Refresh the addresses of all load balancers once."""
         changed = False
         for gateway in self._settings:
@@ -107,23 +107,23 @@ class GatewayAddressTracker:
 
 
 def egress_addresses(
-    settings: Sequence[GatewaySettings], addresses: Callable[[ServiceKey], tuple[str, ...]]
+    settings: Sequence[GatewaySettings], ready_addresses: Callable[[ServiceKey], tuple[str, ...]]
 ) -> frozenset[tuple[str, int]]:
-    """Return the addresses and ports of the egress listeners. `addresses` returns a Service's ready
+    """Return the addresses and ports of the egress listeners. `ready_addresses` returns a Service's ready
     endpoints.
     """
     sockets = set()
     for gateway in settings:
         service_name = gateway.egress_service or gateway.service
         gateway_addresses = (
-            addresses(ServiceKey.parse(service_name)) if service_name else (gateway.address or "",)
+            ready_addresses(ServiceKey.parse(service_name)) if service_name else (gateway.address or "",)
         )
         sockets |= {(address, gateway.egress) for address in gateway_addresses if address and gateway.egress}
     return frozenset(sockets)
 
 
 def egress_endpoints(
-    settings: Sequence[GatewaySettings], addresses: Callable[[ServiceKey], tuple[str, ...]]
+    settings: Sequence[GatewaySettings], ready_addresses: Callable[[ServiceKey], tuple[str, ...]]
 ) -> tuple[PublicGatewayPort, ...] | None:
     """Return the egress endpoints for imported Services, or None if no gateway has an egress listener.
 
@@ -132,7 +132,7 @@ def egress_endpoints(
     if not any(gateway.egress for gateway in settings):
         return None
     addresses_by_port: dict[int, set[str]] = {}
-    for address, port in egress_addresses(settings, addresses):
+    for address, port in egress_addresses(settings, ready_addresses):
         if _is_endpoint(address):
             addresses_by_port.setdefault(port, set()).add(address)
     return tuple(

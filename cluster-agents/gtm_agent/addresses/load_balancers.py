@@ -21,7 +21,7 @@ from gtm_agent.services import Balancer
 
 _log = structlog.get_logger()
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 _PORT = re.compile(r":\d+$")
 LINGER_S = 60.0
 """How long an unused load balancer stays in the profile, so that no report names a missing one."""
@@ -57,23 +57,25 @@ class LoadBalancerTracker:
         ]
         return tuple(sorted(gateways, key=lambda gateway: gateway.name))
 
-    def follow(self, changed: Mapping[ServiceKey, tuple[Balancer, ...] | None]) -> None:
+    def update(self, changed_services: Mapping[ServiceKey, tuple[Balancer, ...] | None]) -> None:
         """Set the load balancers of the changed services. None means none, and () means unknown."""
-        for key, balancers in changed.items():
+        for key, balancers in changed_services.items():
             if balancers is None:
                 self._declared.pop(key, None)
             elif balancers or key not in self._declared:
                 self._declared[key] = balancers
         self._reconcile(asyncio.get_running_loop().time())
 
-    def recall(self, served: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]) -> None:
+    def restore(
+        self, names_by_service: Mapping[ServiceKey, Collection[str]], gateways: Iterable[Gateway]
+    ) -> None:
         """Restore the previous run's load balancers for services that have none yet."""
         previous_gateways = {
             gateway.name: gateway for gateway in gateways if gateway.is_foreign and _PORT.search(gateway.name)
         }
         for gateway in previous_gateways.values():
-            self._resolver.recall(_parse_balancer(gateway.name).host, gateway.addresses)
-        for key, names in served.items():
+            self._resolver.restore(_parse_balancer(gateway.name).host, gateway.addresses)
+        for key, names in names_by_service.items():
             previous_balancers = tuple(
                 _parse_balancer(name) for name in sorted(names) if name in previous_gateways
             )
@@ -89,10 +91,10 @@ class LoadBalancerTracker:
     async def run(self) -> None:
         """Resolve host names periodically until cancelled."""
         while True:
-            await self.look()
-            await asyncio.sleep(LOOK_EVERY_S)
+            await self.refresh()
+            await asyncio.sleep(POLL_INTERVAL_S)
 
-    async def look(self) -> None:
+    async def refresh(self) -> None:
         """Resolve every name that is due."""
         with_host_name = [balancer for balancer in self._addresses if _literal_address(balancer) is None]
         resolved = await asyncio.gather(

@@ -9,7 +9,7 @@ from gtm.checks.resolver import system_resolve
 
 _log = structlog.get_logger()
 
-RESOLVE_EVERY_S = 20.0
+RESOLVE_INTERVAL_S = 20.0
 _TIMEOUT_S = 5.0
 
 
@@ -19,15 +19,15 @@ class CachingResolver:
     def __init__(self) -> None:
         self._cache: dict[str, tuple[float, tuple[str, ...]]] = {}
 
-    def recall(self, host: str, addresses: tuple[str, ...]) -> None:
+    def restore(self, host: str, addresses: tuple[str, ...]) -> None:
         """Use the previous run's addresses until the name resolves."""
-        self._cache.setdefault(host, (-RESOLVE_EVERY_S, addresses))
+        self._cache.setdefault(host, (-RESOLVE_INTERVAL_S, addresses))
 
     async def addresses(self, host: str) -> tuple[str, ...]:
         """Return a name's sorted addresses, or the last known addresses if resolution fails."""
         loop = asyncio.get_running_loop()
-        resolved_at, known_addresses = self._cache.get(host, (-RESOLVE_EVERY_S, ()))
-        if loop.time() - resolved_at < RESOLVE_EVERY_S:
+        resolved_at, known_addresses = self._cache.get(host, (-RESOLVE_INTERVAL_S, ()))
+        if loop.time() - resolved_at < RESOLVE_INTERVAL_S:
             return known_addresses
         try:
             async with asyncio.timeout(_TIMEOUT_S):

@@ -30,7 +30,7 @@ def _do_nothing() -> None:
 class PreparedFault:
     """A prepared fault. The agent reports its description, then calls `begin`. `end` removes the fault."""
 
-    what: str
+    description: str
     begin: Callable[[], None] = _do_nothing
     end: Callable[[], None] = _do_nothing
 
@@ -42,38 +42,38 @@ class FaultInjector:
 
     def __init__(
         self,
-        tenure: HeartbeatLease,
+        heartbeat: HeartbeatLease,
         publisher: ReportPublisher,
         gateways: Mapping[str, GatewayReplicas],
         kubernetes: KubernetesApi | None,
         gateway_services: Sequence[ServiceKey],
-        services: Callable[[], Mapping[ServiceKey, Sequence[ServiceKey]]],
+        backing_services: Callable[[], Mapping[ServiceKey, Sequence[ServiceKey]]],
     ) -> None:
-        self._heartbeat = tenure
+        self._heartbeat = heartbeat
         self._publisher = publisher
         self._gateways = gateways
         self._kubernetes = kubernetes
         self._gateway_services = gateway_services
-        self._backing_services = services
+        self._backing_services = backing_services
         self._active_settings: dict[int, Mapping[str, float]] = {}
 
-    async def prepare(self, fault: FaultPart, callers: Sequence[str], *, again: bool) -> PreparedFault:
-        """Prepare a fault. Pods are deleted immediately, unless `again` is set. `callers` are the remote
+    async def prepare(self, fault: FaultPart, callers: Sequence[str], *, is_resumed: bool) -> PreparedFault:
+        """Prepare a fault. Pods are deleted immediately, unless `is_resumed` is set. `callers` are the remote
         end of a cut link. Raises OrderRejected.
         """
         match fault:
             case ProcessFault(fault="pause"):
                 return PreparedFault(
-                    what="the agent is silent",
+                    description="the agent is silent",
                     begin=self._heartbeat.pause_writes,
                     end=self._heartbeat.resume_writes,
                 )
             case ProcessFault():
-                return PreparedFault(what="ended pods" if again else await self._kill(fault))
+                return PreparedFault(description="ended pods" if is_resumed else await self._kill(fault))
             case FreezeFault():
                 publisher = self._publisher
                 return PreparedFault(
-                    what="health reports are frozen", begin=publisher.freeze, end=publisher.thaw
+                    description="health reports are frozen", begin=publisher.freeze, end=publisher.thaw
                 )
             case DelayFault():
                 description = f"{fault.share:.0%} of requests take {fault.latency:g} s longer"
@@ -104,7 +104,9 @@ class FaultInjector:
         return f"ended {', '.join(killed)}"
 
     def _prepare_at_gateways(self, what: str, settings: Mapping[str, float]) -> PreparedFault:
-        unsupported = sorted(node_id for gateway in self._gateways.values() for node_id in gateway.deaf)
+        unsupported = sorted(
+            node_id for gateway in self._gateways.values() for node_id in gateway.without_fault_injection
+        )
         if unsupported or not self._gateways:
             names = ", ".join(unsupported) or "no gateway of this agent"
             raise OrderRejected(
@@ -126,5 +128,5 @@ class FaultInjector:
 
         names = ", ".join(sorted(self._gateways))
         return PreparedFault(
-            what=f"{what} at {names}", begin=lambda: apply(settings), end=lambda: apply(None)
+            description=f"{what} at {names}", begin=lambda: apply(settings), end=lambda: apply(None)
         )

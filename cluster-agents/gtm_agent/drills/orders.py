@@ -48,21 +48,21 @@ class DrillOrderExecutor:
     def __init__(
         self,
         cluster: str,
-        allow: tuple[str, ...],
+        allowed_faults: tuple[str, ...],
         store: Store,
         identity: IdentityFiles,
-        tenure: HeartbeatLease,
+        heartbeat: HeartbeatLease,
         publisher: ReportPublisher,
-        hands: FaultInjector,
+        injector: FaultInjector,
         registry: CollectorRegistry,
     ) -> None:
         self._cluster = cluster
-        self._allowed_faults = allow
+        self._allowed_faults = allowed_faults
         self._store = store
         self._identity = identity
-        self._heartbeat = tenure
+        self._heartbeat = heartbeat
         self._publisher = publisher
-        self._injector = hands
+        self._injector = injector
         self._stored_orders: dict[str, bytes] = {}
         self._is_kill_switch_set = False
         self._active: dict[str, _ActiveFault] = {}
@@ -75,7 +75,7 @@ class DrillOrderExecutor:
             "gtm_drill_faults", "Faults that the agent is injecting for drills", registry=registry
         ).set_function(lambda: len(self._active))
 
-    def inherit(self) -> None:
+    def restore(self) -> None:
         """Restore the previous run's results and publish the permitted faults."""
         value = self._publisher.stored().get(keys.drill_report(self._cluster))
         try:
@@ -187,11 +187,12 @@ class DrillOrderExecutor:
 
     async def _begin(self, order: FaultOrder, deadline: float, *, again: bool) -> Callable[[], None]:
         fault = read_fault(order, self._cluster, self._allowed_faults)
-        prepared = await self._injector.prepare(fault, order.callers, again=again)
-        _log.warning("drill_fault_begins", order=order.id, what=prepared.what, again=again)
+        prepared = await self._injector.prepare(fault, order.callers, is_resumed=again)
+        _log.warning("drill_fault_begins", order=order.id, what=prepared.description, again=again)
         if not again:
             await self._write_result(
-                order.id, FaultOrderResult(done=prepared.what, until_s=time.time() + _RESULT_RETENTION_S)
+                order.id,
+                FaultOrderResult(done=prepared.description, until_s=time.time() + _RESULT_RETENTION_S),
             )
         self._active[order.id] = _ActiveFault(order.signed_s, deadline, prepared.end)
         return prepared.begin
@@ -206,7 +207,7 @@ class DrillOrderExecutor:
         """Write a result immediately if possible, because the fault may freeze reports."""
         self._results[name] = result
         put = self._queue_report()
-        if self._heartbeat.silent:
+        if self._heartbeat.is_paused:
             return
         try:
             async with asyncio.timeout(_RESULT_WRITE_TIMEOUT_S):

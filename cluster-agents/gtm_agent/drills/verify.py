@@ -25,11 +25,11 @@ _FAULT: pydantic.TypeAdapter[FaultPart] = pydantic.TypeAdapter(
 )
 
 
-def read_order(value: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
+def read_order(signed_order: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
     """Return the order if it is current and signed by this control plane's manager. Raises OrderRejected."""
     now = datetime.fromtimestamp(now_s, UTC)
     try:
-        signed = msgspec.json.decode(value, type=SignedText)
+        signed = msgspec.json.decode(signed_order, type=SignedText)
         signer = verify_signed_text(signed, PURPOSE, bundle, now)
         order = msgspec.json.decode(signed.text, type=FaultOrder)
     except (GtmError, msgspec.MsgspecError, ValueError) as error:
@@ -45,7 +45,7 @@ def read_order(value: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
     return order
 
 
-def read_fault(order: FaultOrder, cluster: str, allow: Collection[str]) -> FaultPart:
+def read_fault(order: FaultOrder, cluster: str, allowed_faults: Collection[str]) -> FaultPart:
     """Return the order's fault. Raises OrderRejected if it is for another cluster or is not allowed."""
     try:
         fault = _FAULT.validate_python(order.fault)
@@ -58,6 +58,6 @@ def read_fault(order: FaultOrder, cluster: str, allow: Collection[str]) -> Fault
     name = agent_fault_name(fault)
     if name is None:
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")
-    if name not in allow:
+    if name not in allowed_faults:
         raise OrderRejected(f"{name} isn't allowed here; add it to drills.allow in agent.yaml")
     return fault

@@ -35,8 +35,8 @@ class _Content(msgspec.Struct, frozen=True, kw_only=True):
 class AssignmentCache:
     """Stores the assignment and the cluster's region in one directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self._path = folder / FILE_NAME
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / FILE_NAME
 
     def save(self, assignment: XdsSnapshot, region: str) -> None:
         """Write and sync the file. This blocks and can raise OSError."""

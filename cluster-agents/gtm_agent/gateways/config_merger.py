@@ -39,9 +39,9 @@ from gtm_agent.wasm.modules import WasmModules
 _log = structlog.get_logger()
 
 MANAGER_NAME = "manager.gtm.internal"
-SAVED_AFTER_S = 0.5
+SAVE_DELAY_S = 0.5
 """Delay before saving an assignment, which lets gateways go first and batches updates."""
-SAVING_SHARE = 0.02
+MAX_SAVE_CPU_FRACTION = 0.02
 """Maximum CPU fraction spent on saving. Large assignments are saved less often."""
 MAX_LOGGED_ERRORS = 5
 """Maximum number of validation errors logged per assignment."""
@@ -55,15 +55,15 @@ class ConfigMerger:
     def __init__(
         self,
         gateways: Sequence[GatewaySettings],
-        desks: Mapping[str, GatewayReplicas],
+        replicas: Mapping[str, GatewayReplicas],
         gateway_identity: IdentityFiles,
         cache: AssignmentCache,
         registry: CollectorRegistry,
-        modules: WasmModules | None = None,
+        wasm_modules: WasmModules | None = None,
     ) -> None:
-        self._modules = modules if gateways else None
+        self._modules = wasm_modules if gateways else None
         self._gateways = gateways
-        self._replicas = desks
+        self._replicas = replicas
         self._identity = gateway_identity
         self._cache = cache
         self._services: dict[ServiceKey, tuple[LocalEndpoint, ...]] | None = None
@@ -89,29 +89,29 @@ class ConfigMerger:
             "gtm_relay_assignment_revision", "Store revision of the assignment in force", registry=registry
         ).set_function(lambda: self.assignment.position.revision if self.assignment else 0)
 
-    def held(self) -> Position | None:
+    def position(self) -> Position | None:
         return self.assignment.position if self.assignment else None
 
     def version(self) -> str:
         """Return the assignment's version, which is equal on all managers, or '' if there is none."""
         return self.assignment.of(ASSIGNMENT)[MARKER].version if self.assignment else ""
 
-    def take_assignment(self, assignment: XdsSnapshot) -> None:
+    def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Apply a complete assignment from a manager."""
         self.assignment = assignment
         self._unsaved.set()
         self._merge_soon()
 
-    def set_services(self, changed: Mapping[ServiceKey, tuple[LocalEndpoint, ...] | None]) -> None:
+    def set_services(self, changed_services: Mapping[ServiceKey, tuple[LocalEndpoint, ...] | None]) -> None:
         """Update the endpoints of the changed services. None withdraws a service."""
         if self._services is None:
             self._services = {}
-        for key, endpoints in changed.items():
+        for key, endpoints in changed_services.items():
             if endpoints is None:
                 self._services.pop(key, None)
             else:
                 self._services[key] = endpoints
-        self._changed |= changed.keys()
+        self._changed |= changed_services.keys()
         self._merge_soon()
 
     def keys_changed(self) -> None:
@@ -141,7 +141,7 @@ class ConfigMerger:
                 if self._validate(targets):
                     targets = {}
             if self._modules:
-                self._modules.take_assignment(self._last_valid or self.assignment)
+                self._modules.set_assignment(self._last_valid or self.assignment)
             self._report_errors(errors)
             for name, target in targets.items():
                 self._sent_snapshots[name] = target
@@ -158,7 +158,7 @@ class ConfigMerger:
         snapshots = {}
         for gateway in self._gateways:
             try:
-                keys = read_keys(self._identity, self.public_keys.of(gateway.name))
+                keys = read_keys(self._identity, self.public_keys.key_pair(gateway.name))
             except ConfigError as error:
                 self._errors.inc()
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
@@ -194,7 +194,9 @@ class ConfigMerger:
                 if faults
                 else self._describe_port_conflicts(gateway)
             )
-            self._replicas[gateway.name].hold_back(". ".join(filter(None, (reason, *module_errors))))
+            self._replicas[gateway.name].set_withheld_reason(
+                ". ".join(filter(None, (reason, *module_errors)))
+            )
 
     def _describe_port_conflicts(self, gateway: GatewaySettings) -> str:
         """Describe the service ports that conflict with the gateway's listeners, or return ''."""
@@ -213,10 +215,10 @@ class ConfigMerger:
         try:
             while True:
                 await self._unsaved.wait()
-                await asyncio.sleep(SAVED_AFTER_S)
+                await asyncio.sleep(SAVE_DELAY_S)
                 self._unsaved.clear()
                 spent_s = await asyncio.to_thread(self._save)
-                await asyncio.sleep(spent_s / SAVING_SHARE)
+                await asyncio.sleep(spent_s / MAX_SAVE_CPU_FRACTION)
         finally:
             if self._unsaved.is_set():
                 self._save()
@@ -248,14 +250,14 @@ def _local_gateway(gateway: GatewaySettings) -> LocalGateway:
     )
 
 
-def read_keys(identity: IdentityFiles, public: PemKeyPair | None = None) -> GatewayKeys:
+def read_keys(identity: IdentityFiles, public_key_pair: PemKeyPair | None = None) -> GatewayKeys:
     """Return a gateway's key pairs, with the identity currently on disk. Raises ConfigError."""
     current = identity.current()
     return GatewayKeys(
         certificate_chain=current.chain_pem,
         private_key=current.key_pem,
-        public_certificate_chain=public[0] if public else None,
-        public_private_key=public[1] if public else None,
+        public_certificate_chain=public_key_pair[0] if public_key_pair else None,
+        public_private_key=public_key_pair[1] if public_key_pair else None,
     )
 
 
@@ -273,9 +275,13 @@ class ManagerConnection:
     """The agent's connection to the managers. It reconnects when the identity is renewed."""
 
     def __init__(
-        self, managers: Sequence[str], cluster: str, identity: IdentityFiles, registry: CollectorRegistry
+        self,
+        manager_addresses: Sequence[str],
+        cluster: str,
+        identity: IdentityFiles,
+        registry: CollectorRegistry,
     ) -> None:
-        self._managers = managers
+        self._managers = manager_addresses
         self._cluster = cluster
         self._identity = identity
         self._renewed = asyncio.Event()
@@ -294,15 +300,15 @@ class ManagerConnection:
     async def run(
         self,
         initial: XdsSnapshot | None,
-        take: Callable[[XdsSnapshot], None],
-        held: Callable[[], Position | None],
+        on_assignment: Callable[[XdsSnapshot], None],
+        current_position: Callable[[], Position | None],
     ) -> None:
         """Follow the assignment until cancelled."""
         latest = initial
 
         def receive(assignment: XdsSnapshot) -> None:
             nonlocal latest
-            take(assignment)
+            on_assignment(assignment)
             latest = assignment
 
         while True:
@@ -314,9 +320,9 @@ class ManagerConnection:
                 MANAGER_NAME,
                 self._cluster,
                 self._metrics.registry,
-                initial=latest,
+                initial_assignment=latest,
             )
             async with asyncio.TaskGroup() as group:
-                stream_task = group.create_task(client.run(receive, held))
+                stream_task = group.create_task(client.run(receive, current_position))
                 await self._renewed.wait()
                 stream_task.cancel()

@@ -17,7 +17,7 @@ from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 
 _VIEW = "callers"
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 class GrpcClientXdsServer:
@@ -27,31 +27,31 @@ class GrpcClientXdsServer:
 
     def __init__(
         self,
-        places: Callable[[], GatewaySockets],
-        held: Callable[[], Collection[str]],
+        egress_addresses: Callable[[], GatewaySockets],
+        egress_hosts: Callable[[], Collection[str]],
         registry: CollectorRegistry,
     ) -> None:
-        self._egress_addresses = places
-        self._egress_hosts = held
+        self._egress_addresses = egress_addresses
+        self._egress_hosts = egress_hosts
         self._snapshots = SnapshotCache()
         self._assignment: XdsSnapshot | None = None
         self._assignment_changed = asyncio.Event()
         self._server = XdsServer(
             self._snapshots,
-            identify=lambda _peer, _node: _VIEW,
+            view_for_peer=lambda _peer, _node: _VIEW,
             registry=CollectorRegistry(),  # its metric names clash with the gateway server's
         )
         Gauge(
             "gtm_agent_callers", "gRPC xDS clients connected to this agent", registry=registry
-        ).set_function(lambda: self._snapshots.watching)
+        ).set_function(lambda: self._snapshots.watch_count)
 
-    def take(self, assignment: XdsSnapshot) -> None:
+    def set_assignment(self, assignment: XdsSnapshot) -> None:
         self._assignment = assignment
         self._assignment_changed.set()
 
-    async def run(self, listen: str) -> None:
+    async def run(self, listen_address: str) -> None:
         """Serve until cancelled. Raises OSError where the address can't be bound."""
-        await self._server.start(listen, None)
+        await self._server.start(listen_address, None)
         snapshot = None
         try:
             while True:
@@ -61,6 +61,6 @@ class GrpcClientXdsServer:
                     )
                     self._snapshots.publish(_VIEW, snapshot)
                 self._assignment_changed.clear()
-                await wait_for_event(self._assignment_changed, LOOK_EVERY_S)
+                await wait_for_event(self._assignment_changed, POLL_INTERVAL_S)
         finally:
             await self._server.stop()

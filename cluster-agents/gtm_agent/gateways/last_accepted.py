@@ -17,23 +17,23 @@ from gtm_agent.gateways.replica_set import GatewayReplicas
 
 _log = structlog.get_logger()
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 class LastAcceptedStore:
     """Saves last known good resources in `state_dir`, and restores them on construction."""
 
-    def __init__(self, state_dir: Path, desks: Mapping[str, GatewayReplicas]) -> None:
-        self._replicas = desks
-        self._files = {name: AssignmentCache(state_dir / "accepted" / name) for name in desks}
+    def __init__(self, state_dir: Path, replicas: Mapping[str, GatewayReplicas]) -> None:
+        self._replicas = replicas
+        self._files = {name: AssignmentCache(state_dir / "accepted" / name) for name in replicas}
         self._saved = {name: loaded[0] for name, file in self._files.items() if (loaded := file.load())}
         for name, accepted in self._saved.items():
-            desks[name].recall(accepted)
+            replicas[name].restore_accepted(accepted)
 
     async def run(self) -> None:
         """Keep the files up to date until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             for name in self._replicas:
                 try:
                     await self._update_file(name)
@@ -44,10 +44,10 @@ class LastAcceptedStore:
         status = self._replicas[name].status
         file = self._files[name]
         if any(nack.documents for nack in status.nacks):
-            accepted = XdsSnapshot(resources=self._replicas[name].memory.accepted)
+            accepted = XdsSnapshot(resources=self._replicas[name].nack_state.acked_resources)
             if accepted != self._saved.get(name):
                 self._saved[name] = accepted
                 await asyncio.to_thread(file.save, accepted, "")
-        elif name in self._saved and self._replicas[name].holds_all:
+        elif name in self._saved and self._replicas[name].is_synced:
             del self._saved[name]
             file.remove()

@@ -24,18 +24,18 @@ PemKeyPair = tuple[bytes, bytes]
 class PublicCertificateWatcher:
     """Tracks each gateway's key pair. Calls `on_error` when files are unusable for a new reason."""
 
-    def __init__(self, gateways: Sequence[GatewaySettings], on_fault: Callable[[], None]) -> None:
+    def __init__(self, gateways: Sequence[GatewaySettings], on_error: Callable[[], None]) -> None:
         self._files = {
             gateway.name: (gateway.public_certificate, gateway.public_key)
             for gateway in gateways
             if gateway.public and gateway.public_certificate and gateway.public_key
         }
-        self._on_error = on_fault
+        self._on_error = on_error
         self._valid_pairs: dict[tuple[Path, Path], PemKeyPair] = {}
         self._errors: dict[tuple[Path, Path], str] = {}
         self._reload()
 
-    def of(self, gateway: str) -> PemKeyPair | None:
+    def key_pair(self, gateway: str) -> PemKeyPair | None:
         """Return the last valid pair, or None for plain HTTP. Raises ConfigError if none was ever valid."""
         files = self._files.get(gateway)
         if files is None:

@@ -31,9 +31,9 @@ class GatewayReplicas:
     A disconnected replica is forgotten unless it is the last one.
     """
 
-    def __init__(self, name: str, board: SnapshotCache, on_change: Callable[[], None]) -> None:
+    def __init__(self, name: str, snapshots: SnapshotCache, on_change: Callable[[], None]) -> None:
         self.name = name
-        self._snapshots = board
+        self._snapshots = snapshots
         self._on_change = on_change
         self._target: XdsSnapshot | None = None
         self._withheld_reason = ""
@@ -87,43 +87,43 @@ class GatewayReplicas:
         )
 
     @property
-    def memory(self) -> NackRecoveryState:
+    def nack_state(self) -> NackRecoveryState:
         """Return the ACK and NACK history of the oldest replica."""
-        return next(iter(self._sessions.values())).memory
+        return next(iter(self._sessions.values())).nack_state
 
     @property
-    def holds_all(self) -> bool:
+    def is_synced(self) -> bool:
         """Return whether every replica is synced, including routes, which Envoy requests last."""
         status = self.status
         return status.applied_digest == status.wanted_digest and "RouteConfiguration" in status.versions
 
-    def recall(self, accepted: XdsSnapshot) -> None:
+    def restore_accepted(self, accepted: XdsSnapshot) -> None:
         """Restore the last known good resources from a previous run."""
         for session in self._sessions.values():
-            session.memory = NackRecoveryState(accepted=accepted.resources)
+            session.nack_state = NackRecoveryState(acked_resources=accepted.resources)
 
-    def inherit(self, serving: ServicesByListener) -> None:
+    def restore_serving(self, serving: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
         for session in self._sessions.values():
-            session.inherit(serving)
+            session.restore_serving(serving)
 
     def set_target(self, target: XdsSnapshot) -> None:
         self._target = target
         for session in self._sessions.values():
             session.set_target(target)
 
-    def greet(self, node_id: str, extensions: frozenset[str]) -> None:
+    def set_extensions(self, node_id: str, extensions: frozenset[str]) -> None:
         """Record an Envoy's extensions before it receives any configuration."""
         if node_id in self._sessions:
-            self._sessions[node_id].greet(extensions)
+            self._sessions[node_id].set_extensions(extensions)
         else:
             self._pending_extensions[node_id] = extensions
 
-    def hold_back(self, fault: str) -> None:
+    def set_withheld_reason(self, reason: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""
-        self._withheld_reason = fault
+        self._withheld_reason = reason
         for session in self._sessions.values():
-            session.hold_back(fault)
+            session.set_withheld_reason(reason)
 
     def set_faults(self, settings: Settings) -> None:
         """Set the faults that every replica injects for a drill. Empty settings clear them."""
@@ -133,11 +133,11 @@ class GatewayReplicas:
                 self._publish(node_id, snapshot)
 
     @property
-    def deaf(self) -> Collection[str]:
+    def without_fault_injection(self) -> Collection[str]:
         """Return the Envoys whose bootstrap is too old to support fault injection."""
         return self._without_runtime & self._sessions.keys()
 
-    def take_status(self, node_id: str, client: ClientStatus) -> None:
+    def record_status(self, node_id: str, client: ClientStatus) -> None:
         """Process an Envoy's ACK, NACK, connection or disconnection."""
         # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
         if client.connected and LISTENER in client.acknowledged and RUNTIME not in client.acknowledged:
@@ -148,26 +148,26 @@ class GatewayReplicas:
             if not client.connected:
                 return
             self._add_replica(node_id)
-        self._sessions[node_id].take_status(client)
+        self._sessions[node_id].record_status(client)
         connected = [name for name, session in self._sessions.items() if session.status.connected]
         if connected:
             self._forget([name for name in self._sessions if name not in connected])
 
-    def take_traffic(self, node_id: str, sides: Mapping[str, SideTraffic]) -> None:
+    def record_traffic(self, node_id: str, traffic_by_listener: Mapping[str, SideTraffic]) -> None:
         """Record an Envoy's connections and requests by listener."""
         if node_id in self._sessions:
-            self._sessions[node_id].take_traffic(sides)
+            self._sessions[node_id].record_traffic(traffic_by_listener)
 
-    def take_ejected(self, node_id: str, ejected: Mapping[str, int]) -> None:
+    def record_ejected(self, node_id: str, ejected_by_service: Mapping[str, int]) -> None:
         """Record the number of endpoints that one Envoy has ejected, by service."""
         if node_id in self._sessions:
-            self._sessions[node_id].take_ejected(ejected)
+            self._sessions[node_id].record_ejected(ejected_by_service)
 
-    def refused(self, node_id: str) -> Mapping[tuple[str, str], str]:
+    def rejected_resources(self, node_id: str) -> Mapping[tuple[str, str], str]:
         """Return the NACK message of each replaced resource of an Envoy, by type and name."""
-        return self._sessions[node_id].refused if node_id in self._sessions else {}
+        return self._sessions[node_id].rejected_resources if node_id in self._sessions else {}
 
-    def knows(self, node_id: str) -> bool:
+    def has_replica(self, node_id: str) -> bool:
         return node_id in self._sessions
 
     def close(self) -> None:
@@ -187,10 +187,10 @@ class GatewayReplicas:
         """
         session = self._open_session(node_id)
         # It may be a newer Envoy, so offer it the resources that the others rejected.
-        session.memory = NackRecoveryState(accepted=self.memory.accepted)
-        session.inherit(self.serving)
-        session.greet(self._pending_extensions.pop(node_id, frozenset()))
-        session.hold_back(self._withheld_reason)
+        session.nack_state = NackRecoveryState(acked_resources=self.nack_state.acked_resources)
+        session.restore_serving(self.serving)
+        session.set_extensions(self._pending_extensions.pop(node_id, frozenset()))
+        session.set_withheld_reason(self._withheld_reason)
         self._sessions[node_id] = session
         if self._target is not None:
             session.set_target(self._target)

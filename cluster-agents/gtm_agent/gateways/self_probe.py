@@ -35,16 +35,16 @@ class SelfProbe:
         self,
         cluster: str,
         gateways: Callable[[], Sequence[Gateway]],
-        control: IdentityFiles,
-        own: IdentityFiles,
+        control_identity: IdentityFiles,
+        cluster_identity: IdentityFiles,
         on_change: Callable[[], None],
         registry: CollectorRegistry,
     ) -> None:
         self._cluster = cluster
         self._gateways = gateways
-        self._cluster_identity = own
+        self._cluster_identity = cluster_identity
         self._on_change = on_change
-        self._prober = Prober(control, TIMEOUT_S)
+        self._prober = Prober(control_identity, TIMEOUT_S)
         self._tally = ClusterProbeTally()
         self._up = Gauge(
             "gtm_gateway_self_probe",
@@ -53,9 +53,9 @@ class SelfProbe:
             registry=registry,
         )
 
-    def answers(self, gateway: str, side: Side) -> bool:
+    def is_up(self, gateway: str, listener: Side) -> bool:
         """Return False only if the listener is known to be down."""
-        state = self._tally.states.get((gateway, side))
+        state = self._tally.states.get((gateway, listener))
         return state is None or state.up is not False
 
     async def run(self) -> None:

@@ -43,8 +43,8 @@ class ServicesByListener:
     ingress: frozenset[ServiceKey] = frozenset()
     public: frozenset[ServiceKey] = frozenset()
 
-    def of(self, side: Side) -> frozenset[ServiceKey]:
-        return self.ingress if side is Side.INGRESS else self.public
+    def of(self, listener: Side) -> frozenset[ServiceKey]:
+        return self.ingress if listener is Side.INGRESS else self.public
 
 
 class GatewaySession:
@@ -55,13 +55,13 @@ class GatewaySession:
     """
 
     def __init__(
-        self, name: str, publish: Callable[[XdsSnapshot], None], on_change: Callable[[], None]
+        self, node_id: str, publish: Callable[[XdsSnapshot], None], on_change: Callable[[], None]
     ) -> None:
-        self.name = name
+        self.name = node_id
         self._publish = publish
         self._on_change = on_change
         self._state = PhaseState()
-        self.memory = NackRecoveryState()
+        self.nack_state = NackRecoveryState()
         """The ACK and NACK history. It can be seeded from another replica."""
         self._unadapted_target: XdsSnapshot | None = None
         self._target: XdsSnapshot | None = None
@@ -88,15 +88,15 @@ class GatewaySession:
     def egress_hosts(self) -> frozenset[str]:
         """Return the egress hosts that the gateway has acknowledged."""
         routes = self._state.routes.get(ListenerName.EGRESS)
-        hosts = routes.held.hosts.values() if routes is not None and routes.held is not None else ()
+        hosts = routes.acked.hosts.values() if routes is not None and routes.acked is not None else ()
         return frozenset().union(*(host.domains for host in hosts))
 
     @property
-    def refused(self) -> Mapping[tuple[str, str], str]:
+    def rejected_resources(self) -> Mapping[tuple[str, str], str]:
         """Return the NACK message of each replaced resource, by type and name."""
-        return reverted_resources(self.memory)
+        return reverted_resources(self.nack_state)
 
-    def inherit(self, serving: ServicesByListener) -> None:
+    def restore_serving(self, serving: ServicesByListener) -> None:
         """Use the previous run's served services until the gateway reports its own."""
         for listener in Side:
             if listener not in self._confirmed_listeners:
@@ -110,37 +110,37 @@ class GatewaySession:
         self._advance_rollout()
         self._update_status()
 
-    def greet(self, extensions: frozenset[str]) -> None:
+    def set_extensions(self, extensions: frozenset[str]) -> None:
         """Record the Envoy's extensions before it receives any configuration."""
-        self.memory = mark_blame_unconfirmed(self.memory)
+        self.nack_state = mark_blame_unconfirmed(self.nack_state)
         if extensions != self.extensions:
             self.extensions = extensions
             if self._unadapted_target is not None:
                 self.set_target(self._unadapted_target)
 
-    def hold_back(self, fault: str) -> None:
+    def set_withheld_reason(self, reason: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""
-        if fault != self._withheld_reason:
-            self._withheld_reason = fault
+        if reason != self._withheld_reason:
+            self._withheld_reason = reason
             self._update_status()
 
-    def take_status(self, client: ClientStatus) -> None:
+    def record_status(self, client: ClientStatus) -> None:
         """Process an ACK, NACK, connection or disconnection."""
         self._client = client
         if self._published is not None:
-            self.memory = record_acks_and_nacks(self.memory, self._published, client)
+            self.nack_state = record_acks_and_nacks(self.nack_state, self._published, client)
         self._advance_rollout()
         self._update_status()
 
-    def take_traffic(self, sides: Mapping[str, SideTraffic]) -> None:
+    def record_traffic(self, traffic_by_listener: Mapping[str, SideTraffic]) -> None:
         """Record connections and requests by listener. They are published only during a drain."""
-        self._traffic_by_listener = sides
+        self._traffic_by_listener = traffic_by_listener
         if self._is_drained():
             self._update_status()
 
-    def take_ejected(self, ejected: Mapping[str, int]) -> None:
+    def record_ejected(self, ejected_by_service: Mapping[str, int]) -> None:
         """Record the number of ejected endpoints by service."""
-        truncated = dict(sorted(ejected.items())[:_MAX_EJECTED])
+        truncated = dict(sorted(ejected_by_service.items())[:_MAX_EJECTED])
         if truncated != self._ejected:
             self._ejected = truncated
             self._update_status()
@@ -159,24 +159,24 @@ class GatewaySession:
         self.close()
         loop = asyncio.get_running_loop()
         acknowledged: Acknowledged = self._client.acknowledged
-        target, self.memory = revert_rejected(self._target, self.memory)
+        target, self.nack_state = revert_rejected(self._target, self.nack_state)
         step = advance_rollout(
-            self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.memory)
+            self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)
         )
         self._state = step.state
-        if step.publish is not self._published:
-            self._published = step.publish
-            self._publish(step.publish)
-        if step.late != self._overdue:
-            self._overdue = step.late
-            if step.late:
+        if step.snapshot_to_publish is not self._published:
+            self._published = step.snapshot_to_publish
+            self._publish(step.snapshot_to_publish)
+        if step.overdue_switches != self._overdue:
+            self._overdue = step.overdue_switches
+            if step.overdue_switches:
                 _log.warning(
                     "gateway_late",
                     gateway=self.name,
-                    waiting=[f"{route_config}/{host}" for route_config, host in step.late],
+                    waiting=[f"{route_config}/{host}" for route_config, host in step.overdue_switches],
                 )
-        if step.next_at is not None:
-            self._timer = loop.call_at(step.next_at, self._on_timer)
+        if step.next_step_at_s is not None:
+            self._timer = loop.call_at(step.next_step_at_s, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -189,7 +189,7 @@ class GatewaySession:
         for listener, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
             routes = self._state.routes.get(listener.value)
             withdrawn = self._target is not None and listener.value not in self._target.of(ROUTE)
-            acknowledged = routes is not None and routes.held is not None
+            acknowledged = routes is not None and routes.acked is not None
             if withdrawn or (acknowledged and self._client.acknowledged.get(ROUTE)):
                 self._confirmed_listeners.add(listener)
                 self.serving = replace(self.serving, **{listener.value: services})
@@ -203,7 +203,7 @@ class GatewaySession:
         """Return the target's digest, or the published digest if the only difference is withdrawn services
         that linger on the ingress listener.
         """
-        snapshot = self._target if self._state.waiting else self._published or self._target
+        snapshot = self._target if self._state.waiting_since_s else self._published or self._target
         return snapshot.digest() if snapshot else ""
 
     def _nacks(self, now: float) -> tuple[Nack, ...]:
@@ -211,11 +211,11 @@ class GatewaySession:
         resources_by_nack: dict[tuple[str, str], tuple[str, ...]] = {}
         if self._withheld_reason:
             resources_by_nack[ASSIGNMENT, self._withheld_reason] = ()
-        reverted = self.refused
+        reverted = self.rejected_resources
         for type_url, nack in self._client.nacks.items():
             if not any((type_url, name) in reverted for name in nack.resources):
                 resources_by_nack[type_url, nack.message] = ()
-        resources_by_nack |= documents_by_nack(self.memory)
+        resources_by_nack |= documents_by_nack(self.nack_state)
         since = {(nack.type_url, nack.message): nack.since_s for nack in self.status.nacks}
         return tuple(
             Nack(
@@ -226,15 +226,16 @@ class GatewaySession:
 
     def _describe(self) -> GatewayStatus:
         now = round(time.time(), 3)
-        all_types_acknowledged = bool(self._client.versions) and all(
-            type_url in self._client.versions for type_url in self._client.acknowledged
+        all_types_acknowledged = bool(self._client.synced_versions) and all(
+            type_url in self._client.synced_versions for type_url in self._client.acknowledged
         )
         status = GatewayStatus(
             connected=self._client.connected,
             applied_digest=self._published.digest() if all_types_acknowledged and self._published else "",
             wanted_digest=self._wanted_digest(),
             versions={
-                url.rpartition(".")[2]: version for url, version in sorted(self._client.versions.items())
+                url.rpartition(".")[2]: version
+                for url, version in sorted(self._client.synced_versions.items())
             },
             nacks=self._nacks(now),
             since_s=self.status.since_s,

@@ -17,12 +17,12 @@ from gtm.checks.settings import CheckSettings
 from gtm.model.ids import ServiceKey
 from gtm_agent.health.summary import EvaluatedEndpoint, evaluate_endpoints
 from gtm_agent.probes.prometheus import Prometheus
-from gtm_agent.probes.scheduler import FIRST_WITHIN_S, ProbeScheduler
+from gtm_agent.probes.scheduler import INITIAL_SPREAD_S, ProbeScheduler
 from gtm_agent.services import DesiredService, Services
 
 _log = structlog.get_logger()
 
-SETTLE_AT_MOST_S = 10.0
+SETTLE_TIMEOUT_S = 10.0
 
 
 class ServiceSource(Protocol):
@@ -40,7 +40,7 @@ class ObservedService:
     """A service and the health of its endpoints."""
 
     service: DesiredService
-    judged: tuple[EvaluatedEndpoint, ...]
+    evaluated_endpoints: tuple[EvaluatedEndpoint, ...]
 
 
 class HealthObserver:
@@ -54,11 +54,11 @@ class HealthObserver:
         on_change: Callable[[frozenset[ServiceKey]], None],
         registry: CollectorRegistry,
         prometheus: Prometheus,
-        checks: CheckSettings | None = None,
+        check_settings: CheckSettings | None = None,
     ) -> None:
         self._source = source
         self._on_change = on_change
-        self._scheduler = ProbeScheduler(self._touch, registry, prometheus, checks)
+        self._scheduler = ProbeScheduler(self._touch, registry, prometheus, check_settings)
         self._services: Services = {}
         self._observed: dict[ServiceKey, ObservedService] = {}
         self._touched: set[ServiceKey] = set()
@@ -70,7 +70,7 @@ class HealthObserver:
         self.settled = asyncio.Event()
 
     @property
-    def judgements(self) -> Mapping[ServiceKey, ObservedService]:
+    def observed_services(self) -> Mapping[ServiceKey, ObservedService]:
         """Return all known services. The result is empty until `settled` is set."""
         return self._observed
 
@@ -106,14 +106,14 @@ class HealthObserver:
     async def _settle(self) -> None:
         await self._services_received.wait()  # no timeout: previous reports stay in effect
         timeouts = [service.probe.timeout_s for service in self._services.values() if service.probe]
-        timeout_s = min(SETTLE_AT_MOST_S, FIRST_WITHIN_S + max(timeouts, default=0.0) + 1.0)
+        timeout_s = min(SETTLE_TIMEOUT_S, INITIAL_SPREAD_S + max(timeouts, default=0.0) + 1.0)
         try:
             async with asyncio.timeout(timeout_s):
-                while self._scheduler.undecided:
+                while self._scheduler.undecided_count:
                     self._probed.clear()
                     await self._probed.wait()
         except TimeoutError:
-            _log.warning("started_half_known", undecided=self._scheduler.undecided)
+            _log.warning("started_half_known", undecided=self._scheduler.undecided_count)
         self.settled.set()
         self._has_results = True
         # Notify even if there are no services, because that is also a result.
@@ -155,7 +155,7 @@ class HealthObserver:
         if service is None:
             self._observed.pop(key, None)
             return before is not None
-        evaluated = evaluate_endpoints(service, self._scheduler.verdict)
+        evaluated = evaluate_endpoints(service, self._scheduler.status)
         if evaluated is None:
             return False
         after = ObservedService(service, evaluated)

@@ -56,7 +56,7 @@ class EvaluatedEndpoint:
     endpoint: DesiredEndpoint
     condition: EndpointCondition
     reason: str = ""
-    doubt: str = ""
+    inconclusive_reason: str = ""
 
 
 def endpoint_locality(endpoint: DesiredEndpoint, region: str) -> Locality:
@@ -76,18 +76,18 @@ ProbeStatusLookup = Callable[[EndpointKey], EndpointProbeStatus | None]
 
 
 def evaluate_endpoints(
-    service: DesiredService, verdict_of: ProbeStatusLookup
+    service: DesiredService, probe_status_of: ProbeStatusLookup
 ) -> tuple[EvaluatedEndpoint, ...] | None:
     """Return the endpoints whose health is known, in declared order. Return None if all endpoints of the
     service, or of one backing Service, are unknown.
     """
     evaluated_endpoints = []
     for endpoint in service.endpoints:
-        probe = verdict_of(EndpointKey(service.key, endpoint.address, endpoint.port))
+        probe = probe_status_of(EndpointKey(service.key, endpoint.address, endpoint.port))
         if evaluated := _evaluate_endpoint(endpoint, probe):
             evaluated_endpoints.append(evaluated)
-    known_backing_services = {evaluated.endpoint.behind for evaluated in evaluated_endpoints}
-    if any(endpoint.behind not in known_backing_services for endpoint in service.endpoints):
+    known_backing_services = {evaluated.endpoint.backing_service for evaluated in evaluated_endpoints}
+    if any(endpoint.backing_service not in known_backing_services for endpoint in service.endpoints):
         return None
     return tuple(evaluated_endpoints)
 
@@ -97,7 +97,7 @@ def _evaluate_endpoint(
 ) -> EvaluatedEndpoint | None:
     if not endpoint.ready:
         return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, "not ready")
-    inconclusive_reason = probe.doubt if probe else ""
+    inconclusive_reason = probe.inconclusive_reason if probe else ""
     if probe and probe.up is None and not inconclusive_reason:
         return None
     if probe and probe.up is False:
@@ -105,13 +105,13 @@ def _evaluate_endpoint(
     return EvaluatedEndpoint(
         endpoint,
         EndpointCondition.DRAINING if endpoint.draining else EndpointCondition.HEALTHY,
-        doubt=inconclusive_reason,
+        inconclusive_reason=inconclusive_reason,
     )
 
 
 def summarize(
     service: DesiredService,
-    judged: Sequence[EvaluatedEndpoint],
+    evaluated_endpoints: Sequence[EvaluatedEndpoint],
     served: Served,
     region: str = "",
     subsets: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
@@ -121,14 +121,14 @@ def summarize(
 
     `region` is the default for endpoints. Each of the `subsets` is also counted, even if it is empty.
     """
-    if service.behind:
-        localities = list(_least_healthy_backing_service(service, judged, region))
+    if service.backing_services:
+        localities = list(_least_healthy_backing_service(service, evaluated_endpoints, region))
     else:
-        localities = _count_by_locality(judged, region)
+        localities = _count_by_locality(evaluated_endpoints, region)
     for name, labels in sorted(subsets.items()):
         members = [
             evaluated
-            for evaluated in judged
+            for evaluated in evaluated_endpoints
             if has_labels(labels_of(evaluated.endpoint, region, cluster), labels)
         ]
         localities += _count_by_locality(members, region, name) or [
@@ -136,7 +136,7 @@ def summarize(
         ]
     failing = sorted(
         (evaluated.endpoint.address, evaluated.endpoint.port, evaluated.reason[:_MAX_REASON])
-        for evaluated in judged
+        for evaluated in evaluated_endpoints
         if evaluated.condition is EndpointCondition.UNHEALTHY
     )
     return ServiceReport(
@@ -150,7 +150,14 @@ def summarize(
         generation=service.generation,
         export=service.export or msgspec.UNSET,
         exposure=service.exposure or msgspec.UNSET,
-        doubt=next((evaluated.doubt[:_MAX_REASON] for evaluated in judged if evaluated.doubt), msgspec.UNSET),
+        doubt=next(
+            (
+                evaluated.inconclusive_reason[:_MAX_REASON]
+                for evaluated in evaluated_endpoints
+                if evaluated.inconclusive_reason
+            ),
+            msgspec.UNSET,
+        ),
     )
 
 
@@ -162,10 +169,11 @@ def _least_healthy_backing_service(
     """
     counts = [
         _count_by_locality(
-            [evaluated for evaluated in evaluated_endpoints if evaluated.endpoint.behind == name], region
+            [evaluated for evaluated in evaluated_endpoints if evaluated.endpoint.backing_service == name],
+            region,
         )
         or [LocalityHealth(locality=Locality(region), total=1, healthy=0)]
-        for name in service.behind
+        for name in service.backing_services
     ]
     return min(counts, key=_health_sort_key)
 
@@ -194,11 +202,11 @@ def _count_by_locality(
     ]
 
 
-def ready_endpoints(judged: Sequence[EvaluatedEndpoint]) -> tuple[EndpointShard, ...]:
+def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[EndpointShard, ...]:
     """Return the healthy endpoints of a headless service, sorted by name and split into shards."""
     ready = sorted(
         (_hostname(evaluated.endpoint), evaluated.endpoint.address)
-        for evaluated in judged
+        for evaluated in evaluated_endpoints
         if evaluated.condition is EndpointCondition.HEALTHY
     )
     addresses = [EndpointAddress(address=address, hostname=name) for name, address in dict.fromkeys(ready)]

@@ -21,9 +21,9 @@ class EventSubject:
     uid: str
 
 
-def fault_event(subject: EventSubject, faults: tuple[str, ...], now: str) -> dict[str, object]:
+def warning_event(subject: EventSubject, errors: tuple[str, ...], now: str) -> dict[str, object]:
     """Return a Warning Event for the object. `now` is an RFC 3339 timestamp."""
-    message = "; ".join(faults)[:_MAX_MESSAGE]
+    message = "; ".join(errors)[:_MAX_MESSAGE]
     digest = hashlib.sha256(f"{subject.kind} {subject.uid} {message}".encode()).hexdigest()[:16]
     return {
         "metadata": {"namespace": subject.key.namespace, "name": f"{subject.key.name[:230]}.{digest}"},

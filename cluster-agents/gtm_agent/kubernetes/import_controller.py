@@ -39,11 +39,11 @@ from gtm_agent.kubernetes.service_import import (
 
 _log = structlog.get_logger()
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 """Interval between checks for changes to the local gateways."""
-AGAIN_S = 30.0
+RETRY_DELAY_S = 30.0
 """Delay before a rejected write is retried."""
-AT_ONCE = 8
+MAX_CONCURRENT_SERVICES = 8
 _PATHS = {
     ImportObjectKind.ROOT: tuple(
         f"/apis/{GROUP}/{version}/serviceimports" for version in ("v1beta1", "v1alpha1")
@@ -52,7 +52,7 @@ _PATHS = {
     ImportObjectKind.SLICE: ("/apis/discovery.k8s.io/v1/endpointslices",),
 }
 _NAMESPACES = WatchedResource(
-    "namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, always_some=True
+    "namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, never_empty=True
 )
 Conflicts = Mapping[ServiceKey, Sequence[Conflict]]
 
@@ -65,13 +65,13 @@ class Importer:
     def __init__(
         self,
         api: KubernetesApi,
-        doors: Callable[[], EgressEndpoints],
+        egress_endpoints: Callable[[], EgressEndpoints],
         on_conflicts: Callable[[Conflicts], None],
         metrics: InformerMetrics,
         registry: CollectorRegistry,
     ) -> None:
         self._api = api
-        self._egress_endpoints = doors
+        self._egress_endpoints = egress_endpoints
         self._on_conflicts = on_conflicts
         self._imports: dict[ServiceKey, tuple[Resource, Import]] | None = None
         self._import_resources: Mapping[str, Resource] | None = None
@@ -89,7 +89,7 @@ class Importer:
                     paths,
                     ImportedObject,
                     may_be_absent=True,
-                    labelled=f"{IMPORTED_LABEL}=true",
+                    label_selector=f"{IMPORTED_LABEL}=true",
                 ),
                 partial(self._on_objects, kind),
                 metrics,
@@ -104,7 +104,7 @@ class Importer:
             lambda: len(self._imports or ())
         )
 
-    def take(self, assignment: XdsSnapshot) -> None:
+    def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Apply a complete assignment. An unreadable assignment changes nothing."""
         resources = assignment.of(IMPORT)
         if resources is self._import_resources:
@@ -142,10 +142,10 @@ class Importer:
 
     async def _reconcile_forever(self) -> None:
         loop = asyncio.get_running_loop()
-        backoff = Backoff(0.2, AGAIN_S)
+        backoff = Backoff(0.2, RETRY_DELAY_S)
         egress: EgressEndpoints = ()
         while True:
-            await wait_for_event(self._wake, LOOK_EVERY_S)
+            await wait_for_event(self._wake, POLL_INTERVAL_S)
             self._wake.clear()
             if egress != (current_egress := self._egress_endpoints()):
                 egress = current_egress
@@ -163,7 +163,7 @@ class Importer:
     async def _write_dirty(self, egress: EgressEndpoints) -> None:
         """Reconcile several services concurrently, and the objects of each in order."""
         while self._dirty:
-            keys = [self._dirty.pop() for _ in range(min(AT_ONCE, len(self._dirty)))]
+            keys = [self._dirty.pop() for _ in range(min(MAX_CONCURRENT_SERVICES, len(self._dirty)))]
             results = await asyncio.gather(
                 *(self._write_service(key, egress) for key in keys), return_exceptions=True
             )
@@ -181,12 +181,12 @@ class Importer:
             entry = (self._imports or {}).get(key)
             wanted = entry[1] if entry is not None and key.namespace in self._namespace_names else None
             writes = plan_import_writes(key, wanted, self._objects(key), egress, version)
-            write = next((planned for planned in writes if planned.mark not in tried), None)
+            write = next((planned for planned in writes if planned.dedup_key not in tried), None)
             if write is None:
                 if entry is None and not any(self._objects(key).values()):
                     del self._existing[key]
                 return
-            tried.add(write.mark)
+            tried.add(write.dedup_key)
             try:
                 await self._write(key, write)
                 self._writes.labels("done").inc()
@@ -194,8 +194,8 @@ class Importer:
                 self._writes.labels("refused").inc()
                 if error.retry_after_s:  # pause the writes for all services
                     raise
-                self._retry_at[key] = asyncio.get_running_loop().time() + AGAIN_S
-                is_name_taken = error.code == CONFLICT and write.held is None
+                self._retry_at[key] = asyncio.get_running_loop().time() + RETRY_DELAY_S
+                is_name_taken = error.code == CONFLICT and write.existing is None
                 reason = (
                     f"an object with this name exists and is not managed by gtm; delete it ({error})"
                     if is_name_taken
@@ -208,19 +208,19 @@ class Importer:
         group = self._informers[write.kind].path.rpartition("/")[0]
         collection = f"{group}/namespaces/{key.namespace}/{write.kind}"
         objects = self._objects(key)[write.kind]
-        if write.tree is None:
+        if write.manifest is None:
             await self._api.delete(f"{collection}/{write.name}")
             objects.pop(write.name, None)
             return
         manifest = with_transition_times(
-            write.tree, write.held, datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            write.manifest, write.existing, datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         )
-        if write.held is None:
+        if write.existing is None:
             written = await self._api.send("POST", collection, ImportedObject, manifest)
         else:
             metadata = {
                 **_dict(manifest["metadata"]),
-                "resourceVersion": write.held.metadata.resource_version,
+                "resourceVersion": write.existing.metadata.resource_version,
             }
             written = await self._api.send(
                 "PUT", f"{collection}/{write.name}", ImportedObject, {**manifest, "metadata": metadata}
@@ -229,7 +229,7 @@ class Importer:
             # Only some versions of the CRD have a status subresource.
             status = {"status": manifest["status"]}
             written = await self._api.send(
-                "PATCH", f"{collection}/{write.name}/status", ImportedObject, status, form=MERGE
+                "PATCH", f"{collection}/{write.name}/status", ImportedObject, status, content_type=MERGE
             )
         objects[write.name] = written
 

@@ -27,8 +27,8 @@ _log = structlog.get_logger()
 
 LEADER_LABEL = "gtm.internal/speaks"
 LEASE_DURATION_S = 5
-RENEW_EVERY_S = 1.5
-LOOK_EVERY_S = 0.5
+RENEW_INTERVAL_S = 1.5
+POLL_INTERVAL_S = 0.5
 _WRITE_PROBE = "gtm.internal/write-probe"
 _OUTAGE_S = 2.0
 """A longer gap between two reads is an outage. A shorter outage cannot make the Lease expire."""
@@ -78,7 +78,7 @@ class _Expiry:
             self._was_slow = not failed
             self._probed = False
         else:  # a server that is always slow must not keep a dead holder forever
-            self._unrenewed_s += RENEW_EVERY_S
+            self._unrenewed_s += RENEW_INTERVAL_S
         return self._unrenewed_s > LEASE_DURATION_S + self._grace_s
 
     def failed(self, retry_after_s: float | None) -> None:
@@ -108,13 +108,18 @@ class LeaseElection:
     """One agent's part in the election. `pod_name` is the pod to label, or empty if there is none."""
 
     def __init__(
-        self, api: KubernetesApi, name: ServiceKey, identity: str, pod: str, registry: CollectorRegistry
+        self,
+        api: KubernetesApi,
+        lease_key: ServiceKey,
+        holder_identity: str,
+        pod_name: str,
+        registry: CollectorRegistry,
     ) -> None:
         self._api = api
-        self._leases_path = f"/apis/coordination.k8s.io/v1/namespaces/{name.namespace}/leases"
-        self._lease_key = name
-        self._identity = identity
-        self._pod_path = f"/api/v1/namespaces/{name.namespace}/pods/{pod}" if pod else ""
+        self._leases_path = f"/apis/coordination.k8s.io/v1/namespaces/{lease_key.namespace}/leases"
+        self._lease_key = lease_key
+        self._identity = holder_identity
+        self._pod_path = f"/api/v1/namespaces/{lease_key.namespace}/pods/{pod_name}" if pod_name else ""
         self._resource_version = ""
         self._labelled = False
         self._last_error = ""
@@ -125,7 +130,7 @@ class LeaseElection:
     async def wait(self) -> None:
         """Stand by, and return once this agent holds the Lease."""
         loop = asyncio.get_running_loop()
-        backoff = Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S)
+        backoff = Backoff(POLL_INTERVAL_S, 2 * POLL_INTERVAL_S)
         expiry = _Expiry(loop.time())
         # A restarted container inherits the label of its pod.
         unlabelling = asyncio.create_task(self._label(None))
@@ -142,22 +147,22 @@ class LeaseElection:
                 else:
                     self._last_error = ""
                     backoff.reset()
-                    await asyncio.sleep(LOOK_EVERY_S)
+                    await asyncio.sleep(POLL_INTERVAL_S)
         finally:
             await cancel_and_wait(unlabelling)
         self._is_leader.set(1)
         _log.info("speaking", lease=str(self._lease_key), identity=self._identity)
         with suppress(TimeoutError):  # the renewal task keeps trying
-            async with asyncio.timeout(RENEW_EVERY_S):
+            async with asyncio.timeout(RENEW_INTERVAL_S):
                 await self._label("true")
 
-    async def keep(self) -> None:
+    async def keep_renewing(self) -> None:
         """Renew the Lease until cancelled, then release it. Raises TakenOver if another agent holds it."""
         self._is_leader.set(1)
         labelling = asyncio.create_task(self._label("true"))
         try:
             while True:
-                await asyncio.sleep(RENEW_EVERY_S)
+                await asyncio.sleep(RENEW_INTERVAL_S)
                 await self._renew_until_done()
         except asyncio.CancelledError:
             with suppress(*_FAILURES):
@@ -183,7 +188,7 @@ class LeaseElection:
         return False
 
     async def _renew_until_done(self) -> None:
-        backoff = Backoff(LOOK_EVERY_S, 2 * LOOK_EVERY_S)
+        backoff = Backoff(POLL_INTERVAL_S, 2 * POLL_INTERVAL_S)
         throttled = False
         while True:
             try:
@@ -205,7 +210,7 @@ class LeaseElection:
                 while True:
                     attempts.append(asyncio.create_task(self._renew()))
                     done, _ = await asyncio.wait(
-                        attempts, timeout=RENEW_EVERY_S, return_when=asyncio.FIRST_COMPLETED
+                        attempts, timeout=RENEW_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED
                     )
                     if done:
                         return done.pop().result()
@@ -266,7 +271,7 @@ class LeaseElection:
         """Set or remove the pod's label, and retry until that succeeds."""
         if not self._pod_path or (value and self._labelled):
             return
-        backoff = Backoff(LOOK_EVERY_S, 5.0)
+        backoff = Backoff(POLL_INTERVAL_S, 5.0)
         while True:
             try:
                 await self._api.patch(self._pod_path, Object, {"metadata": {"labels": {LEADER_LABEL: value}}})

@@ -15,7 +15,7 @@ from gtm.model.document_base import OBJECT
 from gtm.model.multicluster_service import Conflict
 
 _MAX_MESSAGE = 32768
-MOST_BYTES = 100_000
+MAX_METADATA_BYTES = 100_000
 """Size limit for exported labels and annotations. Kubernetes allows 262,144 bytes of annotations."""
 _WORD = re.compile("[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?")
 _MAX_PREFIX_LENGTH, _MAX_NAMES_SHOWN = 253, 3
@@ -64,8 +64,8 @@ def exported_metadata(export: ServiceExport | None) -> ExportedMetadata:
     labels, annotations = spec.exported_labels or {}, spec.exported_annotations or {}
     entries = (*labels.items(), *annotations.items())
     size = sum(len(f"{name}{text}".encode()) for name, text in entries)
-    if size > MOST_BYTES:
-        error = f"exportedLabels and exportedAnnotations have {size} bytes, more than {MOST_BYTES}"
+    if size > MAX_METADATA_BYTES:
+        error = f"exportedLabels and exportedAnnotations have {size} bytes, more than {MAX_METADATA_BYTES}"
         return ExportedMetadata(faults=(f"{error}; none of them are applied to imports",))
     valid_labels = {name: text for name, text in labels.items() if _is_name(name) and _is_value(text)}
     valid_annotations = {name: text for name, text in annotations.items() if _is_name(name.lower())}
@@ -96,9 +96,9 @@ def _describe_invalid(field: str, requested: Mapping[str, str], valid: Mapping[s
 def export_conditions(
     export: ServiceExport,
     *,
-    exists: bool,
-    exported: bool,
-    faults: Sequence[str],
+    service_exists: bool,
+    is_exported: bool,
+    errors: Sequence[str],
     conflicts: Sequence[Conflict] | None = None,
     now: str,
 ) -> tuple[Condition, ...] | None:
@@ -106,32 +106,32 @@ def export_conditions(
 
     `conflicts` is None until a manager has evaluated them.
     """
-    message = "; ".join(faults)
-    if not exists:
+    message = "; ".join(errors)
+    if not service_exists:
         message = f"there is no Service {export.metadata.key}; create it, or delete this ServiceExport"
-    if exported:
+    if is_exported:
         reason = "Valid"
-    elif exists:
+    elif service_exists:
         reason = "InvalidServiceType"
     else:
         reason = "NoService"
-    ready = Condition("Ready", str(exported), "Exported" if exported else "Pending", "")
+    ready = Condition("Ready", str(is_exported), "Exported" if is_exported else "Pending", "")
     before = {condition.type: condition for condition in export.status.conditions or ()}
-    computed = [Condition("Valid", str(exported), reason, message), ready]
-    if exported and conflicts is not None:
+    computed = [Condition("Valid", str(is_exported), reason, message), ready]
+    if is_exported and conflicts is not None:
         reasons = ",".join(conflict.reason for conflict in conflicts) or "NoConflicts"
         details = "; ".join(conflict.message for conflict in conflicts)[:_MAX_MESSAGE]
         computed.append(Condition("Conflict", str(bool(conflicts)), reasons, details))
     wanted = tuple(with_transition_time(condition, before.get(condition.type), now) for condition in computed)
     # A service that is not exported has no conflicts.
-    replaced_types = {condition.type for condition in computed} | (set() if exported else {"Conflict"})
+    replaced_types = {condition.type for condition in computed} | (set() if is_exported else {"Conflict"})
     conditions = (*wanted, *(condition for kind, condition in before.items() if kind not in replaced_types))
     return None if {condition.type: condition for condition in conditions} == before else conditions
 
 
-def with_transition_time(one: Condition, before: Condition | None, now: str) -> Condition:
-    """Set a condition's transition time to `now`, unless its status is the same as `before`."""
-    is_unchanged = before is not None and before.status == one.status
+def with_transition_time(condition: Condition, previous: Condition | None, now: str) -> Condition:
+    """Set a condition's transition time to `now`, unless its status is the same as `previous`."""
+    is_unchanged = previous is not None and previous.status == condition.status
     return msgspec.structs.replace(
-        one, last_transition_time=before.last_transition_time if is_unchanged and before else now
+        condition, last_transition_time=previous.last_transition_time if is_unchanged and previous else now
     )

@@ -91,31 +91,35 @@ class ImportWrite:
 
     kind: ImportObjectKind
     name: str
-    tree: Tree | None = None
-    held: ImportedObject | None = None
+    manifest: Tree | None = None
+    existing: ImportedObject | None = None
 
     @property
-    def mark(self) -> tuple[ImportObjectKind, str, str]:
+    def dedup_key(self) -> tuple[ImportObjectKind, str, str]:
         """Return a key that is equal for identical writes."""
-        return self.kind, self.name, _annotations(self.tree)[CONTENT_HASH_ANNOTATION] if self.tree else ""
+        return (
+            self.kind,
+            self.name,
+            _annotations(self.manifest)[CONTENT_HASH_ANNOTATION] if self.manifest else "",
+        )
 
 
 def plan_import_writes(
-    key: ServiceKey, told: Import | None, held: Objects, doors: EgressEndpoints, version: str
+    key: ServiceKey, imported: Import | None, existing: Objects, egress: EgressEndpoints, api_version: str
 ) -> Iterator[ImportWrite]:
-    """Yield the writes that are possible now; more may follow. `told` is None if no cluster exports the
+    """Yield the writes that are possible now; more may follow. `imported` is None if no cluster exports the
     service.
 
     While no local gateway is ready, the slices are left unchanged.
     """
-    wanted = _wanted_manifests(key, told, held, doors, version) if told else {}
-    is_waiting = told is not None and _waits_for_gateway(told, doors)
+    wanted = _wanted_manifests(key, imported, existing, egress, api_version) if imported else {}
+    is_waiting = imported is not None and _waits_for_gateway(imported, egress)
     for kind in ImportObjectKind:
-        objects = held[kind]
+        objects = existing[kind]
         manifests = wanted.get(kind, {})
         if not (is_waiting and kind is ImportObjectKind.SLICE):
             for name in objects.keys() - manifests.keys():
-                yield ImportWrite(kind=kind, name=name, held=objects[name])
+                yield ImportWrite(kind=kind, name=name, existing=objects[name])
         for name, manifest in manifests.items():
             current = objects.get(name)
             if current is None or not is_up_to_date(current, manifest):
@@ -125,7 +129,7 @@ def plan_import_writes(
                     and _needs_recreation(current, manifest)
                 )
                 yield ImportWrite(
-                    kind=kind, name=name, tree=None if must_recreate else manifest, held=current
+                    kind=kind, name=name, manifest=None if must_recreate else manifest, existing=current
                 )
 
 
@@ -148,8 +152,8 @@ def _wanted_manifests(
     wanted: dict[ImportObjectKind, dict[str, Tree]] = {}
     if root is not None:
         owner = owner_of(root, api_version)
-        wanted[ImportObjectKind.SERVICE] = {derived_name(key.name): service(key, imported, owner)}
-        wanted[ImportObjectKind.SLICE] = slices(key, imported, owner, egress)
+        wanted[ImportObjectKind.SERVICE] = {derived_name(key.name): build_service(key, imported, owner)}
+        wanted[ImportObjectKind.SLICE] = build_slices(key, imported, owner, egress)
     has_slices = bool(
         wanted.get(ImportObjectKind.SLICE)
         or (_waits_for_gateway(imported, egress) and existing[ImportObjectKind.SLICE])
@@ -165,7 +169,7 @@ def _wanted_manifests(
         ],
     }
     return wanted | {
-        ImportObjectKind.ROOT: {key.name: service_import(key, imported, api_version, addresses, status)}
+        ImportObjectKind.ROOT: {key.name: build_service_import(key, imported, api_version, addresses, status)}
     }
 
 
@@ -196,15 +200,15 @@ def _ready_condition(
     return {"type": "Ready", "status": str(reason == "Ready"), "reason": reason, "message": message}
 
 
-def with_transition_times(tree: Tree, held: ImportedObject | None, now: str) -> Tree:
+def with_transition_times(manifest: Tree, existing: ImportedObject | None, now: str) -> Tree:
     """Add transition times to the object's conditions. They are not part of the hash."""
-    status = tree.get("status")
+    status = manifest.get("status")
     if not isinstance(status, dict):
-        return tree
-    before = {condition.type: condition for condition in (held.conditions if held else ())}
+        return manifest
+    before = {condition.type: condition for condition in (existing.conditions if existing else ())}
     desired = msgspec.convert(status["conditions"], tuple[Condition, ...])
     conditions = [with_transition_time(condition, before.get(condition.type), now) for condition in desired]
-    return {**tree, "status": {**status, "conditions": msgspec.to_builtins(conditions)}}
+    return {**manifest, "status": {**status, "conditions": msgspec.to_builtins(conditions)}}
 
 
 def derived_name(name: str) -> str:
@@ -214,29 +218,31 @@ def derived_name(name: str) -> str:
     return full_name if len(full_name) <= _MAX_NAME else f"{full_name[: _MAX_NAME - 9].rstrip('-')}-{digest}"
 
 
-def service_import(key: ServiceKey, told: Import, version: str, addresses: Tree, status: Tree) -> Tree:
+def build_service_import(
+    key: ServiceKey, imported: Import, api_version: str, addresses: Tree, status: Tree
+) -> Tree:
     """Build the ServiceImport with the `addresses` of its Service."""
     policies = {
-        "ipFamilies": list(told.ip_families),
-        "internalTrafficPolicy": told.internal_traffic_policy,
-        "trafficDistribution": told.traffic_distribution,
+        "ipFamilies": list(imported.ip_families),
+        "internalTrafficPolicy": imported.internal_traffic_policy,
+        "trafficDistribution": imported.traffic_distribution,
     }
     spec: Tree = {
-        "type": "Headless" if told.headless else "ClusterSetIP",
-        "ports": [_port(port, port.name) for port in told.ports],
-        **_affinity(told),
+        "type": "Headless" if imported.headless else "ClusterSetIP",
+        "ports": [_port(port, port.name) for port in imported.ports],
+        **_affinity(imported),
         **{name: value for name, value in policies.items() if value},
         **addresses,
     }
     return _with_content_hash(
         {
-            "apiVersion": f"{GROUP}/{version}",
+            "apiVersion": f"{GROUP}/{api_version}",
             "kind": "ServiceImport",
             "metadata": {
                 "namespace": key.namespace,
                 "name": key.name,
-                "labels": {**told.labels, IMPORTED_LABEL: "true"},
-                "annotations": dict(told.annotations),
+                "labels": {**imported.labels, IMPORTED_LABEL: "true"},
+                "annotations": dict(imported.annotations),
             },
             "spec": spec,
             "status": status,
@@ -244,10 +250,13 @@ def service_import(key: ServiceKey, told: Import, version: str, addresses: Tree,
     )
 
 
-def service(key: ServiceKey, told: Import, owner: Tree) -> Tree:
+def build_service(key: ServiceKey, imported: Import, owner_reference: Tree) -> Tree:
     """Build the Service through which callers reach the import."""
-    spec: Tree = {"ports": [_port(port, _port_name(port, told)) for port in told.ports], **_affinity(told)}
-    if told.headless:
+    spec: Tree = {
+        "ports": [_port(port, _port_name(port, imported)) for port in imported.ports],
+        **_affinity(imported),
+    }
+    if imported.headless:
         spec["clusterIP"] = _NO_IP
     name = derived_name(key.name)
     return _with_content_hash(
@@ -255,22 +264,24 @@ def service(key: ServiceKey, told: Import, owner: Tree) -> Tree:
             "apiVersion": "v1",
             "kind": "Service",
             "metadata": _metadata(
-                key.namespace, name, owner, {IMPORTED_LABEL: "true", SERVICE_NAME: key.name}
+                key.namespace, name, owner_reference, {IMPORTED_LABEL: "true", SERVICE_NAME: key.name}
             ),
             "spec": spec,
         }
     )
 
 
-def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -> dict[str, Tree]:
+def build_slices(
+    key: ServiceKey, imported: Import, owner_reference: Tree, egress: EgressEndpoints
+) -> dict[str, Tree]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
     manifests = {}
-    for cluster in told.clusters:
-        gateway_ports = told.public.get(cluster, ()) if doors is None else doors
+    for cluster in imported.clusters:
+        gateway_ports = imported.public.get(cluster, ()) if egress is None else egress
         contents = (
-            _direct_slices(told, told.direct.get(cluster))
-            if told.headless
-            else _gateway_slices(told, gateway_ports)
+            _direct_slices(imported, imported.direct.get(cluster))
+            if imported.headless
+            else _gateway_slices(imported, gateway_ports)
         )
         for family, number, ports, endpoints in contents:
             name = f"{derived_name(key.name)}-{cluster}-{family.lower()}-{number}"
@@ -285,7 +296,7 @@ def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -
                 {
                     "apiVersion": "discovery.k8s.io/v1",
                     "kind": "EndpointSlice",
-                    "metadata": _metadata(key.namespace, name, owner, labels),
+                    "metadata": _metadata(key.namespace, name, owner_reference, labels),
                     "addressType": family,
                     "ports": ports,
                     "endpoints": endpoints,
@@ -294,38 +305,45 @@ def slices(key: ServiceKey, told: Import, owner: Tree, doors: EgressEndpoints) -
     return manifests
 
 
-def owner_of(held: ImportedObject, version: str) -> Tree:
+def owner_of(root: ImportedObject, api_version: str) -> Tree:
     """Return the owner reference that deletes an object with its ServiceImport."""
     return {
-        "apiVersion": f"{GROUP}/{version}",
+        "apiVersion": f"{GROUP}/{api_version}",
         "kind": "ServiceImport",
-        "name": held.metadata.name,
-        "uid": held.metadata.uid,
+        "name": root.metadata.name,
+        "uid": root.metadata.uid,
     }
 
 
-def covers(held: object, wanted: object) -> bool:
-    """Return whether `held` contains everything in `wanted`. The API server may add defaults."""
+def covers(actual: object, wanted: object) -> bool:
+    """Return whether `actual` contains everything in `wanted`. The API server may add defaults."""
     if isinstance(wanted, dict):
-        return isinstance(held, dict) and all(covers(held.get(key), value) for key, value in wanted.items())
+        return isinstance(actual, dict) and all(
+            covers(actual.get(key), value) for key, value in wanted.items()
+        )
     if isinstance(wanted, list):
         return (
-            isinstance(held, list)
-            and len(held) == len(wanted)
+            isinstance(actual, list)
+            and len(actual) == len(wanted)
             and all(
                 covers(actual_item, wanted_item)
-                for actual_item, wanted_item in zip(held, wanted, strict=True)
+                for actual_item, wanted_item in zip(actual, wanted, strict=True)
             )
         )
-    return held == wanted
+    return actual == wanted
 
 
-def is_up_to_date(held: ImportedObject, wanted: Tree) -> bool:
+def is_up_to_date(existing: ImportedObject, wanted: Tree) -> bool:
     """Return whether an object was written with the wanted content and is unmodified."""
-    annotations = (held.metadata.annotations or {}) if held.metadata else {}
+    annotations = (existing.metadata.annotations or {}) if existing.metadata else {}
     if annotations.get(CONTENT_HASH_ANNOTATION) != _annotations(wanted)[CONTENT_HASH_ANNOTATION]:
         return False
-    fields = {"spec": held.spec, "status": held.status, "ports": held.ports, "endpoints": held.endpoints}
+    fields = {
+        "spec": existing.spec,
+        "status": existing.status,
+        "ports": existing.ports,
+        "endpoints": existing.endpoints,
+    }
     return all(covers(value, wanted[name]) for name, value in fields.items() if wanted.get(name))
 
 

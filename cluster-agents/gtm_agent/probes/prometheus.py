@@ -17,7 +17,7 @@ from gtm.model.document.health_check import require_header_value
 from gtm_agent.probes.prometheus_result import ProbeInconclusive
 from gtm_agent.settings import PrometheusSettings
 
-MAX_ANSWER = 1 << 20
+MAX_RESPONSE_BYTES = 1 << 20
 _MAX_TOKEN_BYTES = 64 * 1024
 
 
@@ -34,7 +34,7 @@ class Prometheus:
             await self._session.close()
             self._session = None
 
-    async def ask(self, query: str, timeout_s: float) -> tuple[int, bytes]:
+    async def query(self, query: str, timeout_s: float) -> tuple[int, bytes]:
         """Return the status and body of an instant query. Raises ProbeInconclusive without a response."""
         if self._settings is None:
             raise ProbeInconclusive("agent.yaml has no prometheus server; set prometheus.url")
@@ -50,8 +50,10 @@ class Prometheus:
                     url, data={"query": query}, headers=headers, ssl=tls_context, allow_redirects=False
                 ) as response,
             ):
-                body = await response.content.read(MAX_ANSWER)
-                while len(body) < MAX_ANSWER and (more := await response.content.read(MAX_ANSWER)):
+                body = await response.content.read(MAX_RESPONSE_BYTES)
+                while len(body) < MAX_RESPONSE_BYTES and (
+                    more := await response.content.read(MAX_RESPONSE_BYTES)
+                ):
                     body += more
                 return response.status, body
         except TimeoutError as error:

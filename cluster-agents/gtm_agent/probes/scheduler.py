@@ -27,7 +27,7 @@ from gtm_agent.services import WHOLE_SERVICE, EndpointKey, EndpointProbeStatus, 
 
 _log = structlog.get_logger()
 
-FIRST_WITHIN_S = 0.25
+INITIAL_SPREAD_S = 0.25
 """The first probes of new endpoints are spread evenly over this time, to avoid a burst."""
 _UNDECIDED = EndpointProbeStatus(None)
 USER_AGENT = "gtm-agent"
@@ -70,7 +70,7 @@ class ProbeScheduler:
         on_change: Callable[[ServiceKey], None],
         registry: CollectorRegistry,
         prometheus: Prometheus,
-        checks: CheckSettings | None = None,
+        check_settings: CheckSettings | None = None,
     ) -> None:
         self._on_change = on_change
         self._prometheus = prometheus
@@ -79,10 +79,10 @@ class ProbeScheduler:
         self._queries: dict[EndpointKey, _QueryProbe] = {}
         self._endpoints: dict[EndpointKey, EndpointProbeStatus] = {}
         self._checks = CheckScheduler[EndpointKey](
-            checks or CheckSettings(),
+            check_settings or CheckSettings(),
             self._on_health_changed,
             on_outcome=self._count,
-            first_within_s=FIRST_WITHIN_S,
+            first_within_s=INITIAL_SPREAD_S,
             user_agent=USER_AGENT,
         )
         self._results = Counter(
@@ -95,7 +95,7 @@ class ProbeScheduler:
             "gtm_probe_unanswered",
             "Probes that are inconclusive, so their last result applies",
             registry=registry,
-        ).set_function(lambda: sum(bool(status.doubt) for status in self._statuses()))
+        ).set_function(lambda: sum(bool(status.inconclusive_reason) for status in self._statuses()))
 
     async def __aenter__(self) -> Self:
         self._stack.push_async_callback(self._prometheus.close)
@@ -137,15 +137,15 @@ class ProbeScheduler:
                 query.task.cancel()
                 query.spec, query.task = spec, self._start(key, spec)
 
-    def verdict(self, key: EndpointKey) -> EndpointProbeStatus | None:
+    def status(self, key: EndpointKey) -> EndpointProbeStatus | None:
         """Return the result for an endpoint or its whole service, or None if it is not probed."""
         query = self._queries.get(EndpointKey(key.service, WHOLE_SERVICE, 0))
         return query.status if query else self._endpoints.get(key)
 
     @property
-    def undecided(self) -> int:
+    def undecided_count(self) -> int:
         """Return the number of endpoints without a first result."""
-        return sum(status.up is None and not status.doubt for status in self._statuses())
+        return sum(status.up is None and not status.inconclusive_reason for status in self._statuses())
 
     def alerts(self) -> list[str]:
         """Return one alert for all queries that fail. It omits the reasons, which may quote a response."""
@@ -178,7 +178,7 @@ class ProbeScheduler:
 
     async def _probe(self, key: EndpointKey, spec: ProbeSpec) -> None:
         loop = asyncio.get_running_loop()
-        due = loop.time() + random.uniform(0, min(FIRST_WITHIN_S, spec.interval_s))  # noqa: S311
+        due = loop.time() + random.uniform(0, min(INITIAL_SPREAD_S, spec.interval_s))  # noqa: S311
         while True:
             await asyncio.sleep(due - loop.time())
             try:
@@ -256,7 +256,7 @@ def _health_check(spec: ProbeSpec) -> HealthCheck:
 
 async def check_query(prometheus: Prometheus, spec: ProbeSpec) -> str | None:
     """Run a probe's query once and compare the result with its bounds."""
-    status, body = await prometheus.ask(spec.target, spec.timeout_s)
+    status, body = await prometheus.query(spec.target, spec.timeout_s)
     return evaluate_query_response(status, body, spec.bounds)
 
 

@@ -34,11 +34,11 @@ class ReportPublisher:
     """
 
     def __init__(
-        self, cluster: str, store: Store, tenure: HeartbeatLease, registry: CollectorRegistry
+        self, cluster: str, store: Store, heartbeat: HeartbeatLease, registry: CollectorRegistry
     ) -> None:
         self._prefix = f"clusters/{cluster}/"
         self._store = store
-        self._heartbeat = tenure
+        self._heartbeat = heartbeat
         self._wanted: dict[str, bytes] = {}
         self._stored: dict[str, tuple[bytes, int]] | None = None
         self._rejected: dict[str, Put | Delete] = {}
@@ -80,17 +80,17 @@ class ReportPublisher:
         self._is_frozen = False
         self._wake.set()
 
-    def want(self, key: str, value: bytes, *, hurry: bool = True) -> None:
+    def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
         """Set the desired value of `key`. Raises ValueError outside the cluster's prefix.
 
-        Without `hurry`, the write waits for the next urgent write or a short delay, because every write wakes
+        Without `is_urgent`, the write waits for the next urgent write or a short delay, because every write wakes
         all planners.
         """
         if not key.startswith(self._prefix):
             raise ValueError(f"{key} isn't under {self._prefix}")
         if self._wanted.get(key) != value:
             self._wanted[key] = value
-            if hurry:
+            if is_urgent:
                 self._wake.set()
             else:
                 self._wake_later()

@@ -18,10 +18,10 @@ from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.gateways.replica_set import gateway_of
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 
-UP_S = 30.0
-DOWN_S = 300.0
+RISE_TIME_CONSTANT_S = 30.0
+FALL_TIME_CONSTANT_S = 300.0
 MIN_RELATIVE_CHANGE = 0.1
-EVERY_S = 30.0
+REPORT_INTERVAL_S = 30.0
 SHARD_SIZE = 100
 _NOISE = 0.1
 _DIGITS = 3
@@ -31,21 +31,21 @@ DemandKey = tuple[ServiceKey, str]
 Rates = Mapping[DemandKey, float]
 
 
-def smoothed(before: float | None, sample: float, elapsed_s: float) -> float:
+def smoothed(previous_rate: float | None, sampled_rate: float, elapsed_s: float) -> float:
     """Smooth a rate exponentially, over 30 s when rising and 300 s when falling. The first sample is
     unchanged.
 
     The result does not depend on how a constant sample's interval is split. A noisy rate stays near its
     peaks.
     """
-    if before is None:
-        return sample
-    constant_s = UP_S if sample > before else DOWN_S
-    return before + (sample - before) * -math.expm1(-max(0.0, elapsed_s) / constant_s)
+    if previous_rate is None:
+        return sampled_rate
+    constant_s = RISE_TIME_CONSTANT_S if sampled_rate > previous_rate else FALL_TIME_CONSTANT_S
+    return previous_rate + (sampled_rate - previous_rate) * -math.expm1(-max(0.0, elapsed_s) / constant_s)
 
 
-def rates_by_source(load: GatewayLoad, own: str) -> Rates:
-    """Split a report into rates by client locality, and attribute the rest to the source `own`."""
+def rates_by_source(load: GatewayLoad, default_source: str) -> Rates:
+    """Split a report into rates by client locality, and attribute the rest to the source `default_source`."""
     rates = {
         (service, str(Source(SourceKind.CLIENTS, locality))): rate
         for (service, locality), rate in load.clients_per_second.items()
@@ -54,48 +54,49 @@ def rates_by_source(load: GatewayLoad, own: str) -> Rates:
     for (service, _), rate in rates.items():
         public[service] = public.get(service, 0.0) + rate
     for service, rate in load.requests_per_second.items():
-        rates[service, own] = max(0.0, rate - public.get(service, 0.0))
+        rates[service, default_source] = max(0.0, rate - public.get(service, 0.0))
     return rates
 
 
-def update_rates(before: Rates | None, sample: Rates, interval_s: float) -> Rates:
-    """Return a gateway's rates after a report, without withdrawn rows. `before` is None for the first.
+def update_rates(previous: Rates | None, sample: Rates, interval_s: float) -> Rates:
+    """Return a gateway's rates after a report, without withdrawn rows. `previous` is None for the first.
 
     A row that appears later starts at zero, because its first interval may be a burst.
     """
     return {
-        row: smoothed(None if before is None else before.get(row, 0.0), rate, interval_s)
+        row: smoothed(None if previous is None else previous.get(row, 0.0), rate, interval_s)
         for row, rate in sample.items()
     }
 
 
-def sum_rates(parts: Iterable[Rates], at_least: Rates) -> dict[DemandKey, float]:
-    """Sum the gateways' rates, with `at_least` as a floor. Omit rates that round to zero."""
+def sum_rates(gateway_rates: Iterable[Rates], minimum_rates: Rates) -> dict[DemandKey, float]:
+    """Sum the gateways' rates, with `minimum_rates` as a floor. Omit rates that round to zero."""
     sums: dict[DemandKey, float] = {}
-    for rates in parts:
+    for rates in gateway_rates:
         for row, rate in rates.items():
             sums[row] = sums.get(row, 0.0) + rate
-    for row, rate in at_least.items():
+    for row, rate in minimum_rates.items():
         sums[row] = max(rate, sums.get(row, 0.0))
     rounded = {row: round(rate, _DIGITS) for row, rate in sums.items()}
     return {row: rounded[row] for row in sorted(rounded) if rounded[row] > 0}
 
 
-def rates_changed(said: Rates, now: Rates) -> bool:
+def rates_changed(reported: Rates, current: Rates) -> bool:
     """Return whether a rate differs from the reported rate by over 10% and 0.1 requests/s."""
     return any(
-        abs(now.get(row, 0.0) - said.get(row, 0.0)) > max(_NOISE, MIN_RELATIVE_CHANGE * said.get(row, 0.0))
-        for row in now.keys() | said.keys()
+        abs(current.get(row, 0.0) - reported.get(row, 0.0))
+        > max(_NOISE, MIN_RELATIVE_CHANGE * reported.get(row, 0.0))
+        for row in current.keys() | reported.keys()
     )
 
 
-def with_changed_shards(said: Rates, now: Rates) -> Rates:
-    """Update the shards of `said` that have a changed rate. The others need not be written again."""
-    updated = dict(said)
-    rows = list(said)
+def with_changed_shards(reported: Rates, current: Rates) -> Rates:
+    """Update the shards of `reported` that have a changed rate. The others need not be written again."""
+    updated = dict(reported)
+    rows = list(reported)
     for start in range(0, len(rows), SHARD_SIZE):
-        old = {row: said[row] for row in rows[start : start + SHARD_SIZE]}
-        new = {row: now.get(row, rate) for row, rate in old.items()}
+        old = {row: reported[row] for row in rows[start : start + SHARD_SIZE]}
+        new = {row: current.get(row, rate) for row, rate in old.items()}
         if rates_changed(old, new):
             updated |= new
     return updated
@@ -138,18 +139,18 @@ class LoadTracker:
         self._reported_at_s = -math.inf
         self._publisher: ReportPublisher | None = None
 
-    def take(self, gateway: str, load: GatewayLoad, now_s: float) -> None:
+    def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's load report at the monotonic time `now_s`."""
-        self._rates[gateway] = update_rates(
-            self._rates.get(gateway), rates_by_source(load, self._cluster_source), load.interval_s
+        self._rates[node_id] = update_rates(
+            self._rates.get(node_id), rates_by_source(load, self._cluster_source), load.interval_s
         )
         if self._all_gateways_reported():
             self._inherited = {}
         self._publish(now_s)
 
-    def forget(self, gateway: str) -> None:
+    def forget(self, node_id: str) -> None:
         """Forget a removed Envoy, whose callers have moved to other replicas."""
-        self._rates.pop(gateway, None)
+        self._rates.pop(node_id, None)
 
     def open(self, publisher: ReportPublisher, now_s: float) -> None:
         """Start publishing. The previous run's rates apply until every gateway has reported."""
@@ -171,7 +172,7 @@ class LoadTracker:
         rates = self.rates()
         if self._publisher is None:
             return
-        is_due = now_s - self._reported_at_s >= EVERY_S
+        is_due = now_s - self._reported_at_s >= REPORT_INTERVAL_S
         if not is_due and not rates_changed(self._reported, rates):
             return
         if is_due or rates_changed(*_removed_and_added(self._reported, rates)):

@@ -30,20 +30,20 @@ class Reporter:
     def __init__(
         self,
         cluster: str,
-        edge: Callable[[str], tuple[Gateway, ...]],
-        desks: Mapping[str, GatewayReplicas],
-        answers: Callable[[str, Side], bool],
-        judgements: Callable[[], Mapping[ServiceKey, ObservedService]],
+        gateways_in_region: Callable[[str], tuple[Gateway, ...]],
+        replicas: Mapping[str, GatewayReplicas],
+        is_listener_up: Callable[[str, Side], bool],
+        observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         balancers: LoadBalancerTracker,
         publisher: ReportPublisher,
     ) -> None:
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
-        self._gateways_in_region = edge
+        self._gateways_in_region = gateways_in_region
         self._previous_gateways: tuple[Gateway, ...] = ()
-        self._replicas = desks
-        self._is_listener_up = answers
-        self._observed_services = judgements
+        self._replicas = replicas
+        self._is_listener_up = is_listener_up
+        self._observed_services = observed_services
         self._balancers = balancers
         self._publisher = publisher
         self._region = ""
@@ -81,10 +81,10 @@ class Reporter:
     def publish_bundle(self, bundle: Bundle) -> None:
         self._publisher.want(keys.bundle(self._cluster), render_bundle(bundle).encode())
 
-    def publish_services(self, changed: Iterable[ServiceKey]) -> None:
+    def publish_services(self, changed_services: Iterable[ServiceKey]) -> None:
         observed_services = self._observed_services()
         healthy_gateways = self._healthy_gateways()
-        for key in changed:
+        for key in changed_services:
             observed = observed_services.get(key)
             report_key = keys.service_report(self._cluster, key)
             self._publish_endpoints(key, observed)
@@ -95,24 +95,24 @@ class Reporter:
             served = self._served[key] = self._served_by(key, observed, healthy_gateways)
             subsets = self._subsets.get(key, {})
             report = summarize(
-                observed.service, observed.judged, served, self._region, subsets, self._cluster
+                observed.service, observed.evaluated_endpoints, served, self._region, subsets, self._cluster
             )
             self._publisher.want(report_key, encode(report))
 
     def _publish_endpoints(self, key: ServiceKey, observed: ObservedService | None) -> None:
         """Publish a headless service's ready endpoints and delete surplus shards."""
         headless = observed is not None and observed.service.headless
-        shards = ready_endpoints(observed.judged) if observed is not None and headless else ()
+        shards = ready_endpoints(observed.evaluated_endpoints) if observed is not None and headless else ()
         for number, shard in enumerate(shards):
             self._publisher.want(keys.endpoints(self._cluster, key, str(number)), encode(shard))
         for number in range(len(shards), self._shard_counts.get(key, 0)):
             self._publisher.drop(keys.endpoints(self._cluster, key, str(number)))
         self._shard_counts[key] = len(shards)
 
-    def publish_gateways(self, assignment: str = "") -> None:
+    def publish_gateways(self, assignment_version: str = "") -> None:
         """Publish the gateway statuses, and the reports of services whose gateways changed."""
         for name, replicas in self._replicas.items():
-            status = replace(replicas.status, assignment=assignment)
+            status = replace(replicas.status, assignment=assignment_version)
             previous = self._statuses.get(name)
             # Digest changes are informational, so they are not urgent.
             is_urgent = previous is None or (status.connected, status.nacks) != (
@@ -120,7 +120,9 @@ class Reporter:
                 previous.nacks,
             )
             self._statuses[name] = status
-            self._publisher.want(keys.gateway_status(self._cluster, name), encode(status), hurry=is_urgent)
+            self._publisher.want(
+                keys.gateway_status(self._cluster, name), encode(status), is_urgent=is_urgent
+            )
         healthy_gateways = self._healthy_gateways()
         if healthy_gateways != self._last_healthy_gateways:
             self._last_healthy_gateways = healthy_gateways
@@ -136,7 +138,7 @@ class Reporter:
         """Return whether etcd holds a service report of this cluster."""
         return any(key.startswith(self._services_prefix) for key in self._publisher.stored())
 
-    def inherit(self) -> None:
+    def restore(self) -> None:
         """Restore the previous run's gateway addresses and served services from etcd."""
         served_by_gateway: dict[str, dict[Side, set[ServiceKey]]] = {
             name: {listener: set() for listener in Side} for name in self._replicas
@@ -162,10 +164,10 @@ class Reporter:
                     for name in names:
                         if name in served_by_gateway:
                             served_by_gateway[name][listener].add(key)
-        self._balancers.recall(public_gateways, self._previous_gateways)
+        self._balancers.restore(public_gateways, self._previous_gateways)
         for name, by_listener in served_by_gateway.items():
             ingress, public = frozenset(by_listener[Side.INGRESS]), frozenset(by_listener[Side.PUBLIC])
-            self._replicas[name].inherit(ServicesByListener(ingress=ingress, public=public))
+            self._replicas[name].restore_serving(ServicesByListener(ingress=ingress, public=public))
 
     def _served_by(
         self, key: ServiceKey, observed: ObservedService, healthy_gateways: "_GatewaysByListener"
@@ -180,8 +182,8 @@ class Reporter:
         )
         if observed.service.balancers is not None:
             # An Ingress without an address does not displace the local gateways.
-            public = self._balancers.names(key) or (() if observed.service.behind else public)
-        return Served(ingress=() if observed.service.behind else ingress, public=public)
+            public = self._balancers.names(key) or (() if observed.service.backing_services else public)
+        return Served(ingress=() if observed.service.backing_services else ingress, public=public)
 
     def _healthy_gateways(self) -> "_GatewaysByListener":
         # External gateways report nothing. By contract they serve every exported service.

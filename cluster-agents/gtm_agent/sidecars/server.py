@@ -69,15 +69,15 @@ class SidecarXdsServer:
         cluster: str,
         identities: Identities,
         kubernetes: KubernetesApi | None,
-        gateways: Callable[[], GatewaySockets],
+        egress_addresses: Callable[[], GatewaySockets],
         registry: CollectorRegistry,
     ) -> None:
         self._settings = settings
         self._cluster = cluster
         self._identities = identities
-        self._egress_addresses = gateways
+        self._egress_addresses = egress_addresses
         self._tokens = TokenVerifier(settings.workloads, kubernetes)
-        agent_identities = [files.current() for files in identities.used]
+        agent_identities = [files.current() for files in identities.in_use]
         trial = issue_workload(
             settings.ca, Workload("default", "default"), settings.certificate_ttl, agent_identities
         )
@@ -90,11 +90,11 @@ class SidecarXdsServer:
         self._server = XdsServer(
             self._snapshots,
             authenticate=self._authenticate,
-            identify=self._identify,
+            view_for_peer=self._identify,
             on_status=self._on_status,
             max_connection_age_s=_REAUTHENTICATE_S,
             registry=CollectorRegistry(),  # its metric names clash with the gateway server's
-            name=f"agent/{cluster}",
+            control_plane_id=f"agent/{cluster}",
         )
         self._issued = Counter(
             "gtm_agent_sidecar_certificates",
@@ -103,22 +103,24 @@ class SidecarXdsServer:
             registry=registry,
         )
         Gauge("gtm_agent_sidecars", "Sidecars connected to this agent", registry=registry).set_function(
-            lambda: self._snapshots.watching
+            lambda: self._snapshots.watch_count
         )
 
-    async def run(self, assignment: Callable[[], XdsSnapshot | None], discovered: asyncio.Event) -> None:
+    async def run(
+        self, current_assignment: Callable[[], XdsSnapshot | None], endpoints_discovered: asyncio.Event
+    ) -> None:
         """Serve the current assignment until cancelled. Raises ListenError if the address is in use.
 
         It first waits until endpoints are discovered, so that a restart takes no gateway from a sidecar.
         """
-        await discovered.wait()
+        await endpoints_discovered.wait()
         credentials = grpc_server_credentials(self._identities.cluster, mutual=False)
         await self._server.start(str(self._settings.listen), credentials)
         try:
             while True:
                 self._changed.clear()
                 self._forget_disconnected()
-                if (current := assignment()) is not None:
+                if (current := current_assignment()) is not None:
                     await self._publish(current)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_POLL_S):
@@ -160,7 +162,7 @@ class SidecarXdsServer:
             name=self._cluster,
             trust_domain=identity.spiffe_id.trust_domain,
             bundle_pem=identity.bundle_pem.decode(),
-            gateways=tuple(sorted(self._egress_addresses())),
+            gateway_addresses=tuple(sorted(self._egress_addresses())),
         )
         for name, view in self._views.items():
             secret = self._certificates.get(view.workload, _Certificate()).secret
@@ -173,7 +175,7 @@ class SidecarXdsServer:
     async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""
         settings = self._settings
-        agent_identities = [files.current() for files in self._identities.used]
+        agent_identities = [files.current() for files in self._identities.in_use]
         try:
             issued = await asyncio.to_thread(
                 issue_workload, settings.ca, workload, settings.certificate_ttl, agent_identities

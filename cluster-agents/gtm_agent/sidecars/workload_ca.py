@@ -34,22 +34,24 @@ from gtm.model.errors import ConfigError, WireError
 from gtm_agent.sidecars.tokens import Workload
 
 
-def issue_workload(folder: Path, workload: Workload, ttl_s: float, own: Iterable[Identity]) -> IssuedSvid:
-    """Issue a workload's key and certificate from the CA in `folder`, which is read again each time.
+def issue_workload(
+    ca_directory: Path, workload: Workload, ttl_s: float, agent_identities: Iterable[Identity]
+) -> IssuedSvid:
+    """Issue a workload's key and certificate from the CA in `ca_directory`, which is read again each time.
 
     Raises ConfigError if the CA is unusable, or if it could issue one of the agent's own identities.
     """
     path = f"/ns/{workload.namespace}/sa/{workload.service_account}"
     try:
-        if (folder / SECRET_NAMES[0]).exists():
-            issued = _issue_from_secret(folder, path, ttl_s)
+        if (ca_directory / SECRET_NAMES[0]).exists():
+            issued = _issue_from_secret(ca_directory, path, ttl_s)
         else:
-            authority = Authority.open(folder)
+            authority = Authority.open(ca_directory)
             issued = authority.issue(SpiffeId(authority.trust_domain, path), ttl_s=ttl_s)
-        for identity in own:
+        for identity in agent_identities:
             _check_separate(issued, identity)
     except (OSError, ValueError, TypeError, WireError) as error:
-        raise ConfigError([f"sidecars.ca: {folder} is unusable: {error}"]) from error
+        raise ConfigError([f"sidecars.ca: {ca_directory} is unusable: {error}"]) from error
     return issued
 
 

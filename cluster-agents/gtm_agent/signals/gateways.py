@@ -29,13 +29,13 @@ class GatewaySignals:
         self._expected: frozenset[str] = frozenset()
         self._last_report_at_s = -math.inf
 
-    def take(self, gateway: str, load: GatewayLoad, now_s: float) -> None:
+    def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's report at the monotonic time `now_s`."""
         self.expire(now_s)
         self._last_report_at_s = now_s
-        if gateway in self._pending:
+        if node_id in self._pending:
             self._end_interval()
-        self._pending[gateway] = load
+        self._pending[node_id] = load
         # The first interval waits for a repeat, because it cannot know how many Envoys there are.
         if self._expected and self._expected <= self._pending.keys():
             self._end_interval()
@@ -58,7 +58,7 @@ class GatewaySignals:
             for counts in load.attempts:
                 for subset in {"", counts.subset}:
                     samples[counts.service, subset].add_counts(counts)
-        interval_s = max(load.attempts_s for load in self._pending.values()) or INTERVAL_S
+        interval_s = max(load.attempts_interval_s for load in self._pending.values()) or INTERVAL_S
         self._expected = frozenset(self._pending)
         self._pending = {}
         by_service = defaultdict[ServiceKey, dict[str, Signal]](dict)

@@ -38,17 +38,22 @@ class PrometheusSignals:
         self._polls: dict[ServiceKey, tuple[SignalQueries, asyncio.Task[None]]] = {}
         self._slots = asyncio.Semaphore(_CONCURRENT_SERVICES)
 
-    def follow(self, wanted: Mapping[ServiceKey, SignalQueries], group: asyncio.TaskGroup) -> None:
-        """Poll exactly these services, with tasks in `group`."""
+    def set_queries(
+        self, queries_by_service: Mapping[ServiceKey, SignalQueries], task_group: asyncio.TaskGroup
+    ) -> None:
+        """Poll exactly these services, with tasks in `task_group`."""
         for service, (queries, task) in list(self._polls.items()):
-            if wanted.get(service) != queries:
+            if queries_by_service.get(service) != queries:
                 task.cancel()
                 del self._polls[service]
                 self.signals.pop(service, None)
                 self.problems.pop(service, None)
                 self._empty_since.pop(service, None)
-        for service in wanted.keys() - self._polls.keys():
-            self._polls[service] = wanted[service], group.create_task(self._poll(service, wanted[service]))
+        for service in queries_by_service.keys() - self._polls.keys():
+            self._polls[service] = (
+                queries_by_service[service],
+                task_group.create_task(self._poll(service, queries_by_service[service])),
+            )
 
     def empty_signals(self, now: float) -> dict[str, str]:
         """Return the reason for each service whose queries have given no data for `EMPTY_AFTER_S`."""
@@ -90,7 +95,7 @@ class PrometheusSignals:
         problem = ""
         for name, query in zip(results, (queries.requests, queries.errors, queries.latency), strict=True):
             try:
-                results[name] = read_series(*await self._prometheus.ask(query, _TIMEOUT_S)) if query else ()
+                results[name] = read_series(*await self._prometheus.query(query, _TIMEOUT_S)) if query else ()
             except ProbeInconclusive as error:
                 problem = f"{name}: {error}"
                 break

@@ -9,31 +9,36 @@ import math
 from collections.abc import Sequence
 
 
-def ratio_change(hits: int, total: int, other_hits: int, other_total: int, at_least: float) -> float:
-    """Score two proportions. They must differ by `at_least`, and by a quarter of the larger one."""
+def ratio_change(hits: int, total: int, other_hits: int, other_total: int, min_difference: float) -> float:
+    """Score two proportions. They must differ by `min_difference`, and by a quarter of the larger one."""
     if not (total and other_total):
         return 0.0
     ratio, other_ratio = hits / total, other_hits / other_total
-    if abs(ratio - other_ratio) < max(at_least, max(ratio, other_ratio) / 4):
+    if abs(ratio - other_ratio) < max(min_difference, max(ratio, other_ratio) / 4):
         return 0.0
     share = total / (total + other_total)
     return _split_score(hits, other_hits, share) + _split_score(total - hits, other_total - other_hits, share)
 
 
-def rate_change(count: int, window: float, other_count: int, other_window: float, factor: float) -> float:
-    """Score two rates. One must be more than `factor` times the other."""
-    rate, other_rate = count / window, other_count / other_window
-    if max(rate, other_rate) <= factor * min(rate, other_rate):
+def rate_change(
+    count: int, duration: float, other_count: int, other_duration: float, min_factor: float
+) -> float:
+    """Score two rates. One must be more than `min_factor` times the other."""
+    rate, other_rate = count / duration, other_count / other_duration
+    if max(rate, other_rate) <= min_factor * min(rate, other_rate):
         return 0.0
-    return _split_score(count, other_count, window / (window + other_window))
+    return _split_score(count, other_count, duration / (duration + other_duration))
 
 
-def latency_change(one: Sequence[int], other: Sequence[int], at_least: float) -> float:
-    """Score two histograms. A fraction of `at_least` of the attempts must move by more than one bucket.
+def latency_change(histogram: Sequence[int], other_histogram: Sequence[int], min_fraction: float) -> float:
+    """Score two histograms. A fraction of `min_fraction` of the attempts must move by more than one bucket.
 
     A move by one bucket is no evidence, because a steady latency can sit on the bound between two.
     """
-    return max(_slowdown(one, other, at_least), _slowdown(other, one, at_least))
+    return max(
+        _slowdown(histogram, other_histogram, min_fraction),
+        _slowdown(other_histogram, histogram, min_fraction),
+    )
 
 
 def _slowdown(slow: Sequence[int], fast: Sequence[int], min_fraction: float) -> float:

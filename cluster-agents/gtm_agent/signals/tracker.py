@@ -42,12 +42,12 @@ class SignalTracker:
             registry=registry,
         ).set_function(self._count_unsupported)
 
-    def take(self, gateway: str, load: GatewayLoad) -> None:
+    def record(self, node_id: str, load: GatewayLoad) -> None:
         before = self._gateway_signals.signals
         if self._count_unsupported():
             self._gateway_signals.clear()  # the other gateways see only a part of the traffic
         else:
-            self._gateway_signals.take(gateway, load, asyncio.get_running_loop().time())
+            self._gateway_signals.record(node_id, load, asyncio.get_running_loop().time())
         if self._gateway_signals.signals is not before:
             self._changed.set()
 
@@ -67,7 +67,7 @@ class SignalTracker:
                     for key, observed in services.items()
                     if observed.service.signals
                 }
-                self._prometheus_signals.follow(queries, group)
+                self._prometheus_signals.set_queries(queries, group)
                 self._gateway_signals.expire(loop.time())
                 counted = self._gateway_signals.signals.items()
                 from_gateways = {

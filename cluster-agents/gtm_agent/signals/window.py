@@ -57,26 +57,28 @@ class Sample:
         self.counts = [0] * _SIZE
         self.statuses: dict[int, int] = {}
 
-    def add(self, caller: str, errors: int, latency: Sequence[int], failed: int = 0) -> None:
+    def add(
+        self, caller_class: str, errors: int, latency_buckets: Sequence[int], failed_without_latency: int = 0
+    ) -> None:
         """Add errors, attempts by latency bucket, and failed attempts that have no latency."""
         counts = self.counts
-        attempts = sum(latency) + failed
-        end = _LATENCY + len(latency)
-        columns = (_ATTEMPTS, _CALLERS[caller]) if caller in _CALLERS else (_ATTEMPTS,)
+        attempts = sum(latency_buckets) + failed_without_latency
+        end = _LATENCY + len(latency_buckets)
+        columns = (_ATTEMPTS, _CALLERS[caller_class]) if caller_class in _CALLERS else (_ATTEMPTS,)
         for column in columns:
             counts[column] += attempts
             counts[column + 1] += errors
-        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency)
+        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_buckets)
 
     def add_counts(self, report: AttemptCounts) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
-        self.add(report.caller, report.errors, report.latency, report.failed)
+        self.add(report.caller, report.errors, report.latency_bucket_counts, report.failed)
         self.counts[_ANSWERED_LATE] += report.answered_late
         self.counts[_LATE_ERRORS] += report.late_errors
-        if any(report.waiting):
-            moves = [entered - left for entered, left in pairwise((*report.waiting, 0))]
+        if any(report.waiting_bucket_counts):
+            moves = [entered - left for entered, left in pairwise((*report.waiting_bucket_counts, 0))]
             self.add(report.caller, 0, [0] * UNANSWERED_BUCKET + moves)
-        for status, count in report.statuses.items():
+        for status, count in report.counts_by_status.items():
             self.statuses[status] = self.statuses.get(status, 0) + count
             if status < 500:
                 self.counts[_CLIENT_ERRORS] += count

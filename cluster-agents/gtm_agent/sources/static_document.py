@@ -23,9 +23,9 @@ from gtm_agent.services import (
 from gtm_agent.settings import ProbeSettings, StaticService, StaticServices
 
 
-def desired_services(tree: StaticServices, file_name: str) -> Services:
+def desired_services(services_file: StaticServices, file_name: str) -> Services:
     """Return the services by key, at generation 0. Raises ConfigError if a service is listed twice."""
-    keys = [ServiceKey(service.namespace, service.name) for service in tree.services]
+    keys = [ServiceKey(service.namespace, service.name) for service in services_file.services]
     errors = [
         (
             f"{file_name}: services: {key} is listed {count} times; keep one, and list its other "
@@ -36,7 +36,7 @@ def desired_services(tree: StaticServices, file_name: str) -> Services:
     ]
     if errors:
         raise ConfigError(errors)
-    return {key: _service(key, service) for key, service in zip(keys, tree.services, strict=True)}
+    return {key: _service(key, service) for key, service in zip(keys, services_file.services, strict=True)}
 
 
 def number_generations(
@@ -67,7 +67,9 @@ def _service(key: ServiceKey, service: StaticService) -> DesiredService:
             DesiredEndpoint(
                 address=endpoint.address,
                 port=endpoint.port,
-                further={port.name: endpoint.further.get(port.name, port.port) for port in service.further},
+                additional_ports={
+                    port.name: endpoint.further.get(port.name, port.port) for port in service.further
+                },
                 locality=Locality(zone=endpoint.zone),
                 labels=endpoint.labels,
                 hostname=endpoint.hostname or "",
@@ -81,22 +83,22 @@ def _service(key: ServiceKey, service: StaticService) -> DesiredService:
     )
 
 
-def probe_spec(part: ProbeSettings | HealthCheck) -> ProbeSpec:
-    if isinstance(part, HealthCheck):
+def probe_spec(settings: ProbeSettings | HealthCheck) -> ProbeSpec:
+    if isinstance(settings, HealthCheck):
         return ProbeSpec(
-            kind=ProbeKind.HTTP if part.protocol == "HTTPS" else ProbeKind(part.protocol.lower()),
-            port=part.port or 0,
-            interval_s=part.interval,
-            timeout_s=part.timeout,
-            thresholds=Thresholds(rise=part.rise, fall=part.fall),
-            check=part,
+            kind=ProbeKind.HTTP if settings.protocol == "HTTPS" else ProbeKind(settings.protocol.lower()),
+            port=settings.port or 0,
+            interval_s=settings.interval,
+            timeout_s=settings.timeout,
+            thresholds=Thresholds(rise=settings.rise, fall=settings.fall),
+            check=settings,
         )
-    query = part.prometheus
+    query = settings.prometheus
     return ProbeSpec(
-        kind=ProbeKind(part.kind),
-        target=query.query if query else part.http or part.grpc or "",
+        kind=ProbeKind(settings.kind),
+        target=query.query if query else settings.http or settings.grpc or "",
         bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
-        interval_s=part.interval,
-        timeout_s=part.timeout,
-        thresholds=Thresholds(rise=part.rise, fall=part.fall),
+        interval_s=settings.interval,
+        timeout_s=settings.timeout,
+        thresholds=Thresholds(rise=settings.rise, fall=settings.fall),
     )

@@ -43,17 +43,17 @@ class Downloader:
         self._resolver = Resolver(system_lookup)
         self._tls: ssl.SSLContext | None = None
 
-    async def get(self, address: str, limit: int, *, accept: str = "*/*", token: str = "") -> bytes:
-        """Return a response body of at most `limit` bytes. Raises FetchError."""
+    async def get(self, start_url: str, max_bytes: int, *, accept: str = "*/*", token: str = "") -> bytes:
+        """Return a response body of at most `max_bytes` bytes. Raises FetchError."""
         host = "the server"
         try:
-            url = first_url = URL(address, encoded=True)
+            url = first_url = URL(start_url, encoded=True)
             for _ in range(_MAX_REDIRECTS + 1):
                 host = url.raw_host or ""
                 headers = {"accept": accept, "accept-encoding": "identity"}
                 if token and url.origin() == first_url.origin():
                     headers["authorization"] = f"Bearer {token}"
-                result = await self._request(url, headers, limit)
+                result = await self._request(url, headers, max_bytes)
                 if isinstance(result, bytes):
                     return result
                 if result.scheme not in {"https", url.scheme}:

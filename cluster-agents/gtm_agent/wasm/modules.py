@@ -55,7 +55,7 @@ class WasmModules:
             return "the previous version stays in effect"
         return "requests skip the plugin" if self._wanted[key].fails_open else "its services respond with 503"
 
-    def take_assignment(self, assignment: XdsSnapshot) -> None:
+    def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Start fetching the assignment's modules, and forget all others."""
         before, self._assignment = self._assignment, assignment
         previously_wanted, self._wanted = self._wanted, plugins_in(assignment)
@@ -149,8 +149,8 @@ class WasmModules:
                 module = await self._fetcher.fetch(plugin.url, plugin.sha256)
             except FetchError as error:
                 reason = str(error)
-        if outcome.fault:
-            reason = f"unexpected {outcome.fault.partition(':')[0]}; the agent's log has the traceback"
+        if outcome.error:
+            reason = f"unexpected {outcome.error.partition(':')[0]}; the agent's log has the traceback"
         return module, reason
 
 

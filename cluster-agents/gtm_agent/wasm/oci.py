@@ -59,15 +59,15 @@ class _Token(msgspec.Struct):
     access_token: str = ""
 
 
-def verify_digest(content: bytes, expected: str, what: str) -> None:
-    """Raise FetchError unless `content` has the hexadecimal SHA-256 digest `expected`."""
-    if (actual := hashlib.sha256(content).hexdigest()) != expected:
-        raise FetchError(f"the sha256 of the {what} is {actual}, not {expected}")
+def verify_digest(content: bytes, expected_sha256: str, content_name: str) -> None:
+    """Raise FetchError unless `content` has the hexadecimal SHA-256 digest `expected_sha256`."""
+    if (actual := hashlib.sha256(content).hexdigest()) != expected_sha256:
+        raise FetchError(f"the sha256 of the {content_name} is {actual}, not {expected_sha256}")
 
 
-async def pull_module(http: Downloader, image: ImageReference, limit: int) -> bytes:
-    """Return the image's module, which has at most `limit` bytes. Raises FetchError."""
-    repository = _Repository(http, image)
+async def pull_module(downloader: Downloader, image: ImageReference, max_bytes: int) -> bytes:
+    """Return the image's module, which has at most `max_bytes` bytes. Raises FetchError."""
+    repository = _Repository(downloader, image)
     manifest = await repository.manifest(f"sha256:{image.digest}" if image.digest else image.tag)
     # Modules run on any platform. Docker lists its build attestations under the platform `unknown`.
     if images := [entry for entry in manifest.manifests if entry.platform.get("os") != "unknown"]:
@@ -78,8 +78,10 @@ async def pull_module(http: Downloader, image: ImageReference, limit: int) -> by
         (descriptor for descriptor in manifest.layers if descriptor.media_type in _WASM_LAYERS),
         manifest.layers[-1],
     )
-    content = await repository.get("blobs", layer.digest, limit)
-    return content if layer.media_type in _WASM_LAYERS else await asyncio.to_thread(_extract, content, limit)
+    content = await repository.get("blobs", layer.digest, max_bytes)
+    return (
+        content if layer.media_type in _WASM_LAYERS else await asyncio.to_thread(_extract, content, max_bytes)
+    )
 
 
 class _Repository:

@@ -41,21 +41,21 @@ class Told:
 
 async def test_an_address_shared_by_several_services_is_reported_once() -> None:
     told = Told()
-    told.balancers.follow({WEB: (ONE, SIX), API: (ONE,)})
+    told.balancers.update({WEB: (ONE, SIX), API: (ONE,)})
     assert told.balancers.gateways("eu") == (
         foreign("192.0.2.1:443", "192.0.2.1", 443),
         foreign("[2001:db8:0::1]:443", "2001:db8::1", 443),
     )
     assert told.balancers.names(WEB) == ("192.0.2.1:443", "[2001:db8:0::1]:443")
-    told.balancers.follow({API: (ONE,)})
+    told.balancers.update({API: (ONE,)})
     assert told.times == 1
 
 
 async def test_names_are_resolved() -> None:
     told = Told()
-    told.balancers.follow({WEB: (NAMED,)})
+    told.balancers.update({WEB: (NAMED,)})
     assert told.names() == []
-    await told.balancers.look()
+    await told.balancers.refresh()
     (gateway,) = told.balancers.gateways("eu")
     assert "127.0.0.1" in gateway.addresses
     assert told.times == 1
@@ -63,8 +63,8 @@ async def test_names_are_resolved() -> None:
 
 async def test_one_that_isn_t_used_any_more_outlives_reports_that_name_it() -> None:
     told = Told()
-    told.balancers.follow({WEB: (ONE,)})
-    told.balancers.follow({WEB: (SIX,)})
+    told.balancers.update({WEB: (ONE,)})
+    told.balancers.update({WEB: (SIX,)})
     assert told.balancers.names(WEB) == (SIX.name,)
     assert told.names() == [ONE.name, SIX.name]
 
@@ -72,25 +72,25 @@ async def test_one_that_isn_t_used_any_more_outlives_reports_that_name_it() -> N
 async def test_a_briefly_unreported_address_is_kept_even_across_a_restart() -> None:
     # The C library rejects a name that starts with a hyphen without sending a query.
     told = Told()
-    told.balancers.follow({WEB: (ONE,)})
-    told.balancers.follow({WEB: ()})
+    told.balancers.update({WEB: (ONE,)})
+    told.balancers.update({WEB: ()})
     assert told.balancers.names(WEB) == (ONE.name,)
     again = Told()
-    again.balancers.follow({WEB: (), API: (Balancer("-gone.invalid", 443),)})
+    again.balancers.update({WEB: (), API: (Balancer("-gone.invalid", 443),)})
     stood = [foreign("-gone.invalid:443", "192.0.2.5", 443), foreign(ONE.name, ONE.host, 443)]
-    again.balancers.recall({WEB: [ONE.name, "eu-gw-1"], API: ["-gone.invalid:443"]}, stood)
-    await again.balancers.look()
+    again.balancers.restore({WEB: [ONE.name, "eu-gw-1"], API: ["-gone.invalid:443"]}, stood)
+    await again.balancers.refresh()
     assert again.balancers.names(WEB) == (ONE.name,)
     assert again.balancers.gateways("eu") == tuple(stood)
-    again.balancers.follow({WEB: None})
+    again.balancers.update({WEB: None})
     assert again.balancers.names(WEB) == ()
 
 
 async def test_a_new_name_takes_over_once_it_has_an_address() -> None:
     told = Told()
-    told.balancers.follow({WEB: (ONE,)})
-    told.balancers.follow({WEB: (NAMED,)})
+    told.balancers.update({WEB: (ONE,)})
+    told.balancers.update({WEB: (NAMED,)})
     assert told.balancers.names(WEB) == (ONE.name,)
-    await told.balancers.look()
+    await told.balancers.refresh()
     assert told.balancers.names(WEB) == (NAMED.name,)
     assert told.names() == [ONE.name, NAMED.name]

@@ -42,7 +42,7 @@ async def test_frozen_reports_catch_up_when_the_fault_ends(tmp_path: Path) -> No
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(publisher.run())]
         await publisher.listed.wait()
-        orders.inherit()
+        orders.restore()
         publisher.want(REPORT, b"two")
         publisher.open()
         tasks.append(group.create_task(orders.run()))

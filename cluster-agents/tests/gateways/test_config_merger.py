@@ -130,7 +130,7 @@ async def test_a_burst_is_merged_once_and_nothing_before_endpoints_are_known(
 ) -> None:
     desk = Desk()
     made = relay(parts, desk, tmp_path)
-    made.take_assignment(parts.assignment)
+    made.set_assignment(parts.assignment)
     await turn()
     assert desk.targets == []
     for number in range(5):
@@ -159,7 +159,7 @@ async def test_a_cached_assignment_is_in_force_at_the_start(parts: Parts, tmp_pa
     AssignmentCache(tmp_path).save(parts.assignment, "eu-region")
     desk = Desk()
     made = relay(parts, desk, tmp_path)
-    assert (made.held(), made.region) == (parts.assignment.position, "eu-region")
+    assert (made.position(), made.region) == (parts.assignment.position, "eu-region")
     made.set_services({})
     await turn()
     assert len(desk.targets) == 1
@@ -194,17 +194,17 @@ async def test_an_unsound_assignment_is_held_back_and_endpoints_go_on(parts: Par
         return sum(len(group.lb_endpoints) for group in found), refused
 
     some = tuple(LocalEndpoint(address=f"10.0.0.{number}", port=80) for number in range(3))
-    made.take_assignment(parts.assignment)
+    made.set_assignment(parts.assignment)
     made.set_services({WEB: some[:1]})
     assert await holding() == (1, "")
-    made.take_assignment(unsound)
+    made.set_assignment(unsound)
     count, refused = await holding()
     assert count == 1
     assert refused.startswith("held back by the agent: ")
     assert "shop/web|egress" in refused
     made.set_services({WEB: some})
     assert await holding() == (3, refused)
-    made.take_assignment(parts.assignment)
+    made.set_assignment(parts.assignment)
     assert await holding() == (3, "")
 
 
@@ -213,7 +213,7 @@ async def test_without_a_last_known_good_config_a_gateway_gets_the_current_one(
 ) -> None:
     desk = Desk()
     made = relay(parts, desk, tmp_path)
-    made.take_assignment(without_cluster(parts.assignment, "shop/web|egress"))
+    made.set_assignment(without_cluster(parts.assignment, "shop/web|egress"))
     for number in range(1, 3):
         made.set_services({WEB: (LocalEndpoint(address=f"10.0.0.{number}", port=80),)})
         await turn()
@@ -245,7 +245,7 @@ class Stage:
             for type_url in (CLUSTER, ENDPOINT, LISTENER, ROUTE)
         }
         versions = {type_url: self.published[-1].version(type_url) for type_url in held}
-        self.desk.take_status(ClientStatus(connected=True, acknowledged=held, versions=versions))
+        self.desk.record_status(ClientStatus(connected=True, acknowledged=held, synced_versions=versions))
 
 
 ALL = frozenset(SERVICES)
@@ -261,8 +261,8 @@ async def test_services_count_as_served_once_acked(parts: Parts) -> None:
     assert status.connected
     assert status.applied_digest == status.wanted_digest == stage.target.digest()
     # It goes away and comes back with nothing yet: that takes nothing away.
-    stage.desk.take_status(ClientStatus(connected=False))
-    stage.desk.take_status(ClientStatus(connected=True))
+    stage.desk.record_status(ClientStatus(connected=False))
+    stage.desk.record_status(ClientStatus(connected=True))
     assert stage.desk.serving == ServicesByListener(ingress=ALL, public=ALL)
     stage.desk.close()
 
@@ -270,16 +270,16 @@ async def test_services_count_as_served_once_acked(parts: Parts) -> None:
 async def test_a_restart_inherits_until_the_gateway_is_heard(parts: Parts) -> None:
     stage = Stage(parts)
     before = ServicesByListener(ingress=frozenset({WEB}), public=frozenset({WEB}))
-    stage.desk.inherit(before)
+    stage.desk.restore_serving(before)
     stage.desk.set_target(stage.target)
     # The gateway holds routes of the earlier run.
     old = {type_url: {"ingress": "old", "public": "old"} for type_url in (LISTENER, ROUTE)}
-    stage.desk.take_status(ClientStatus(connected=True, acknowledged=old))
+    stage.desk.record_status(ClientStatus(connected=True, acknowledged=old))
     assert stage.desk.serving == before
     stage.acknowledge()
     stage.acknowledge()
     assert stage.desk.serving.of(Side.INGRESS) == ALL
-    stage.desk.inherit(before)
+    stage.desk.restore_serving(before)
     assert stage.desk.serving.of(Side.INGRESS) == ALL
     stage.desk.close()
 
@@ -288,12 +288,12 @@ async def test_a_nack_is_reported_with_the_time_it_first_occurred(parts: Parts) 
     stage = Stage(parts)
     stage.desk.set_target(stage.target)
     refusal = NackDetails(message="no such filter", version="1", resources={})
-    stage.desk.take_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
     first = stage.desk.status
     assert [(nack.type_url, nack.message) for nack in first.nacks] == [(LISTENER, "no such filter")]
-    stage.desk.take_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refusal}))
     assert stage.desk.status == first
-    stage.desk.take_status(ClientStatus(connected=True))
+    stage.desk.record_status(ClientStatus(connected=True))
     assert stage.desk.status.nacks == ()
     stage.desk.close()
 
@@ -308,7 +308,7 @@ async def test_a_nacked_patch_is_reported_with_its_resource_and_reverted(parts: 
     refused = NackDetails(
         message="no", version="", resources={name: one.version for name, one in bad.items()}
     )
-    stage.desk.take_status(ClientStatus(connected=True, nacks={LISTENER: refused}))
+    stage.desk.record_status(ClientStatus(connected=True, nacks={LISTENER: refused}))
     assert stage.published[-1].of(LISTENER) == stage.target.of(LISTENER)
     stage.acknowledge()
     (nack,) = stage.desk.status.nacks
@@ -329,10 +329,10 @@ async def test_an_older_envoy_gets_only_supported_extensions_and_counts_as_synce
     known = {**stage.target.resources, LISTENER: {**stage.target.of(LISTENER), "egress": counted}}
     stage.desk.set_target(XdsSnapshot(position=stage.target.position, resources=known))
     assert stage.published[-1].of(LISTENER)["egress"] == counted
-    stage.desk.greet(frozenset({"envoy.access_loggers.file"}))
+    stage.desk.set_extensions(frozenset({"envoy.access_loggers.file"}))
     assert b"access_loggers.stats" not in stage.published[-1].of(LISTENER)["egress"].body
     stage.acknowledge()
     assert stage.desk.status.applied_digest == stage.desk.status.wanted_digest != ""
-    stage.desk.greet(frozenset({"envoy.access_loggers.stats"}))
+    stage.desk.set_extensions(frozenset({"envoy.access_loggers.stats"}))
     assert stage.published[-1].of(LISTENER)["egress"] == counted
     stage.desk.close()

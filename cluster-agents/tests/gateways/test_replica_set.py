@@ -68,8 +68,8 @@ class Stage:
             assert given, f"{node_id} was given nothing"
             held = {url: {name: one.version for name, one in given.of(url).items()} for url in TYPES}
             versions = {url: given.version(url) for url in TYPES}
-            self.gateway.take_status(
-                node_id, ClientStatus(connected=True, acknowledged=held, versions=versions)
+            self.gateway.record_status(
+                node_id, ClientStatus(connected=True, acknowledged=held, synced_versions=versions)
             )
 
 
@@ -87,7 +87,7 @@ def serves(*services: ServiceKey) -> ServicesByListener:
 async def test_a_gateway_serves_only_services_that_all_replicas_serve(stage: Stage, pki: LabPki) -> None:
     stage.gateway.set_target(target_with(pki, WEB))
     for node in ("eu-gw.a", "eu-gw.b"):
-        stage.gateway.take_status(node, ClientStatus(connected=True))
+        stage.gateway.record_status(node, ClientStatus(connected=True))
         stage.obey(node)
     assert stage.gateway.serving == serves(WEB)
     stage.gateway.set_target(target_with(pki, WEB, CART))
@@ -101,21 +101,21 @@ async def test_a_gateway_serves_only_services_that_all_replicas_serve(stage: Sta
 
 async def test_one_that_is_added_or_goes_takes_nothing_away(stage: Stage, pki: LabPki) -> None:
     stage.gateway.set_target(target_with(pki, WEB))
-    stage.gateway.take_status("eu-gw.a", ClientStatus(connected=True))
+    stage.gateway.record_status("eu-gw.a", ClientStatus(connected=True))
     stage.obey("eu-gw.a")
-    stage.gateway.greet("eu-gw.b", frozenset({"envoy.filters.http.router"}))
-    stage.gateway.take_status("eu-gw.b", ClientStatus(connected=True))
+    stage.gateway.set_extensions("eu-gw.b", frozenset({"envoy.filters.http.router"}))
+    stage.gateway.record_status("eu-gw.b", ClientStatus(connected=True))
     assert stage.gateway.serving == serves(WEB)
-    stage.gateway.take_status("eu-gw.a", GONE)
-    assert not stage.gateway.knows("eu-gw.a")
+    stage.gateway.record_status("eu-gw.a", GONE)
+    assert not stage.gateway.has_replica("eu-gw.a")
     assert stage.board.get("eu-gw.a") is None
     assert stage.gateway.serving == serves(WEB)
     stage.obey("eu-gw.b")
-    stage.gateway.take_status("eu-gw.b", GONE)
+    stage.gateway.record_status("eu-gw.b", GONE)
     # The last one's standing is kept: whether its sides answer, probes say.
     assert stage.gateway.serving == serves(WEB)
     assert not stage.gateway.status.connected
-    stage.gateway.take_status("eu-gw.c", ClientStatus(connected=True))
+    stage.gateway.record_status("eu-gw.c", ClientStatus(connected=True))
     assert stage.gateway.serving == serves(WEB)
     assert stage.gateway.status.connected
 
@@ -123,18 +123,18 @@ async def test_one_that_is_added_or_goes_takes_nothing_away(stage: Stage, pki: L
 async def test_a_nack_from_one_replica_shows_in_the_gateway_status(stage: Stage, pki: LabPki) -> None:
     stage.gateway.set_target(target_with(pki, WEB))
     for node in ("eu-gw.a", "eu-gw.b", "eu-gw.c"):
-        stage.gateway.take_status(node, ClientStatus(connected=True))
+        stage.gateway.record_status(node, ClientStatus(connected=True))
         stage.obey(node)
     refusal = NackDetails(message="no such filter", version="1", resources={})
-    stage.gateway.take_status("eu-gw.b", ClientStatus(connected=True, nacks={LISTENER: refusal}))
+    stage.gateway.record_status("eu-gw.b", ClientStatus(connected=True, nacks={LISTENER: refusal}))
     assert [nack.message for nack in stage.gateway.status.nacks] == ["no such filter"]
     assert stage.gateway.serving == serves(WEB)
 
 
 async def test_a_replica_that_disconnects_before_it_registers_is_unknown(stage: Stage) -> None:
     stage.gateway.set_target(make_snapshot(Position(1, 1), ()))
-    stage.gateway.take_status("eu-gw.a", GONE)
-    assert not stage.gateway.knows("eu-gw.a")
+    stage.gateway.record_status("eu-gw.a", GONE)
+    assert not stage.gateway.has_replica("eu-gw.a")
 
 
 def test_a_dot_parts_gateway_and_envoy() -> None:
@@ -147,12 +147,12 @@ async def test_remaining_traffic_is_reported_during_a_drain_once_all_replicas_ha
     some = SideTraffic(connections=2, streams=1, requests_per_second=2.5)
     stage.gateway.set_target(target_with(pki, WEB))
     for node in ("eu-gw.a", "eu-gw.b"):
-        stage.gateway.take_status(node, ClientStatus(connected=True))
-    stage.gateway.take_traffic("eu-gw.a", {"public": some})
+        stage.gateway.record_status(node, ClientStatus(connected=True))
+    stage.gateway.record_traffic("eu-gw.a", {"public": some})
     assert stage.gateway.status.remaining == {}, "nobody is to leave"
     stage.gateway.set_target(target_with(pki, WEB, drained=True))
     assert stage.gateway.status.remaining == {}, "the other one hasn't said"
-    stage.gateway.take_traffic("eu-gw.b", {"public": some, "ingress": some})
+    stage.gateway.record_traffic("eu-gw.b", {"public": some, "ingress": some})
     assert stage.gateway.status.remaining == {
         "ingress": some,
         "public": SideTraffic(connections=4, streams=2, requests_per_second=5.0),
@@ -164,8 +164,8 @@ async def test_an_envoy_that_is_still_subscribing_is_not_taken_for_one_without_f
 ) -> None:
     def lacks_fault_injection(*subscribed: str) -> bool:
         status = ClientStatus(connected=True, acknowledged={type_url: {} for type_url in subscribed})
-        stage.gateway.take_status("eu-gw", status)
-        return "eu-gw" in stage.gateway.deaf
+        stage.gateway.record_status("eu-gw", status)
+        return "eu-gw" in stage.gateway.without_fault_injection
 
     assert not lacks_fault_injection()
     assert not lacks_fault_injection(CLUSTER)

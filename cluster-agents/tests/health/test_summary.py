@@ -64,8 +64,11 @@ def test_a_service_of_which_nothing_is_known_is_not_judged() -> None:
 
 
 def test_hosts_are_judged_once_something_is_known_of_each_service_behind_them() -> None:
-    api, page = replace(endpoint(1), behind="shop/api"), replace(endpoint(2), behind="shop/page")
-    web = replace(service(api, page), behind=("shop/api", "shop/page"))
+    api, page = (
+        replace(endpoint(1), backing_service="shop/api"),
+        replace(endpoint(2), backing_service="shop/page"),
+    )
+    web = replace(service(api, page), backing_services=("shop/api", "shop/page"))
     assert evaluate_endpoints(web, verdicts(h1=UP, h2=UNKNOWN).get) is None
     assert evaluate_endpoints(web, verdicts(h1=UP, h2=DOWN).get) is not None
 

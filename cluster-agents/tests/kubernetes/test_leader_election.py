@@ -14,8 +14,8 @@ from gtm.witness.heartbeat_lease import TakenOver
 from gtm_agent.kubernetes.leader_election import (
     LEADER_LABEL,
     LEASE_DURATION_S,
-    LOOK_EVERY_S,
-    RENEW_EVERY_S,
+    POLL_INTERVAL_S,
+    RENEW_INTERVAL_S,
     LeaseElection,
 )
 from tests.support.virtual_time import run_in_virtual_time
@@ -57,7 +57,7 @@ class Api(KubernetesApi):
     def fail(self, fault, seconds):
         self.fault, self.ends = fault, now() + seconds
 
-    async def send(self, method, path, shape, body=None, **_):
+    async def send(self, method, path, response_type, body=None, **_):
         self.requests += 1
         match self.fault if now() < self.ends else "":
             case "refused":
@@ -77,8 +77,8 @@ class Api(KubernetesApi):
                 raise ApiRefused(500, "database space exceeded")
         if "/pods/" in path:
             self.label = body["metadata"]["labels"][LEADER_LABEL]
-            return shape()
-        return msgspec.convert(self.server.handle(method, body), shape)
+            return response_type()
+        return msgspec.convert(self.server.handle(method, body), response_type)
 
 
 class Pair:
@@ -116,7 +116,7 @@ def test_the_active_agent_keeps_the_lease_through_an_outage(fault, seconds):
         assert not pair.keeping.done()
         assert not pair.waiting.done()
         pair.active.fail("refused", math.inf)
-        assert await pair.time_takeover() <= LEASE_DURATION_S + 2 * LOOK_EVERY_S + 0.01, (
+        assert await pair.time_takeover() <= LEASE_DURATION_S + 2 * POLL_INTERVAL_S + 0.01, (
             "the outage leaves no delay"
         )
 
@@ -143,7 +143,7 @@ def test_a_partitioned_agent_stops_as_soon_as_it_reconnects(fault):
         pair = await Pair().start(0)
         pair.active.fail(fault, 20)
         await pair.waiting
-        await advance(pair.active.ends - now() + 2 * RENEW_EVERY_S)
+        await advance(pair.active.ends - now() + 2 * RENEW_INTERVAL_S)
         assert isinstance(pair.keeping.exception(), TakenOver)
 
     run_in_virtual_time(scenario())
@@ -154,7 +154,7 @@ def test_a_deleted_lease_or_one_throttled_renewal_causes_no_failover():
         pair = await Pair().start(phase)
         pair.server.spec = None
         await advance(20)
-        pair.active.fail("throttled", RENEW_EVERY_S)
+        pair.active.fail("throttled", RENEW_INTERVAL_S)
         await advance(20)
         assert not pair.waiting.done()
 

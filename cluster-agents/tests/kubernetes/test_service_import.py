@@ -34,10 +34,10 @@ class Cluster:
     def write(self, told: Import, doors: EgressEndpoints, now: str = EARLY) -> Iterator[tuple[str, str, str]]:
         """Write all that there is to write; each Ready on the way: status, reason, since when."""
         while step := next(plan_import_writes(KEY, told, self.held, doors, "v1beta1"), None):
-            if step.tree is None:
+            if step.manifest is None:
                 del self.held[step.kind][step.name]
                 continue
-            made = msgspec.convert(with_transition_times(step.tree, step.held, now), ImportedObject)
+            made = msgspec.convert(with_transition_times(step.manifest, step.existing, now), ImportedObject)
             if step.kind is ImportObjectKind.SERVICE:
                 address = "None" if told.headless else "10.96.0.7"
                 spec = {"clusterIP": address, "clusterIPs": [address], "ipFamilies": list(self.families)}

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, Answer, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import CONFLICT, NOT_FOUND, ApiRefused, Decoded, KubernetesApi
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.core_types import Service
@@ -35,18 +35,18 @@ class Api(KubernetesApi):
         self,
         method: str,
         path: str,
-        shape: type[Answer],
+        response_type: type[Decoded],
         body: Any = None,
         *,
         accept: str = "",
-        form: str = "",
-    ) -> Answer:
+        content_type: str = "",
+    ) -> Decoded:
         if "/leases" in path:
-            return msgspec.convert(self._lease(method, body), shape)
+            return msgspec.convert(self._lease(method, body), response_type)
         if self.troubles:
             raise self.troubles.pop(0)
         self.written.append(body)
-        return msgspec.convert({}, shape)
+        return msgspec.convert({}, response_type)
 
     def _lease(self, method: str, body: Tree) -> Tree:
         if method == "POST":
@@ -66,7 +66,7 @@ async def test_the_leader_labels_its_pod_and_keeps_leading_if_the_lease_is_delet
     api = Api(AWAY, AWAY)
     turn = LeaseElection(api, ServiceKey("gtm", "agent"), "agent-0_1", "agent-0", CollectorRegistry())
     await turn.wait()
-    keeping = asyncio.create_task(turn.keep())
+    keeping = asyncio.create_task(turn.keep_renewing())
     api.lease = None
     await until(lambda: api.made == 2 and bool(api.written))
     assert api.written == [{"metadata": {"labels": {"gtm.internal/speaks": "true"}}}]
@@ -82,13 +82,13 @@ async def test_an_event_is_written_once_the_api_server_takes_it(trouble: Excepti
     api, inventory = Api(trouble), Inventory()
     metadata = {"namespace": "shop", "name": "db", "labels": {"gtm.internal/export": "true"}}
     service = msgspec.convert({"metadata": metadata, "spec": {"type": "ExternalName"}}, Service)
-    inventory.take_services([ObjectChange(service.metadata.key, service)])
+    inventory.update_services([ObjectChange(service.metadata.key, service)])
     inventory.services()
     answers = ExportStatusWriter(api, inventory, lambda: "/serviceexports")
-    answers.look()
+    answers.collect_errors()
     writing = asyncio.create_task(answers.run())
     await until(lambda: not api.troubles)
-    answers.look()
+    answers.collect_errors()
     await until(lambda: bool(api.written))
     assert api.written[0]["involvedObject"]["name"] == "db"
     writing.cancel()

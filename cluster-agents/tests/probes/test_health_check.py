@@ -55,13 +55,13 @@ async def test_an_https_check_with_a_secret_and_a_body(tmp_path):
             "",
         )
         scheduler.update(services)
-        await until(lambda: scheduler.verdict(key).doubt)
-        assert scheduler.verdict(key) == (None, "", "secret file key: No such file or directory")
+        await until(lambda: scheduler.status(key).inconclusive_reason)
+        assert scheduler.status(key) == (None, "", "secret file key: No such file or directory")
         (tmp_path / "key").write_text("s3cret\n")
-        await until(lambda: scheduler.verdict(key) == (True, "", ""))
+        await until(lambda: scheduler.status(key) == (True, "", ""))
         assert b"X-Key: s3cret\r\n" in site.requests[0]
         site.response = b"HTTP/1.1 200 OK\r\n\r\nerror"
-        await until(lambda: scheduler.verdict(key) == (False, "body lacks the expected text", ""))
+        await until(lambda: scheduler.status(key) == (False, "body lacks the expected text", ""))
 
 
 def test_a_ping_check_reaches_the_checker(tmp_path):

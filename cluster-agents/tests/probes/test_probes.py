@@ -209,14 +209,14 @@ async def test_a_board_follows_its_endpoints() -> None:
         key = EndpointKey(WEB, HOST, backend.port)
 
         def up() -> bool | None:
-            verdict = board.verdict(key)
+            verdict = board.status(key)
             return verdict.up if verdict else None
 
-        assert board.undecided == 1
+        assert board.undecided_count == 1
         await turns.until(lambda: up() is True)
         backend.raw = b"HTTP/1.1 503 no\r\n\r\n"
         await turns.until(lambda: up() is False)
-        verdict = board.verdict(key)
+        verdict = board.status(key)
         assert verdict is not None
         assert verdict.reason == "HTTP 503"
         backend.raw = b"HTTP/1.1 200 OK\r\n\r\n"
@@ -225,7 +225,7 @@ async def test_a_board_follows_its_endpoints() -> None:
         board.update(service_at(backend.port, interval_s=5))
         assert up() is True
         board.update({})
-        assert board.verdict(key) is None
+        assert board.status(key) is None
     assert registry.get_sample_value("gtm_probe_results_total", {"result": "failed"}) >= 2  # type: ignore[operator]
 
 
@@ -266,6 +266,6 @@ async def test_a_thousand_endpoints_are_decided_on_one_loop() -> None:
         assert template.probe
         patient = replace(template.probe, timeout_s=30.0)  # all thousand ask at once
         board.update({WEB: DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=patient)})
-        await turns.until(lambda: board.undecided == 0)
-        verdicts = [board.verdict(EndpointKey(WEB, one.address, port)) for one in endpoints]
+        await turns.until(lambda: board.undecided_count == 0)
+        verdicts = [board.status(EndpointKey(WEB, one.address, port)) for one in endpoints]
         assert all(verdict is not None and verdict.up for verdict in verdicts)

@@ -71,11 +71,11 @@ async def test_a_bad_token_keeps_the_last_result(token, content, reason):
         ProbeScheduler(lambda _: None, CollectorRegistry(), prometheus) as probes,
     ):
         probes.update(probed_service())
-        await until(lambda: probes.verdict(key).up)
+        await until(lambda: probes.status(key).up)
         token.write_bytes(content)
-        await until(lambda: reason in probes.verdict(key).doubt or not probes.verdict(key).up)
-        assert probes.verdict(key).up
-        assert "secret" not in probes.verdict(key).doubt
+        await until(lambda: reason in probes.status(key).inconclusive_reason or not probes.status(key).up)
+        assert probes.status(key).up
+        assert "secret" not in probes.status(key).inconclusive_reason
         assert probes.alerts() == [
             "cannot query Prometheus for the health of shop/web; the last result stays in effect"
         ]
@@ -90,7 +90,7 @@ async def test_a_query_without_data_raises_no_alert(token):
         ProbeScheduler(lambda _: None, CollectorRegistry(), prometheus) as probes,
     ):
         probes.update(probed_service("NaN"))
-        await until(lambda: "only NaN" in probes.verdict(key).doubt)
+        await until(lambda: "only NaN" in probes.status(key).inconclusive_reason)
         assert not probes.alerts()
 
 
@@ -108,12 +108,12 @@ async def test_an_unexpected_exception_is_reported_and_fails_nothing():
         asyncio.TaskGroup() as group,
     ):
         probes.update(probed_service())
-        signals.follow({WEB: SignalQueries(requests="r", errors="e")}, group)
-        await until(lambda: signals.problems and not probes.undecided)
-        assert probes.verdict(key).up is None
-        assert "internal error: AttributeError" in probes.verdict(key).doubt
+        signals.set_queries({WEB: SignalQueries(requests="r", errors="e")}, group)
+        await until(lambda: signals.problems and not probes.undecided_count)
+        assert probes.status(key).up is None
+        assert "internal error: AttributeError" in probes.status(key).inconclusive_reason
         assert "internal error: AttributeError" in signals.problems[WEB]
         assert signals.empty_signals(now=0) == {}
         assert signals.empty_signals(now=float("inf")) == {str(WEB): signals.problems[WEB]}
-        signals.follow({}, group)
+        signals.set_queries({}, group)
         assert signals.empty_signals(now=float("inf")) == {}

@@ -80,12 +80,12 @@ async def test_deferred_writes_go_with_the_next_urgent_write_or_after_a_delay() 
         publisher.want(PREFIX + "report", b"0")
         publisher.open()
         await until(store, {"report": b"0"})
-        publisher.want(PREFIX + "status", b"0", hurry=False)
+        publisher.want(PREFIX + "status", b"0", is_urgent=False)
         publisher.want(PREFIX + "report", b"1")
         await until(store, {"report": b"1", "status": b"0"})
         assert len({entry.mod_revision for entry in (await store.list(PREFIX)).entries}) == 1
         for number in range(1, 50):
-            publisher.want(PREFIX + "status", str(number).encode(), hurry=False)
+            publisher.want(PREFIX + "status", str(number).encode(), is_urgent=False)
         before = (await store.list("")).revision
         await until(store, {"report": b"1", "status": b"49"})
         assert (await store.list("")).revision == before + 1

@@ -20,7 +20,7 @@ from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.load import (
-    EVERY_S,
+    REPORT_INTERVAL_S,
     LoadTracker,
     Rates,
     rates_by_source,
@@ -157,17 +157,17 @@ async def says(store: MemoryStore, wanted: dict[str, float]) -> None:
 async def test_gateways_are_summed_and_small_moves_wait() -> None:
     store, book = MemoryStore(), LoadTracker("eu", ["g1", "g2"])
     async with speaking(store, book):
-        book.take("g1", load(web=60.0), 1.0)
+        book.record("g1", load(web=60.0), 1.0)
         await says(store, {"shop/web": 60.0})
-        book.take("g2", load(web=40.0), 1.0)
+        book.record("g2", load(web=40.0), 1.0)
         await says(store, {"shop/web": 100.0})
-        book.take("g2", load(web=60.0), 6.0)
-        book.take("g2", load(web=60.0, cart=9.0), 11.0)
+        book.record("g2", load(web=60.0), 6.0)
+        book.record("g2", load(web=60.0, cart=9.0), 11.0)
         figures = {str(key): rate for (key, _), rate in book.rates().items()}
         assert 100 < figures["shop/web"] < 110
         await says(store, figures)
-        book.take("g2", load(web=50.0, cart=9.0), 12.0)
-        book.take("g2", load(web=50.0, cart=9.0), 11.0 + EVERY_S)
+        book.record("g2", load(web=50.0, cart=9.0), 12.0)
+        book.record("g2", load(web=50.0, cart=9.0), 11.0 + REPORT_INTERVAL_S)
         await says(store, {str(key): rate for (key, _), rate in book.rates().items()})
     await store.close()
 
@@ -175,10 +175,10 @@ async def test_gateways_are_summed_and_small_moves_wait() -> None:
 async def test_a_silent_gateway_keeps_its_figures() -> None:
     store, book = MemoryStore(), LoadTracker("eu", ["g1", "g2"])
     async with speaking(store, book):
-        book.take("g1", load(web=60.0), 1.0)
-        book.take("g2", load(web=40.0), 1.0)
+        book.record("g1", load(web=60.0), 1.0)
+        book.record("g2", load(web=40.0), 1.0)
         for step in range(200):
-            book.take("g1", load(web=60.0), 5.0 * step)
+            book.record("g1", load(web=60.0), 5.0 * step)
         await says(store, {"shop/web": 100.0})
     await store.close()
 
@@ -192,9 +192,9 @@ async def test_a_restarted_agent_says_no_less_until_every_gateway_is_heard() -> 
     book = LoadTracker("eu", ["g1", "g2"])
     async with speaking(store, book):
         await says(store, {"shop/web": 100.0, "shop/web clients:near": 30.0})
-        book.take("g1", load(web=55.0, cart=9.0), 1.0)
+        book.record("g1", load(web=55.0, cart=9.0), 1.0)
         await says(store, {"shop/web": 100.0, "shop/web clients:near": 30.0, "shop/cart": 9.0})
-        book.take("g2", load(web=20.0), 2.0)
+        book.record("g2", load(web=20.0), 2.0)
         await says(store, {"shop/web": 75.0, "shop/cart": 9.0})
     async with speaking(store, LoadTracker("eu", [])):
         await says(store, {})
@@ -208,10 +208,10 @@ def test_a_changed_rate_rewrites_only_its_own_shard_until_the_periodic_write() -
     stored, book = Publisher(), LoadTracker("eu", ["gw"])
     names = [f"s{number:03}" for number in range(250)]
     book.open(stored, 0.0)
-    book.take("gw", load(**dict.fromkeys(names, 10.0)), 1.0)
+    book.record("gw", load(**dict.fromkeys(names, 10.0)), 1.0)
     before = dict(stored)
     drifted = load(300.0, **dict.fromkeys(names, 10.5) | {"s150": 50.0})
-    book.take("gw", drifted, 2.0)
+    book.record("gw", drifted, 2.0)
     assert [key for key in stored if stored[key] != before[key]] == [keys.load("eu", "1")]
-    book.take("gw", drifted, 1.0 + EVERY_S)
+    book.record("gw", drifted, 1.0 + REPORT_INTERVAL_S)
     assert all(stored[key] != before[key] for key in stored)

@@ -22,7 +22,7 @@ class Wanted:
 
     values: dict[str, bytes] = field(default_factory=dict)
 
-    def want(self, key: str, value: bytes, *, hurry: bool = True) -> None:
+    def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
         self.values[key] = value
 
     def drop(self, key: str) -> None:

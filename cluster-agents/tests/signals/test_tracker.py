@@ -49,11 +49,11 @@ async def test_one_envoy_without_signals_means_no_data(older):
     tracker = SignalTracker({"gw": gateway}, lambda: services, Prometheus(None), CollectorRegistry())
 
     def connect(node, built_with):
-        gateway.greet(node, built_with)
-        gateway.take_status(node, ClientStatus(connected=True))
+        gateway.set_extensions(node, built_with)
+        gateway.record_status(node, ClientStatus(connected=True))
 
     def has_data_after_a_report():
-        tracker.take("gw.new", report([AttemptCounts(WEB, "", "local", 0, [100])]))
+        tracker.record("gw.new", report([AttemptCounts(WEB, "", "local", 0, [100])]))
         return bool(store.values)
 
     task = asyncio.create_task(tracker.run("eu", store))
@@ -62,7 +62,7 @@ async def test_one_envoy_without_signals_means_no_data(older):
         await until(has_data_after_a_report)
         connect("gw.old", older)
         await until(lambda: not has_data_after_a_report())
-        gateway.take_status("gw.old", ClientStatus(connected=False))
+        gateway.record_status("gw.old", ClientStatus(connected=False))
         await until(has_data_after_a_report)
     finally:
         task.cancel()

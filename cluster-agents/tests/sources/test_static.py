@@ -214,7 +214,7 @@ def test_each_port_of_a_service_is_where_its_endpoint_says_or_at_its_own_number(
         ("rpc", 9090, "GRPC"),
         ("admin", 8081, "HTTP"),
     ]
-    assert service.places(service.endpoints[0]) == {80: 9000, 9090: 9001, 8081: 8081}
+    assert service.target_ports(service.endpoints[0]) == {80: 9000, 9090: 9001, 8081: 8081}
 
 
 @pytest.mark.parametrize(

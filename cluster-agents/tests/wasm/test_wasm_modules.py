@@ -62,7 +62,7 @@ class Agent:
             policies=tuple(load_documents(text)[0]),
         )
         self.target = None
-        self.merger.take_assignment(build_snapshot(fleet.world(), fleet.plan(), "eu"))
+        self.merger.set_assignment(build_snapshot(fleet.world(), fleet.plan(), "eu"))
         await eventually(lambda: self.target is not None, "a merge")
 
     def runs(self, name="a"):

@@ -25,9 +25,9 @@ from gtm.xds.rate_limiter import AdmissionRate
 
 _log = structlog.get_logger()
 
-OPEN = frozenset({"/healthz", "/readyz", "/.gtm/ready"})
+OPEN_PATHS = frozenset({"/healthz", "/readyz", "/.gtm/ready"})
 """Paths that need no authentication beyond the TLS handshake."""
-PAGES = "/dashboard/"
+DASHBOARD_PREFIX = "/dashboard/"
 """The dashboard's files are open too. They contain no data and call the API like any other client."""
 COOKIE = "__Host-gtm"
 LOCAL_COOKIE = "gtm-local"
@@ -40,7 +40,7 @@ _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _CALLER = web.RequestKey("caller", Caller)
 _MAX_TRACKED_CALLERS = 10_000
 _MAX_TOKEN_LENGTH = 16_384
-_FAILED_AUTH_RATE = AdmissionRate(per_s=5.0, burst=20, longest_wait_s=0.0)
+_FAILED_AUTH_RATE = AdmissionRate(streams_per_s=5.0, burst=20, max_wait_s=0.0)
 """The rate limit on failed authentication attempts from one address."""
 
 
@@ -55,15 +55,15 @@ class Authenticator:
         self,
         trust_domain: str,
         *,
-        grants: AccessFileWatcher | None = None,
+        access_file: AccessFileWatcher | None = None,
         oidc: OidcVerifier | None = None,
         requests_per_s: float = 200.0,
     ) -> None:
         self._trust_domain = trust_domain
-        self._access_file = grants
+        self._access_file = access_file
         self._oidc = oidc
         self._rate = AdmissionRate(
-            per_s=requests_per_s, burst=max(1, round(requests_per_s)), longest_wait_s=0.0
+            streams_per_s=requests_per_s, burst=max(1, round(requests_per_s)), max_wait_s=0.0
         )
         self._next_slot_by_caller: OrderedDict[str, float] = OrderedDict()
 
@@ -72,7 +72,7 @@ class Authenticator:
         """Attach the caller to the request and call the handler. `gtm.api.http.responses` turns the
         exceptions into 4xx responses.
         """
-        if request.path in OPEN or request.path == "/" or request.path.startswith(PAGES):
+        if request.path in OPEN_PATHS or request.path == "/" or request.path.startswith(DASHBOARD_PREFIX):
             return await handler(request)
         _reject_cross_site_writes(request)
         try:
@@ -143,16 +143,16 @@ class Authenticator:
         if len(self._next_slot_by_caller) > _MAX_TRACKED_CALLERS:
             self._next_slot_by_caller.popitem(last=False)
         if wait_s is None:
-            raise RateLimited(f"more than {rate.per_s:g} requests a second; wait a moment")
+            raise RateLimited(f"more than {rate.streams_per_s:g} requests a second; wait a moment")
 
 
 class OwnerAuthenticator(Authenticator):
     """Accepts only `token`, which authenticates the owner as an admin. For `gtm up`."""
 
-    def __init__(self, token: str, name: str) -> None:
+    def __init__(self, token: str, owner_name: str) -> None:
         super().__init__("")
         self._token = token.encode()
-        self._owner = Caller(name=name, role=Role.ADMIN, proof=Proof.BEARER)
+        self._owner = Caller(name=owner_name, role=Role.ADMIN, proof=Proof.BEARER)
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):

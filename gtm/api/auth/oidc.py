@@ -94,17 +94,17 @@ class OidcVerifier:
             )
         return Caller(name=name, role=max(roles, key=list(Role).index), proof=Proof.OIDC)
 
-    async def _key(self, name: str, now_s: float) -> jwt.PyJWK:
-        """Return the key with id `name`. Fetch the keys again if it is unknown or the cache is old."""
-        cached_key = self._find(name)
+    async def _key(self, key_id: str, now_s: float) -> jwt.PyJWK:
+        """Return the key with id `key_id`. Fetch the keys again if it is unknown or the cache is old."""
+        cached_key = self._find(key_id)
         if cached_key is not None and self._fetching.locked():
             return cached_key  # a valid token must not wait for a provider that hangs
         async with self._fetching:
             is_stale = self._fetched_at is None or now_s - self._fetched_at > REFRESH_S
-            if (is_stale or self._find(name) is None) and now_s > self._next_fetch_at:
+            if (is_stale or self._find(key_id) is None) and now_s > self._next_fetch_at:
                 self._next_fetch_at = now_s + RETRY_S
                 await self._fetch(now_s)
-        key = self._find(name)
+        key = self._find(key_id)
         if key is not None:
             return key
         if self._fetched_at is None:
@@ -113,10 +113,10 @@ class OidcVerifier:
             )
         raise Unauthenticated(f"the token is signed with a key that {self._settings.issuer} doesn't publish")
 
-    def _find(self, name: str) -> jwt.PyJWK | None:
-        if not name and len(self._keys) == 1:
+    def _find(self, key_id: str) -> jwt.PyJWK | None:
+        if not key_id and len(self._keys) == 1:
             return next(iter(self._keys.values()))
-        return self._keys.get(name)
+        return self._keys.get(key_id)
 
     async def _fetch(self, now_s: float) -> None:
         """Replace the cached keys. If the fetch fails, keep them."""

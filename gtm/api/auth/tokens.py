@@ -43,7 +43,7 @@ class AccessFileWatcher:
         self._load_error = ""
 
     @property
-    def fault(self) -> str:
+    def load_error(self) -> str:
         """Why the file's current contents are not in effect, or "" if they are."""
         self._reload_if_changed()
         return self._load_error

@@ -34,7 +34,7 @@ from gtm.store.etcd.space import Database
 from gtm.store.protocol import Member
 
 MAX_CLOCK_SKEW_S = 5.0
-RENEWAL_SHARE = 6
+RENEWAL_LIFETIME_DIVISOR = 6
 """A certificate in the last sixth of its lifetime should already have been renewed."""
 
 
@@ -54,16 +54,16 @@ class DoctorInput:
     world: World
     now_s: float
     """This process's Unix time."""
-    beat_s: float
-    bundles: Sequence[str] = ()
-    members: Sequence[Member] | None = None
+    heartbeat_s: float
+    trust_bundle_alerts: Sequence[str] = ()
+    etcd_members: Sequence[Member] | None = None
     """None if the member list is unavailable."""
     database: Database | None = None
-    is_awaited: Callable[[], bool] = lambda: True
+    is_client_waiting: Callable[[], bool] = lambda: True
     """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
-    connected: bool = True
+    etcd_connected: bool = True
 
-    def active(self) -> dict[str, Cluster]:
+    def active_clusters(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
         agentless = self.world.agentless_clusters()
         return {
@@ -72,7 +72,7 @@ class DoctorInput:
             if cluster.spec.state == "active" and name not in agentless
         }
 
-    def serving(self) -> list[str]:
+    def serving_clusters(self) -> list[str]:
         """Return all clusters that may receive traffic, with or without an agent."""
         inactive = {name for name, cluster in self.world.clusters().items() if cluster.spec.state != "active"}
         return [name for name in self.world.cluster_names() if name not in inactive]
@@ -93,7 +93,7 @@ ProblemAndFix = tuple[str, str]
 
 def trial(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Failover needs at least two active clusters."""
-    names = fleet.serving()
+    names = fleet.serving_clusters()
     if not names:
         yield "no cluster is active, so no traffic is served", "set spec.state: active on a Cluster"
     elif len(names) == 1:
@@ -103,14 +103,14 @@ def trial(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every service is still served after the loss of any one cluster."""
-    active = fleet.serving()
+    active = fleet.serving_clusters()
     if len(active) < 2:
         return
     planned = fleet.planned
     baseline = comparison_baseline(fleet.world, planned.plan)
     current_outcomes = set(compare_with_baseline(baseline, fleet.world, planned.plan).outcomes)
     for name in active:
-        if not fleet.is_awaited():
+        if not fleet.is_client_waiting():
             return
         world, replanned = without_clusters(fleet.world, planned, [name])
         after = compare_with_baseline(baseline, world, replanned.plan)
@@ -129,7 +129,7 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Each cluster has two gateways, so that restarting one does not take the cluster out of rotation."""
-    for name in fleet.active():
+    for name in fleet.active_clusters():
         profile = fleet.world.profiles.get(name)
         replicas = sum(status.connected for status in fleet.world.gateways.get(name, {}).values())
         own_gateways = [gateway for gateway in profile.gateways if not gateway.is_foreign] if profile else []
@@ -149,7 +149,7 @@ def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """The witnesses that can vote now would detect the loss of any cluster or region."""
-    active = fleet.active()
+    active = fleet.active_clusters()
     voters = electorate(fleet.world)
     if len(active) < 2:
         return
@@ -261,7 +261,7 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 def _has_failover_quorum(voters: Electorate, name: str, cluster: Cluster) -> bool:
     """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
     counted = counted_witnesses(voters, name, cluster.site, cluster.spec.locality.region)
-    return tally(voters, counted, lambda _witness: False, stale=False, silence=None).carried
+    return tally(voters, counted, lambda _witness: False, is_stale=False, silence=None).has_quorum
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -274,7 +274,7 @@ def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             for gateway_name, reachability in vantage.gateways.items():
                 if reachability.public is not None:
                     reached.add((cluster, gateway_name))
-    for name in fleet.active():
+    for name in fleet.active_clusters():
         profile = fleet.world.profiles.get(name)
         cluster_gateways = profile.gateways if profile else ()
         if cluster_gateways and all(
@@ -291,7 +291,7 @@ def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         for role in heartbeat.roles or ():
             by_role[role].append(name)
     required_roles = {}
-    if fleet.active() or not fleet.world.target_clusters():
+    if fleet.active_clusters() or not fleet.world.target_clusters():
         required_roles["manager"] = ("manager", "gateways get no updates")
     if fleet.world.dns_zones():
         required_roles["dns"] = ("DNS node", "DNS queries are not answered")
@@ -314,7 +314,7 @@ def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """etcd keeps its quorum after the loss of any one host, and has space left."""
     yield from database_risks(fleet.database)
-    if not fleet.connected:
+    if not fleet.etcd_connected:
         services = fleet.world.global_services()
         without_failover = sorted(
             str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
@@ -322,13 +322,13 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         if without_failover:
             problem = f"etcd is unreachable, so DNS would not fail over for {_first_names(without_failover)}"
             yield f"{problem} (withoutQuorum: hold)", "restore etcd"
-    if fleet.members is None:
+    if fleet.etcd_members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"
-    elif fleet.members:
-        host, count = Counter(member.host for member in fleet.members).most_common(1)[0]
-        if 2 * (len(fleet.members) - count) <= len(fleet.members):
+    elif fleet.etcd_members:
+        host, count = Counter(member.host for member in fleet.etcd_members).most_common(1)[0]
+        if 2 * (len(fleet.etcd_members) - count) <= len(fleet.etcd_members):
             problem = (
-                f"{host} runs {count} of {len(fleet.members)} etcd members: if it goes down, "
+                f"{host} runs {count} of {len(fleet.etcd_members)} etcd members: if it goes down, "
                 "routing is frozen"
             )
             yield f"{problem} and no change can be made", "run three members at three sites"
@@ -341,7 +341,7 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             continue
         lifetime_s = heartbeat.identity_until_s - heartbeat.identity_from_s
         left_s = heartbeat.identity_until_s - fleet.now_s
-        if left_s < lifetime_s / RENEWAL_SHARE:
+        if left_s < lifetime_s / RENEWAL_LIFETIME_DIVISOR:
             until = datetime.fromtimestamp(heartbeat.identity_until_s, UTC)
             problem = (
                 f"the certificate of {name} expires at {until:%Y-%m-%d %H:%M} UTC and has not been renewed"
@@ -354,18 +354,18 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every trust bundle is present, and its CAs are not about to expire."""
-    for alert in fleet.bundles:
+    for alert in fleet.trust_bundle_alerts:
         problem, _, remedy = alert.rpartition(". ")
         yield problem, remedy
 
 
 def clocks(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every clock agrees with this process's clock, because certificate validation depends on them."""
-    if not fleet.connected:
+    if not fleet.etcd_connected:
         return  # the heartbeats are as old as the outage
     for name, heartbeat in sorted(fleet.world.heartbeats.items()):
         ahead_s = heartbeat.wall_time_s - fleet.now_s
-        if heartbeat.wall_time_s and not -fleet.beat_s - MAX_CLOCK_SKEW_S < ahead_s < MAX_CLOCK_SKEW_S:
+        if heartbeat.wall_time_s and not -fleet.heartbeat_s - MAX_CLOCK_SKEW_S < ahead_s < MAX_CLOCK_SKEW_S:
             direction = "ahead of" if ahead_s > 0 else "behind"
             yield f"the clock of {name} is {abs(ahead_s):.0f} s {direction} this process's", "run NTP on both"
 

@@ -53,7 +53,7 @@ class ReportedService:
     rules: Sequence[DestinationRule]
     subsets: Sequence[MergedSubsetPolicy]
     reports: Mapping[ClusterName, ServiceReport]
-    ways: Sequence[RouteDestination]
+    route_destinations: Sequence[RouteDestination]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,15 +61,15 @@ class ReportedState:
     """The stored state that agents and gateways use, and that state with the analyzed resources applied."""
 
     stored: World
-    wanted: World
+    proposed: World
     services: Sequence[ReportedService]
     connected: bool
 
 
-def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[Finding]:
-    """Check the resources of `wanted` against the reports in `stored`. `connected`: etcd is reachable."""
-    documents = wanted.global_services()
-    ir_services, _ = translate_services(wanted)
+def reported_findings(stored: World, proposed: World, *, connected: bool) -> list[Finding]:
+    """Check the resources of `proposed` against the reports in `stored`. `connected`: etcd is reachable."""
+    documents = proposed.global_services()
+    ir_services, _ = translate_services(proposed)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
     routes_by_service: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
     for ir_service in ir_services:
@@ -77,19 +77,19 @@ def reported_findings(stored: World, wanted: World, *, connected: bool) -> list[
             continue
         for route, destination in _route_destinations(ir_service):
             routes_by_service[destination.service].append((route, destination))
-    rules = index_rules_by_host(wanted.destination_rules())
+    rules = index_rules_by_host(proposed.destination_rules())
     services = [
         ReportedService(
             document=documents[ir_service.key],
             rules=rules.of(documents[ir_service.key]),
             subsets=ir_service.ports[0].backend.traffic_policy.subsets,
             reports=stored.services.get(ir_service.key, {}),
-            ways=routes_by_service[ir_service.key],
+            route_destinations=routes_by_service[ir_service.key],
         )
         for ir_service in ir_services
         if ir_service.key in documents  # no cluster reports on external hosts
     ]
-    fleet = ReportedState(stored=stored, wanted=wanted, services=services, connected=connected)
+    fleet = ReportedState(stored=stored, proposed=proposed, services=services, connected=connected)
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
 
 
@@ -141,7 +141,11 @@ def services_unexported(fleet: ReportedState) -> Iterator[Finding]:
             message = f"no cluster exports {service.document.service}"
             hint = "create a ServiceExport in a cluster, or add the service to an agent's services.yaml"
             yield _missing_destination(
-                str(service.document.key), "", message, hint, [route for route, _ in service.ways]
+                str(service.document.key),
+                "",
+                message,
+                hint,
+                [route for route, _ in service.route_destinations],
             )
 
 
@@ -187,7 +191,9 @@ def _subset_findings(
             else "start endpoints"
         )
         hint = f"0 of {total} are healthy: check their readiness" if total else no_endpoints_hint
-        routes = [route for route, destination in service.ways if destination.subset == subset.name]
+        routes = [
+            route for route, destination in service.route_destinations if destination.subset == subset.name
+        ]
         yield _missing_destination(document, path, f"{key}: {problem}", hint, routes)
         return
     reason = "agents do not count endpoints with these labels yet"
@@ -227,7 +233,9 @@ def ports_unserved(fleet: ReportedState) -> Iterator[Finding]:
             hint = f"they have {', '.join(map(str, served_ports))}"
             if index:
                 routes = [
-                    route for route, destination in service.ways if destination.port.number == port.port
+                    route
+                    for route, destination in service.route_destinations
+                    if destination.port.number == port.port
                 ]
                 yield _missing_destination(
                     document, path, problem, f"{hint}: export it, or remove it here", routes
@@ -278,7 +286,7 @@ def _policy_at(rules: Sequence[DestinationRule], subset: str) -> tuple[str, str]
 def _nack_causes(world: World, nack: Nack) -> list[tuple[str, str]]:
     """Return the resources and field paths that caused a NACK. Both are empty if the cause is unknown."""
     if nack.documents:
-        paths = {revert_jwt.KIND: "spec.jwtRules", "WasmPlugin/": "spec"}
+        paths = {revert_jwt.PART_PREFIX: "spec.jwtRules", "WasmPlugin/": "spec"}
         return [
             (name, paths.get(f"{name.partition('/')[0]}/", "spec.configPatches")) for name in nack.documents
         ]
@@ -299,7 +307,7 @@ def gateways_refuse(fleet: ReportedState) -> Iterator[Finding]:
                     gateways_by_nack[name, path, nack.message].append(f"{node} of {cluster}")
     changed = {
         str(key)
-        for key, document in fleet.wanted.documents.items()
+        for key, document in fleet.proposed.documents.items()
         if fleet.stored.documents.get(key) != document
     }
     for (name, path, nack_message), gateways in gateways_by_nack.items():

@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from aiohttp import web
 
-from gtm.api.auth.middleware import PAGES
+from gtm.api.auth.middleware import DASHBOARD_PREFIX
 
 _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 _TYPES["LICENSE"] = "text/plain"  # of the vendored uplot.js and uplot.css
@@ -40,4 +40,4 @@ def add_pages(application: web.Application) -> None:
         return web.Response(body=body, content_type=content_type, charset="utf-8", headers=_HEADERS)
 
     application.router.add_get("/", serve)
-    application.router.add_get(PAGES + "{file}", serve)
+    application.router.add_get(DASHBOARD_PREFIX + "{file}", serve)

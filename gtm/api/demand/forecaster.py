@@ -93,14 +93,16 @@ class DemandForecaster:
         }
         history = self._file.read(service, now, unsaved)
         return {
-            name: series for name, series in history.items() if (now - series.last) * STEP_S <= MAX_HORIZON_S
+            name: series
+            for name, series in history.items()
+            if (now - series.last_step) * STEP_S <= MAX_HORIZON_S
         }
 
-    async def copy_seeds(self, only: str = "") -> None:
+    async def copy_seeds(self, service: str = "") -> None:
         """Fetch new seeds. If the store is slow or unreachable, the earlier copies stay in use."""
         with suppress(StoreUnavailable, TimeoutError):
             async with asyncio.timeout(_SEED_WAIT_S):
-                if self._manager.connected and await copy_seeds(self._manager.store, self._file, only):
+                if self._manager.connected and await copy_seeds(self._manager.store, self._file, service):
                     self._seeded.set()
 
     async def record_forever(self) -> None:
@@ -230,11 +232,13 @@ class DemandForecaster:
         for headroom in service_headrooms:
             if not headroom.demand and not (is_reported and headroom.service in known):
                 continue
-            sources = {source for source, rate in headroom.rates.items() if rate}
+            sources = {source for source, rate in headroom.demand_by_source.items() if rate}
             sources |= known.get(headroom.service, set()) & headroom.routes.keys()
             sources = sources if len(sources) <= remaining_series else set()
             remaining_series -= len(sources)
-            rates = {TOTAL: headroom.demand} | {source: headroom.rates.get(source, 0.0) for source in sources}
+            rates = {TOTAL: headroom.demand} | {
+                source: headroom.demand_by_source.get(source, 0.0) for source in sources
+            }
             means[headroom.service] = source_means = dict(earlier.get(headroom.service, {}))
             for source, rate in rates.items():
                 mean, count = source_means.get(source, (0.0, 0))

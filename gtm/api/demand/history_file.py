@@ -55,7 +55,7 @@ class HistoryFile:
             oldest = db.execute(newest, (HISTORY_DAYS + 1,)).fetchall()[-1:]
             db.executemany("DELETE FROM days WHERE day < ?", oldest)
 
-    def read(self, service: str, now: int, unsaved: Mapping[str, Series]) -> dict[str, Series]:
+    def read(self, service: str, current_step: int, unsaved: Mapping[str, Series]) -> dict[str, Series]:
         """Return a service's history by source. In its `TOTAL`, recorded values replace seeded ones."""
         with self._transaction() as db:
             query = "SELECT source, day, rates FROM days WHERE service = ? ORDER BY source != ?"
@@ -66,7 +66,9 @@ class HistoryFile:
             days_by_source.setdefault(TOTAL if source == SEEDED else source, []).append(series)
         for source, series in unsaved.items():
             days_by_source.setdefault(source, []).append(series)
-        return {source: merged for source, days in days_by_source.items() if (merged := merge(days, now))}
+        return {
+            source: merged for source, days in days_by_source.items() if (merged := merge(days, current_step))
+        }
 
     def series(self) -> set[SeriesName]:
         with self._transaction() as db:
@@ -89,7 +91,7 @@ class HistoryFile:
             db.execute("INSERT OR REPLACE INTO seeds VALUES (?, ?)", (service, revision))
             db.execute("DELETE FROM seeds WHERE revision = 0")
             if seed is not None:
-                for day in range(seed.first // DAY, seed.last // DAY + 1):
+                for day in range(seed.first_step // DAY, seed.last_step // DAY + 1):
                     values = seed.window(day * DAY, (day + 1) * DAY - 1).astype(_RATE)
                     db.execute(_PUT, (service, SEEDED, day, values.tobytes()))
 

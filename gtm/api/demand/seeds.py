@@ -35,12 +35,12 @@ class Seed(msgspec.Struct):
         return Series(step_at(self.start), np.array(self.rates, dtype=np.float64))
 
 
-async def copy_seeds(store: Store, file: HistoryFile, only: str = "") -> set[str]:
+async def copy_seeds(store: Store, file: HistoryFile, service: str = "") -> set[str]:
     """Update the file's copies of all seeds, or of one service's. Return the services whose seed changed."""
-    listing = await store.list(keys.demand_seed(only), keys_only=True)
+    listing = await store.list(keys.demand_seed(service), keys_only=True)
     stored = {entry.key.removeprefix(keys.demand_seed("")): entry.mod_revision for entry in listing.entries}
     copied = await asyncio.to_thread(file.seed_revisions)
-    names = {only} if only else stored.keys() | copied.keys()
+    names = {service} if service else stored.keys() | copied.keys()
     changed = {name for name in names if stored.get(name) != copied.get(name)}
     for name in changed:
         await asyncio.to_thread(file.replace_seed, name, *await _read_seed(store, name))
@@ -51,7 +51,7 @@ async def remove_expired_seeds(store: Store, file: HistoryFile, now_s: float) ->
     """Delete the seeds that have no value within the history."""
     for name in await asyncio.to_thread(file.seeds_ending_before, step_at(now_s) - HISTORY_STEPS):
         revision, seed = await _read_seed(store, name)
-        if seed is not None and seed.last <= step_at(now_s) - HISTORY_STEPS:
+        if seed is not None and seed.last_step <= step_at(now_s) - HISTORY_STEPS:
             key = keys.demand_seed(name)
             with suppress(StaleWrite):
                 await store.commit([Compare(key, revision)], [Delete(key)])

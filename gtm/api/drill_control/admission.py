@@ -12,7 +12,7 @@ import msgspec
 from gtm.api.drill_control.agent_orders import Allowed, disallowed_faults
 from gtm.api.views.fleet import View
 from gtm.drill import safety_checks
-from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving
+from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import RANDOM
 from gtm.model.errors import ConfigError
@@ -30,7 +30,13 @@ class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def assess_drill(
-    world: World, plan: RoutingPlan, spec: DrillPlanSpec, allowed: Allowed, *, connected: bool, lab: bool
+    world: World,
+    plan: RoutingPlan,
+    spec: DrillPlanSpec,
+    allowed_faults: Allowed,
+    *,
+    connected: bool,
+    is_lab: bool,
 ) -> DrillAssessment:
     """Forecast and check a drill. A `random` cluster becomes one that passes the checks, if any does.
 
@@ -42,8 +48,8 @@ def assess_drill(
     baseline = drill_baseline(world)
     assessment = None
     for candidate in _random_candidates(world, spec):
-        forecast = forecast_from(baseline, candidate, lab=lab)
-        disallowed = disallowed_faults(world, candidate, allowed, lab=lab)
+        forecast = forecast_from(baseline, candidate, is_lab=is_lab)
+        disallowed = disallowed_faults(world, candidate, allowed_faults, is_lab=is_lab)
         fleet_wide_errors = (*staleness_errors, *safety_checks.check_returned(forecast))
         assessment = DrillAssessment(
             scenario=candidate.model_dump(mode="json", by_alias=True, exclude_none=True),
@@ -67,7 +73,7 @@ def _random_candidates(world: World, spec: DrillPlanSpec) -> Sequence[DrillPlanS
     if RANDOM not in spec.clusters:
         return [spec]
     peers = {getattr(action.provider, "peer", None) for action in spec.method}
-    names = [name for name in serving(world) if name not in peers]
+    names = [name for name in serving_clusters(world) if name not in peers]
     return [_with_cluster(spec, name) for name in random.sample(names, len(names))]
 
 

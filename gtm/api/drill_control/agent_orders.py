@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gtm.api.backend import Manager
 from gtm.api.drill_control.kill_switch import entry_at, read
-from gtm.drill.forecast import active
+from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
 from gtm.federation.identity.svid_files import Identity
 from gtm.federation.signed_text import sign
@@ -41,15 +41,15 @@ class DrillOrders:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
 
-    async def allowed(self, spec: DrillPlanSpec, *, lab: bool) -> Allowed:
+    async def allowed_faults(self, spec: DrillPlanSpec, *, is_lab: bool) -> Allowed:
         """Return the faults that each agent allows, or nothing if the scenario needs no agent."""
-        if not any(agent_fault_name(action.provider, lab=lab) for action in spec.method):
+        if not any(agent_fault_name(action.provider, in_lab=is_lab) for action in spec.method):
             return {}
         clusters = list(self._manager.world.clusters())
         reports = await asyncio.gather(*map(self._report, clusters))
         return {name: report.allow for name, report in zip(clusters, reports, strict=True)}
 
-    async def puts(self, state: State) -> list[Put]:
+    async def signed_orders(self, state: State) -> list[Put]:
         """Return the signed orders for a drill that enters its first phase."""
         world = self._manager.world
         identity = self._manager.signer()
@@ -64,18 +64,18 @@ class DrillOrders:
 
     async def renewals(self, state: State) -> tuple[list[Compare], list[Put]]:
         """Sign the drill's orders again, except those that have been removed."""
-        revisions = {entry.key: entry.mod_revision for entry in await self.standing(state.id)}
+        revisions = {entry.key: entry.mod_revision for entry in await self.stored_orders(state.id)}
         if not revisions:
             return [], []
-        puts = [put for put in await self.puts(state) if put.key in revisions]
+        puts = [put for put in await self.signed_orders(state) if put.key in revisions]
         return [Compare(put.key, revisions[put.key]) for put in puts], puts
 
-    async def standing(self, drill: str = "") -> list[Entry]:
+    async def stored_orders(self, drill_id: str = "") -> list[Entry]:
         """Return the orders in etcd, for one drill or for all."""
         entries = (await self._manager.store.list(keys.drill_orders(""))).entries
-        return [entry for entry in entries if entry.key.rpartition("/")[2].startswith(drill)]
+        return [entry for entry in entries if entry.key.rpartition("/")[2].startswith(drill_id)]
 
-    async def answers(self, state: State) -> tuple[str, ...]:
+    async def wait_for_agents(self, state: State) -> tuple[str, ...]:
         """Wait for the agents and return what each did. Raises GuardRefused if one rejects or is silent."""
         deadline = time.monotonic() + _REPLY_TIMEOUT_S
         agent_actions = []
@@ -103,17 +103,19 @@ class DrillOrders:
         return read(entry, DrillReport) or DrillReport()  # the agent rewrites an unreadable report
 
 
-def disallowed_faults(world: World, spec: DrillPlanSpec, allowed: Allowed, *, lab: bool) -> list[str]:
+def disallowed_faults(
+    world: World, spec: DrillPlanSpec, allowed_faults: Allowed, *, is_lab: bool
+) -> list[str]:
     """Return an error for each fault that neither a lab nor an agent would inject."""
     errors: list[str] = []
     for action in spec.method:
         fault = action.provider
         if isinstance(fault, DrainFault | WithdrawFault):
             continue
-        name = agent_fault_name(fault, lab=lab)
+        name = agent_fault_name(fault, in_lab=is_lab)
         clusters = _injecting_clusters(fault, world)
         if name is None:
-            if not lab:
+            if not is_lab:
                 errors.append(
                     f"{_fault_label(fault)}: needs a lab on this machine, and this fleet is not a lab"
                 )
@@ -125,7 +127,7 @@ def disallowed_faults(world: World, spec: DrillPlanSpec, allowed: Allowed, *, la
             f"{_fault_label(fault)}: the agent of {cluster} doesn't allow {name}; "
             "add it to drills.allow in its agent.yaml"
             for cluster in clusters
-            if name is not None and name not in allowed.get(cluster, ())
+            if name is not None and name not in allowed_faults.get(cluster, ())
         ]
     return errors
 
@@ -142,8 +144,8 @@ def _fault_label(fault: FaultPart) -> str:
 def _injecting_clusters(fault: FaultPart, world: World) -> list[str]:
     """Return the clusters whose agents inject the fault. A link is cut at both ends."""
     if isinstance(fault, CutFault):
-        fleet = active(world)
-        return [name for name in fleet if fault.others(name, fleet)]
+        fleet = active_agent_clusters(world)
+        return [name for name in fleet if fault.clusters_cut_off(name, fleet)]
     cluster = getattr(fault, "cluster", None)
     return [cluster] if cluster else []
 
@@ -153,7 +155,7 @@ def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]
     spec = DrillPlanSpec.model_validate(state.scenario)
     orders: list[tuple[FaultOrder, FaultPart]] = []
     for number, action in enumerate(spec.method, start=1):
-        if not agent_fault_name(action.provider, lab=state.lab):
+        if not agent_fault_name(action.provider, in_lab=state.lab):
             continue
         for cluster in _injecting_clusters(action.provider, world):
             order = FaultOrder(
@@ -174,7 +176,7 @@ def _with_blocked_callers(order: FaultOrder, fault: FaultPart, world: World, man
         return order
     clusters = world.clusters()
     control_domain = manager.spiffe_id.trust_domain
-    peers = [clusters[name] for name in fault.others(order.cluster, active(world))]
+    peers = [clusters[name] for name in fault.clusters_cut_off(order.cluster, active_agent_clusters(world))]
     sites = {document.site for document in peers} - {clusters[order.cluster].site}
     callers = [gateway_id(document.spec.trust_domain, document.metadata.name) for document in peers]
     for witness in world.witnesses().values():

@@ -38,7 +38,7 @@ class Summary:
     """What lists and retention need of a stored state or report. `link` is None for a state."""
 
     mod_revision: int
-    size: int
+    size_bytes: int
     columns: View
     link: ReportChainLink | str | None
 
@@ -61,7 +61,7 @@ class DrillIndex:
         }
         read_bytes = 0
         is_complete = True
-        async for start, chunk in read_values(self._store, listed, known=frozenset(summaries)):
+        async for start, chunk in read_values(self._store, listed, known_keys=frozenset(summaries)):
             summaries |= {entry.key: _summarize(entry) for entry in chunk}
             read_bytes += sum(len(entry.value) for entry in chunk)
             if budget_bytes is not None and read_bytes >= budget_bytes and start != listed[0].key:
@@ -110,14 +110,14 @@ async def overview(store: Store, now: float) -> View:
     return await DrillIndex(store).overview(now)
 
 
-async def one(store: Store, drill: str) -> View:
+async def read_drill(store: Store, drill_id: str) -> View:
     """A drill's state, and its report once it is over. Raises NotFound."""
     entry, report = await asyncio.gather(
-        entry_at(store, state_key(drill)), entry_at(store, report_key(drill))
+        entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
     )
     state = read(entry, State)
     if state is None:
-        raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
+        raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
     return {"state": msgspec.to_builtins(state), "report": read(report, dict)}
 
 

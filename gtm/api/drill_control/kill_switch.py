@@ -73,11 +73,11 @@ def describe_kill_switch(entry: Entry) -> str:
     return f"all drills are stopped{attribution}; `gtm drill allow` lets them begin again"
 
 
-def read(entry: Entry | None, kind: type[T]) -> T | None:
+def read(entry: Entry | None, record_type: type[T]) -> T | None:
     """Decode an entry. Return None if it is missing or unreadable."""
     if entry is None:
         return None
     try:
-        return msgspec.json.decode(entry.value, type=kind)
+        return msgspec.json.decode(entry.value, type=record_type)
     except msgspec.DecodeError:
         return None

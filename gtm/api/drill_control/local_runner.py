@@ -43,9 +43,9 @@ class LocalDrills:
         yield
         await cancel_and_wait(*self._running)
 
-    async def start(self, spec: DrillPlanSpec, actor: Actor, plan: str) -> State:
+    async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
-        control = LocalControl(self._manager, spec, actor, plan)
+        control = LocalControl(self._manager, spec, actor, plan_name)
         runner = Runner(control, NoLab(), None, lambda text: _log.info("drill", what=text))
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
@@ -82,16 +82,16 @@ class LocalControl:
     `begun` resolves to the drill's state once the lock is acquired.
     """
 
-    def __init__(self, manager: Manager, spec: DrillPlanSpec, actor: Actor, plan: str = "") -> None:
+    def __init__(self, manager: Manager, spec: DrillPlanSpec, actor: Actor, plan_name: str = "") -> None:
         self._manager = manager
         self._spec = spec
         self._actor = actor
-        self._plan_name = plan
+        self._plan_name = plan_name
         self._repository = DrillRepository(manager)
         self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> State:
-        state = await self._repository.begin(self._spec, self._actor, plan=self._plan_name)
+        state = await self._repository.begin(self._spec, self._actor, plan_name=self._plan_name)
         self.begun.set_result(state)
         return state
 
@@ -102,7 +102,7 @@ class LocalControl:
     async def enter(self, drill: str, phase: int) -> Sequence[str]:
         """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
         await self._repository.enter(drill, phase, self._actor)
-        return await self._repository.answers(drill) if phase == 1 else ()
+        return await self._repository.wait_for_agents(drill) if phase == 1 else ()
 
     async def beat(
         self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]

@@ -25,8 +25,8 @@ from gtm.api.writes.transactions import Actor
 from gtm.drill import safety_checks
 from gtm.drill.forecast import overrides_of, trim_forecast
 from gtm.drill.records import (
+    DRILL_TTL_S,
     HEAD,
-    LASTS_S,
     LOCK,
     STOP,
     DrillLock,
@@ -59,24 +59,36 @@ class DrillRepository:
         self._manager = manager
         self._orders = DrillOrders(manager)
 
-    async def judge(self, spec: DrillPlanSpec, *, lab: bool = False) -> DrillAssessment:
-        """Return the forecast and failed safety checks. `lab`: the runner has a lab. Raises ConfigError for
+    async def assess(self, spec: DrillPlanSpec, *, is_lab: bool = False) -> DrillAssessment:
+        """Return the forecast and failed safety checks. `is_lab`: the runner has a lab. Raises ConfigError for
         unknown names.
         """
         errors = safety_checks.unknown_names(self._manager.world, spec)
         if errors:
             raise ConfigError(errors)
-        allowed = await self._orders.allowed(spec, lab=lab)
+        allowed = await self._orders.allowed_faults(spec, is_lab=is_lab)
         manager = self._manager
         return await asyncio.to_thread(
-            assess_drill, manager.world, manager.plan, spec, allowed, connected=manager.connected, lab=lab
+            assess_drill,
+            manager.world,
+            manager.plan,
+            spec,
+            allowed,
+            connected=manager.connected,
+            is_lab=is_lab,
         )
 
     async def begin(
-        self, spec: DrillPlanSpec, actor: Actor, *, approval: bool = False, plan: str = "", lab: bool = False
+        self,
+        spec: DrillPlanSpec,
+        actor: Actor,
+        *,
+        needs_approval: bool = False,
+        plan_name: str = "",
+        is_lab: bool = False,
     ) -> State:
         """Acquire the drill lock. Raises GuardRefused if a safety check fails or another drill is running."""
-        assessment = await self.judge(spec, lab=lab)
+        assessment = await self.assess(spec, is_lab=is_lab)
         transactions.raise_unless_forced(assessment.refusals, actor)
         store = self._manager.store
         world = self._manager.world
@@ -90,16 +102,16 @@ class DrillRepository:
             reason=actor.reason,
             began_at=world.clock,
             wall_time_s=round(now, 3),
-            plan=plan,
-            lab=lab,
-            approval=approval,
+            plan=plan_name,
+            lab=is_lab,
+            approval=needs_approval,
             overruled=assessment.refusals,
             clusters=assessment.clusters,
-            phase="approval" if approval else "steady",
+            phase="approval" if needs_approval else "steady",
             scenario=assessment.scenario,
             forecast=msgspec.to_builtins(trim_forecast(assessment.forecast)),
         )
-        lock = DrillLock(drill=drill_id, owner=actor.name, expires_at=world.clock + LASTS_S)
+        lock = DrillLock(drill=drill_id, owner=actor.name, expires_at=world.clock + DRILL_TTL_S)
         puts = [_put(LOCK, lock), _put(state_key(drill_id), state)]
         details = {"drill": drill_id, "title": spec.title, "overruled": list(assessment.refusals)}
         try:
@@ -111,7 +123,7 @@ class DrillRepository:
             raise GuardRefused(text) from None
         return state
 
-    async def note_refusal(self, spec: DrillPlanSpec, plan: str, actor: Actor, why: str) -> None:
+    async def record_rejection(self, spec: DrillPlanSpec, plan_name: str, actor: Actor, reason: str) -> None:
         """Record that a scheduled drill could not start, so that the history shows it."""
         now = time.time()
         state = State(
@@ -121,33 +133,33 @@ class DrillRepository:
             reason=actor.reason,
             began_at=self._manager.world.clock,
             wall_time_s=round(now, 3),
-            plan=plan,
+            plan=plan_name,
             clusters=spec.clusters,
             phase="",
             outcome="refused",
-            events=(Event(0.0, why),),
+            events=(Event(0.0, reason),),
             scenario=spec.model_dump(mode="json", by_alias=True, exclude_none=True),
         )
         store = self._manager.store
         world = self._manager.world
-        details = {"drill": state.id, "title": spec.title, "why": why}
+        details = {"drill": state.id, "title": spec.title, "why": reason}
         await transactions.commit(
             store, world, [], [_put(state_key(state.id), state)], actor, "refuse-drill", details
         )
 
-    async def enter(self, drill: str, phase: int, actor: Actor) -> tuple[str, ...]:
+    async def enter(self, drill_id: str, phase: int, actor: Actor) -> tuple[str, ...]:
         """Repeat the safety checks, set the overrides of `phase` (from 1) for 30 s, and return their ids.
 
         Raises GuardRefused if the state has changed so that the drill must not continue.
         """
-        state = await self._running(drill)
+        state = await self._running(drill_id)
         spec = DrillPlanSpec.model_validate(state.scenario)
         if not 1 <= phase <= len(spec.phases):
             raise ConfigError([f"phase: {phase} is not in 1..{len(spec.phases)}"])
         if state.approval and not state.approved_by:
-            raise GuardRefused(f"{drill} needs a second person's approval: gtm drill approve {drill}")
+            raise GuardRefused(f"{drill_id} needs a second person's approval: gtm drill approve {drill_id}")
         world = self._manager.world
-        assessment = await self.judge(spec, lab=state.lab)
+        assessment = await self.assess(spec, is_lab=state.lab)
         # The effects of the drill's own first phase must not block its later phases.
         refusals = (
             assessment.refusals if phase == 1 else safety_checks.check_drill(world, spec, assessment.forecast)
@@ -155,18 +167,18 @@ class DrillRepository:
         if refusals and not actor.forced:
             raise GuardRefused("\n".join(refusals))
         share = spec.phases[phase - 1].share
-        overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, lasts_s=LASTS_S)
+        overrides = overrides_of(spec, share, owner=state.owner, now=world.clock, duration_s=DRILL_TTL_S)
         overrides_by_id = {
-            f"{drill}-{number}": override for number, override in enumerate(overrides, start=1)
+            f"{drill_id}-{number}": override for number, override in enumerate(overrides, start=1)
         }
         compares, bump = transactions.overrides_guard(world)
         compares += await transactions.require_unlocked(self._manager.store, actor)
         puts = [
             Put(keys.override(name), codec.encode(override)) for name, override in overrides_by_id.items()
         ]
-        details = {"drill": drill, "phase": phase, "overrides": list(overrides_by_id)}
+        details = {"drill": drill_id, "phase": phase, "overrides": list(overrides_by_id)}
         operations = [*puts, bump] if puts else []
-        orders = await self._orders.puts(state) if phase == 1 else []
+        orders = await self._orders.signed_orders(state) if phase == 1 else []
         await transactions.commit(
             self._manager.store,
             world,
@@ -178,34 +190,34 @@ class DrillRepository:
         )
         return tuple(overrides_by_id)
 
-    async def answers(self, drill: str) -> tuple[str, ...]:
+    async def wait_for_agents(self, drill_id: str) -> tuple[str, ...]:
         """Return what the agents did in the first phase. Raises GuardRefused if one injected no fault."""
-        return await self._orders.answers(await self._running(drill))
+        return await self._orders.wait_for_agents(await self._running(drill_id))
 
     async def beat(
-        self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+        self, drill_id: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
         """Handle a heartbeat: renew the lock, overrides and orders. Return why the drill must end, or ""."""
         lock, stop, entry = await asyncio.gather(
-            self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill))
+            self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill_id))
         )
         state, holder = read(entry, State), read(lock, DrillLock)
         if entry is None or state is None:
-            raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
+            raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
         if stop is not None:
             return describe_kill_switch(stop)
-        if lock is None or holder is None or holder.drill != drill:
+        if lock is None or holder is None or holder.drill != drill_id:
             return "its lock expired because it sent no heartbeat for too long"
         if state.abort:
             return state.abort
-        overrides = await self._overrides(drill)
+        overrides = await self._overrides(drill_id)
         if phase.isdigit() and not overrides and _sets_overrides(state):
             return "its override was removed outside the drill"
         operations: list[Operation] = []
         compares = []
         now = self._manager.world.clock
         if holder.expires_at - now < RENEW_BELOW_S:
-            expires_at = now + LASTS_S
+            expires_at = now + DRILL_TTL_S
             operations = [_put(LOCK, replace(holder, expires_at=expires_at))]
             compares = [Compare(LOCK, lock.mod_revision)]
             for override_entry, override in overrides:
@@ -229,69 +241,71 @@ class DrillRepository:
                 pass  # an abort or a manual override change; the next heartbeat sees it
         return ""
 
-    async def restore(self, drill: str, actor: Actor) -> tuple[str, ...]:
+    async def restore(self, drill_id: str, actor: Actor) -> tuple[str, ...]:
         """Remove the drill's overrides and return their ids. This is idempotent."""
 
         async def remove() -> tuple[str, ...]:
-            entries = [entry for entry, _ in await self._overrides(drill)]
-            orders = delete_orders(await self._orders.standing(drill))
+            entries = [entry for entry, _ in await self._overrides(drill_id)]
+            orders = delete_orders(await self._orders.stored_orders(drill_id))
             if not entries and not orders:
                 return ()
             names = [entry.key.removeprefix(keys.override("")) for entry in entries]
-            await self._remove(entries, orders, actor, "drill-restore", {"drill": drill, "overrides": names})
+            await self._remove(
+                entries, orders, actor, "drill-restore", {"drill": drill_id, "overrides": names}
+            )
             return tuple(names)
 
         return await _retry_on_conflict(remove)
 
-    async def finish(self, drill: str, outcome: str, report: Mapping[str, object], actor: Actor) -> None:
+    async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object], actor: Actor) -> None:
         """Store the report, hash-chained to the previous one, and release the lock."""
 
         async def write() -> None:
             head, lock, entry = await asyncio.gather(
-                self._entry(HEAD), self._entry(LOCK), self._entry(state_key(drill))
+                self._entry(HEAD), self._entry(LOCK), self._entry(state_key(drill_id))
             )
             state, holder = read(entry, State), read(lock, DrillLock)
             if entry is None or state is None:
-                raise NotFound([f"{drill}: there is no such drill; see `gtm drill history`"])
+                raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
             if state.outcome:
-                raise ConfigError([f"{drill}: already has a report"])
+                raise ConfigError([f"{drill_id}: already has a report"])
             # The runner writes the report, but must not decide who is recorded as having authorized it.
             authorization = {
                 name: getattr(state, name) for name in ("owner", "reason", "approved_by", "overruled")
             }
             value, new_head = chain(
-                read(head, ReportChainHead) or ReportChainHead(), drill, {**report, **authorization}
+                read(head, ReportChainHead) or ReportChainHead(), drill_id, {**report, **authorization}
             )
             operations: list[Put | Delete] = [
-                Put(report_key(drill), value),
+                Put(report_key(drill_id), value),
                 _put(HEAD, new_head),
                 _put(entry.key, replace(state, phase="over", outcome=outcome)),
             ]
-            if holder is not None and holder.drill == drill:
+            if holder is not None and holder.drill == drill_id:
                 operations.append(Delete(LOCK))
             compares = [Compare(HEAD, head.mod_revision if head else 0)]
             compares.append(Compare(entry.key, entry.mod_revision))
-            details = {"drill": drill, "outcome": outcome, "digest": new_head.digest}
+            details = {"drill": drill_id, "outcome": outcome, "digest": new_head.digest}
             await transactions.commit(
                 self._manager.store, self._manager.world, compares, operations, actor, "end-drill", details
             )
 
         await _retry_on_conflict(write)
 
-    async def abort(self, drill: str, actor: Actor) -> None:
+    async def abort(self, drill_id: str, actor: Actor) -> None:
         """Ask the runner to end the drill and undo its faults, which it does within about two seconds."""
         reason = f"aborted by {actor.name}" + (f": {actor.reason}" if actor.reason else "")
-        await self._update_state(drill, actor, "abort-drill", lambda state: replace(state, abort=reason))
+        await self._update_state(drill_id, actor, "abort-drill", lambda state: replace(state, abort=reason))
 
-    async def approve(self, drill: str, actor: Actor) -> None:
+    async def approve(self, drill_id: str, actor: Actor) -> None:
         """Approve a waiting drill. Raises GuardRefused if the approver is the drill's owner."""
-        state = await self._running(drill)
+        state = await self._running(drill_id)
         if state.phase != "approval":
-            raise ConfigError([f"{drill}: is not waiting for approval"])
+            raise ConfigError([f"{drill_id}: is not waiting for approval"])
         if state.owner == actor.name:
-            raise GuardRefused(f"{actor.name} started {drill}, so somebody else must approve it")
+            raise GuardRefused(f"{actor.name} started {drill_id}, so somebody else must approve it")
         await self._update_state(
-            drill, actor, "approve-drill", lambda old: replace(old, approved_by=actor.name)
+            drill_id, actor, "approve-drill", lambda old: replace(old, approved_by=actor.name)
         )
 
     async def _update_state(
@@ -321,19 +335,19 @@ class DrillRepository:
             kill_switch = Stop(owner=actor.name, reason=actor.reason, at=self._manager.world.clock)
             operations: list[Put | Delete] = [
                 _put(STOP, kill_switch),
-                *delete_orders(await self._orders.standing()),
+                *delete_orders(await self._orders.stored_orders()),
             ]
             await self._remove(entries, operations, actor, "stop-drills", {"overrides": list(names)})
             return names
 
         return await _retry_on_conflict(write)
 
-    async def tidy(self) -> tuple[str, ...]:
+    async def remove_expired(self) -> tuple[str, ...]:
         """Remove expired drill overrides, or all of them while the kill switch key exists, and return their
         ids. Every manager can do this at any time.
         """
         stop, overrides, orders = await asyncio.gather(
-            self._entry(STOP), self._overrides(DRILL_PREFIX), self._orders.standing()
+            self._entry(STOP), self._overrides(DRILL_PREFIX), self._orders.stored_orders()
         )
         if orders:
             await self._remove_orphaned_orders(orders)

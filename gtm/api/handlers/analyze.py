@@ -82,7 +82,7 @@ def analysis_of(world: World, text: str | None, *, connected: bool = True) -> An
     )
     proposed = with_changes_applied(world, loaded.documents)
     documents = list(proposed.documents.values())
-    findings = with_dead_ends_as_errors(findings_of(documents, world.created, told=loaded.findings))
+    findings = with_dead_ends_as_errors(findings_of(documents, world.created, load_findings=loaded.findings))
     findings += reported_state.reported_findings(world, proposed, connected=connected)
     findings += routes_to_fewer_clusters(proposed)
     return Analysis(

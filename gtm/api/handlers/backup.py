@@ -91,18 +91,21 @@ def take(world: World, now_s: float) -> Backup:
 class RestorePlan:
     """The changes that restore a backup."""
 
-    prepared: PlannedChange
+    resource_change: PlannedChange
     deleted: Sequence[DocumentKey]
-    absent: Sequence[Put]
+    missing_records: Sequence[Put]
     """The puts for the overrides and trust bundles that the store lacks."""
     overrides: Sequence[Override]
     """The overrides among those puts."""
-    refused: Sequence[str]
+    failed_checks: Sequence[str]
 
-    def shown(self) -> dict[str, object]:
+    def to_response(self) -> dict[str, object]:
         """Return the API response body."""
-        value = self.prepared.shown()
-        return {**value, "changes": [*self.prepared.changes, *(f"added {put.key}" for put in self.absent)]}
+        value = self.resource_change.to_response()
+        return {
+            **value,
+            "changes": [*self.resource_change.changes, *(f"added {put.key}" for put in self.missing_records)],
+        }
 
 
 def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
@@ -138,8 +141,14 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         Put(keys.trust(domain), text.encode()) for domain, text in trust.items() if domain not in world.trust
     ]
     prepared = prepare(world, differing, deleted)
-    refused = [*prepared.refused, *refused]
-    return RestorePlan(prepared=prepared, deleted=deleted, absent=absent, overrides=added, refused=refused)
+    refused = [*prepared.failed_checks, *refused]
+    return RestorePlan(
+        resource_change=prepared,
+        deleted=deleted,
+        missing_records=absent,
+        overrides=added,
+        failed_checks=refused,
+    )
 
 
 def _shift_override(override: Override, by_s: float) -> Override:
@@ -158,13 +167,13 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
     for key, value in backup.records.items():
         parsed_key = codec.parse_store_key(key)
         try:
-            if parsed_key is None or parsed_key.slot not in (
+            if parsed_key is None or parsed_key.kind not in (
                 codec.KeyKind.DOCUMENT,
                 codec.KeyKind.OVERRIDE,
                 codec.KeyKind.TRUST,
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
-            if parsed_key.slot is codec.KeyKind.TRUST:
+            if parsed_key.kind is codec.KeyKind.TRUST:
                 trust[parsed_key.names[0]] = msgspec.json.decode(value, type=str)
                 continue
             record = codec.decode(key, bytes(value))
@@ -215,11 +224,13 @@ class Restores:
         world = self._manager.world
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
         refused = [
-            *check_file_owned(self._manager, plan.prepared.documents, plan.deleted, dry_run=body.dry_run),
-            *plan.refused,
+            *check_file_owned(
+                self._manager, plan.resource_change.documents, plan.deleted, dry_run=body.dry_run
+            ),
+            *plan.failed_checks,
             *(await transactions.lock_refusals(self._manager.store) if plan.overrides else ()),
         ]
-        result = {**plan.shown(), "refused": refused, "written": []}
+        result = {**plan.to_response(), "refused": refused, "written": []}
         if actor is not None:
             transactions.raise_unless_forced(refused, actor)
             result["written"] = await self._write(world, plan, actor, body.backup)
@@ -232,14 +243,14 @@ class Restores:
         deletions last, and repeating it after a failure resumes it. Restoring overrides is an ordinary
         override change: it respects the lock and starts a waitPeriod.
         """
-        written = plan.prepared.documents
+        written = plan.resource_change.documents
         store = self._manager.store
         lock = await transactions.require_unlocked(store, actor) if plan.overrides else []
         is_bulk_deletion = transactions.guard_documents(world, written, plan.deleted, actor)
         restored: list[str] = []
         revision = 0
-        count = len(written) + len(plan.absent) + len(plan.deleted)
-        for documents, absent, deleted in _transaction_batches(written, plan.absent, plan.deleted):
+        count = len(written) + len(plan.missing_records) + len(plan.deleted)
+        for documents, absent, deleted in _transaction_batches(written, plan.missing_records, plan.deleted):
             details = {"backup": backup.position, "others": [put.key for put in absent]}
             overrides = [
                 record for put in absent if isinstance(record := codec.decode(put.key, put.value), Override)
@@ -253,9 +264,9 @@ class Restores:
                     deleted,
                     actor,
                     "restore",
-                    absent=absent,
-                    also=guards,
-                    what=details,
+                    create_only=absent,
+                    extra_guards=guards,
+                    details=details,
                 )
             except (StoreUnavailable, StaleWrite) as error:
                 raise _interrupted(error, len(restored), count) from error

@@ -126,36 +126,36 @@ class ChangeHandlers:
         work = partial(self._apply, request, body)
         return await (with_progress(request, work) if body.progress else work(no_progress))
 
-    async def _apply(self, request: web.Request, body: Apply, progress: Progress) -> web.Response:
+    async def _apply(self, request: web.Request, body: Apply, on_progress: Progress) -> web.Response:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         world = self._manager.world
         await require_if_match(request, partial(documents_response, request, world))
         prepared = await asyncio.to_thread(prepare_text, world, body.text)
         file_errors = check_file_owned(self._manager, prepared.documents, (), dry_run=body.dry_run)
         result: dict[str, object] = {
-            **prepared.shown(),
-            **prepared.shown_diff(dry_run=body.dry_run),
-            "refused": [*file_errors, *prepared.refused],
+            **prepared.to_response(),
+            **prepared.diff_response(dry_run=body.dry_run),
+            "refused": [*file_errors, *prepared.failed_checks],
             "written": [],
         }
         if actor is not None:
             require(request, *role_for_documents(document.key for document in prepared.documents))
-            transactions.raise_unless_forced(prepared.refused, actor)
-            result["written"] = await self._write(world, prepared.documents, actor, progress)
+            transactions.raise_unless_forced(prepared.failed_checks, actor)
+            result["written"] = await self._write(world, prepared.documents, actor, on_progress)
         return json_response(result)
 
     async def _write(
-        self, world: World, documents: Sequence[Document], actor: Actor, progress: Progress
+        self, world: World, documents: Sequence[Document], actor: Actor, on_progress: Progress
     ) -> list[str]:
         is_bulk = False
 
         def report(fraction: float) -> None:
             nonlocal is_bulk
             is_bulk = True
-            progress(fraction)
+            on_progress(fraction)
 
         written = await transactions.apply_documents(
-            self._manager.store, world, documents, actor, progress=report
+            self._manager.store, world, documents, actor, on_progress=report
         )
         if is_bulk:
             await until_visible(
@@ -248,9 +248,9 @@ class ChangeHandlers:
         return json_response({"confirmed": count})
 
 
-def require(request: web.Request, role: Role, what: str) -> None:
+def require(request: web.Request, role: Role, action: str) -> None:
     """Raise Forbidden, naming the required role, unless the caller has `role`."""
-    refusal = role_error(caller_of(request), role, what)
+    refusal = role_error(caller_of(request), role, action)
     if refusal:
         raise Forbidden(refusal)
 
@@ -267,7 +267,7 @@ def actor_of(request: web.Request, reason: str, *, forced: bool = False) -> Acto
         require(request, Role.ADMIN, "overriding a safety check with --force")
         require_reason(reason, "--force")
     caller = caller_of(request)
-    return Actor(name=caller.name, reason=reason, forced=forced, proof=caller.proof.value)
+    return Actor(name=caller.name, reason=reason, forced=forced, auth_method=caller.proof.value)
 
 
 def _canonical_subject(subject: str) -> str:
@@ -312,8 +312,8 @@ def _validate_override(body: NewOverride, world: World) -> None:
         errors.append("weight: is required with action weight, and not allowed with other actions")
     if body.side is not None and body.action is not Action.FORCE_DOWN:
         errors.append("side: is allowed only with action force-down")
-    if body.weight is not None and not 0 <= body.weight <= transactions.HIGHEST_WEIGHT:
-        errors.append(f"weight: {body.weight} is not in 0..{transactions.HIGHEST_WEIGHT}")
+    if body.weight is not None and not 0 <= body.weight <= transactions.MAX_WEIGHT:
+        errors.append(f"weight: {body.weight} is not in 0..{transactions.MAX_WEIGHT}")
     if body.for_s is not None and not 0 < body.for_s < math.inf:
         errors.append(f"for_s: {body.for_s:g} is not a positive number of seconds")
     errors += check_ramp(body.step, body.every_s)
@@ -328,17 +328,17 @@ def check_ramp(step: float, every_s: float) -> Iterator[str]:
         yield f"every_s: {every_s:g} is not a number of seconds"
 
 
-def require_reason(reason: str, what: str = "this") -> None:
+def require_reason(reason: str, required_by: str = "this") -> None:
     if not reason.strip():
-        raise ConfigError([f"reason: {what} needs --reason, which is recorded"])
+        raise ConfigError([f"reason: {required_by} needs --reason, which is recorded"])
 
 
 async def dry_run_overrides(
-    manager: Manager, ended: Sequence[str], added: Sequence[Override]
+    manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
 ) -> web.Response:
-    """Return the forecast and failed safety checks for removing the ids in `ended` and setting `added`."""
+    """Return the forecast and failed safety checks for removing the ids in `removed_ids` and setting `new_overrides`."""
     world = manager.world
-    refused, changes = await asyncio.to_thread(_check_and_forecast, world, ended, added)
+    refused, changes = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
     return json_response({"refused": [*await lock_refusals(manager.store), *refused], "forecast": changes})
 
 

@@ -34,12 +34,14 @@ class Doctor:
         fleet = DoctorInput(
             world=manager.world,
             now_s=time.time(),
-            beat_s=manager.heartbeat_s,
-            bundles=list(trust_bundle_alerts(list(self._federator.standings()))) if self._federator else [],
-            members=await self._members(),
+            heartbeat_s=manager.heartbeat_s,
+            trust_bundle_alerts=list(trust_bundle_alerts(list(self._federator.bundle_statuses())))
+            if self._federator
+            else [],
+            etcd_members=await self._members(),
             database=database_of(manager),
-            connected=manager.connected,
-            is_awaited=lambda: request.transport is not None,
+            etcd_connected=manager.connected,
+            is_client_waiting=lambda: request.transport is not None,
         )
         risks = await asyncio.to_thread(find_risks, fleet)
         checked = [rule.__name__ for rule in RULES if rule.__name__ != "bundles" or self._federator]

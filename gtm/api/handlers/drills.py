@@ -88,27 +88,27 @@ class DrillReads:
 
     async def one(self, request: web.Request) -> web.Response:
         """Show one drill, with its report once it has ended."""
-        return json_response(await history.one(self._manager.store, request.match_info["id"]))
+        return json_response(await history.read_drill(self._manager.store, request.match_info["id"]))
 
     async def forecast(self, request: web.Request) -> web.Response:
         """Forecast a drill and run its safety checks. Nothing is changed."""
         body = await read_body(request, Wanted)
         scenario = _scenario_of(body, self._manager.world)
-        assessment = await self._repository.judge(scenario.spec, lab=body.lab)
+        assessment = await self._repository.assess(scenario.spec, is_lab=body.lab)
         store = self._manager.store
         now = self._manager.world.clock
         unforceable = await start_blockers(store, now, forced=True)
         refusals = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
-        fields = {"refusals": refusals, "final": unforceable, "left_out": scenario.left_out}
+        fields = {"refusals": refusals, "final": unforceable, "left_out": scenario.ignored_parts}
         return json_response({**msgspec.to_builtins(assessment), **fields})
 
 
 class DrillChanges:
     """The drill handlers that need the operator role."""
 
-    def __init__(self, manager: Manager, local: LocalDrills) -> None:
+    def __init__(self, manager: Manager, local_drills: LocalDrills) -> None:
         self._manager = manager
-        self._local_drills = local
+        self._local_drills = local_drills
         self._repository = DrillRepository(manager)
 
     async def begin(self, request: web.Request) -> web.Response:
@@ -116,7 +116,7 @@ class DrillChanges:
         body = await read_body(request, Wanted)
         spec, actor = self._spec_and_actor(request, body)
         state = await self._repository.begin(
-            spec, actor, approval=body.approval, plan=body.plan, lab=body.lab
+            spec, actor, needs_approval=body.approval, plan_name=body.plan, is_lab=body.lab
         )
         return json_response(state)
 
@@ -143,7 +143,7 @@ class DrillChanges:
         drill = request.match_info["id"]
         actor = actor_of(request, body.reason, forced=body.force)
         overrides = await self._repository.enter(drill, body.number, actor)
-        agent_actions = await self._repository.answers(drill) if body.number == 1 else ()
+        agent_actions = await self._repository.wait_for_agents(drill) if body.number == 1 else ()
         return json_response({"overrides": overrides, "done": agent_actions})
 
     async def beat(self, request: web.Request) -> web.Response:

@@ -19,10 +19,10 @@ from gtm.api.views.decision_log import Kind
 from gtm.model.errors import ConfigError
 from gtm.waiting import wait_for_event
 
-AT_LEAST_EVERY_S = 5.0
-LONGEST_STREAM_S = 900.0
+KEEPALIVE_S = 5.0
+MAX_STREAM_S = 900.0
 """Streams end after this time, so that the client must authenticate again."""
-LONGEST_WRITE_S = 20.0
+WRITE_TIMEOUT_S = 20.0
 """A client that reads nothing for this long is disconnected."""
 _HEADERS = {"Content-Type": "text/event-stream", "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 
@@ -30,9 +30,9 @@ _HEADERS = {"Content-Type": "text/event-stream", "Cache-Control": "no-store", "X
 class Events:
     """Handlers for the decision log and the event stream."""
 
-    def __init__(self, manager: Manager, journal: DecisionBuffer) -> None:
+    def __init__(self, manager: Manager, decisions: DecisionBuffer) -> None:
         self._manager = manager
-        self._decisions = journal
+        self._decisions = decisions
 
     async def decisions(self, request: web.Request) -> web.Response:
         """List this process's decision log, newest first."""
@@ -49,7 +49,7 @@ class Events:
     async def events(self, request: web.Request) -> web.StreamResponse:
         """Stream server-sent events: the state (unnamed), `decision`, `health`, `intent` and `reset`."""
         decisions = self._decisions
-        last_sent = self._decisions.last
+        last_sent = self._decisions.last_number
         last_id = request.headers.get("Last-Event-ID", "")
         if len(last_id) > 100:
             raise ConfigError(["Last-Event-ID: is not a valid event id"])
@@ -59,8 +59,8 @@ class Events:
         if request.method == "HEAD":
             return response
         changed = asyncio.Event()
-        unsubscribers = self._manager.subscribe(lambda _cycle: changed.set()), decisions.wake(changed)
-        deadline = time.monotonic() + LONGEST_STREAM_S
+        unsubscribers = self._manager.subscribe(lambda _cycle: changed.set()), decisions.subscribe(changed)
+        deadline = time.monotonic() + MAX_STREAM_S
         state = b""
         last_write_at = 0.0
         try:
@@ -71,18 +71,18 @@ class Events:
             while time.monotonic() < deadline:
                 changed.clear()
                 entries = decisions.after(last_sent)
-                last_sent = decisions.last
+                last_sent = decisions.last_number
                 lines = [b"event: reset\ndata: {}\n\n"] if entries is None else map(_encode_event, entries)
                 previous_state = state
                 state = b"data: " + msgspec.json.encode(self._state()) + b"\n\n"
                 now = time.monotonic()
                 messages = list(lines)
-                if state != previous_state or now - last_write_at >= AT_LEAST_EVERY_S:
+                if state != previous_state or now - last_write_at >= KEEPALIVE_S:
                     messages.append(state)
                 if messages:
                     await _write(response, b"".join(messages))
                     last_write_at = now
-                await wait_for_event(changed, AT_LEAST_EVERY_S)
+                await wait_for_event(changed, KEEPALIVE_S)
         except (ConnectionError, TimeoutError):
             if request.transport:
                 request.transport.abort()
@@ -108,5 +108,5 @@ def _encode_event(entry: Entry) -> bytes:
 
 
 async def _write(response: web.StreamResponse, data: bytes) -> None:
-    async with asyncio.timeout(LONGEST_WRITE_S):
+    async with asyncio.timeout(WRITE_TIMEOUT_S):
         await response.write(data)

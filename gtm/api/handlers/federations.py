@@ -20,7 +20,7 @@ from gtm.federation.bundles.status import TrustBundleStatus
 class Federator(Protocol):
     """The part of a manager that maintains federated trust bundles."""
 
-    def standings(self) -> Sequence[TrustBundleStatus]:
+    def bundle_statuses(self) -> Sequence[TrustBundleStatus]:
         """Return the status of every trust domain's bundle, the local one first."""
         ...
 
@@ -42,7 +42,7 @@ class FederationReads:
     async def federations(self, _request: web.Request) -> web.Response:
         """List the trust domains and the status of their bundles."""
         return json_response(
-            [status.row() for status in self._federator.standings()] if self._federator else []
+            [status.row() for status in self._federator.bundle_statuses()] if self._federator else []
         )
 
     async def bundle(self, request: web.Request) -> web.Response:
@@ -68,7 +68,7 @@ class FederationChanges:
         actor = actor_of(request, "")
         name = request.match_info["name"]
         if self._federator is None or not any(
-            status.federation == name for status in self._federator.standings()
+            status.federation == name for status in self._federator.bundle_statuses()
         ):
             raise NotFound([f"{name}: there is no such Federation in effect; see `gtm federation show`"])
         details = {"federation": name}

@@ -42,9 +42,9 @@ from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Database
 from gtm.store.etcd.store import EtcdStore
 
-LONGEST_S = 3600.0
+MAX_WHATIF_S = 3600.0
 MAX_WHATIF_RATE = 1e9
-BARE = (SourceKind.CLUSTER, SourceKind.CLIENTS)
+UNPREFIXED_SOURCE_KINDS = (SourceKind.CLUSTER, SourceKind.CLIENTS)
 """The source kinds to try, in order, for a name without a prefix."""
 
 
@@ -200,7 +200,7 @@ class FleetHandlers:
         world = self._manager.world
         plan = self._manager.plan
         _validate_whatif(body, world.cluster_names())
-        lost = scenarios.failure_combinations(world.cluster_names(), each=body.each, pairs=body.pairs)
+        lost = scenarios.failure_combinations(world.cluster_names(), singles=body.each, pairs=body.pairs)
         demand = _demand_of(body.demand, plan)
         if body.at is not None:
             expected = await expected_demand(self._manager, body.at)
@@ -255,7 +255,7 @@ def _source_of(text: str | None, service_plan: ServicePlan) -> Source | None:
     if not text:
         return None
     known = {str(route.source): route.source for route in service_plan.routes}
-    spellings = [text] if ":" in text else [f"{kind.value}:{text}" for kind in BARE]
+    spellings = [text] if ":" in text else [f"{kind.value}:{text}" for kind in UNPREFIXED_SOURCE_KINDS]
     source = next((known[spelling] for spelling in spellings if spelling in known), None)
     if source is None:
         raise NotFound([f"from: {text}: there is no such source (known: {', '.join(known)})"])
@@ -309,8 +309,8 @@ def _validate_whatif(body: WhatIf, clusters: Sequence[str]) -> None:
         raise ConfigError(["whatif: set at least one of without, drain, cut, demand, at, each and pairs"])
     if (body.each or body.pairs) and named:
         raise ConfigError(["whatif: each and pairs cannot be combined with without, drain or cut"])
-    if not 0 < body.within_s <= LONGEST_S:
-        raise ConfigError([f"within_s: {body.within_s:g} isn't a time up to {LONGEST_S:g} seconds"])
+    if not 0 < body.within_s <= MAX_WHATIF_S:
+        raise ConfigError([f"within_s: {body.within_s:g} isn't a time up to {MAX_WHATIF_S:g} seconds"])
     loops = [first for first, second in body.cut if first == second]
     if loops:
         raise ConfigError([f"cut: {name} has no link to itself" for name in loops])
@@ -323,7 +323,7 @@ def _forecast(world: World, body: WhatIf, demand: scenarios.Wanted, *, connected
     for name in body.drain:
         after = scenarios.with_drain(after, name)
     planned = replan(None, world)
-    loss = after_loss(after, replan(planned.memory, after), body.without, connected=connected)
+    loss = after_loss(after, replan(planned.memory, after), body.without, is_connected=connected)
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     result: fleet.View = fleet.plain(
         msgspec.structs.replace(outlook, undetected=loss.undetected or msgspec.UNSET)
@@ -354,7 +354,7 @@ async def _forecast_each(
     lost = sorted(lost, key=lambda names: (len(names), -sum(loads.get(name, 0.0) for name in names)))
 
     def loss_of(names: Sequence[str]) -> bytes:
-        after = after_loss(world, planned, names, connected=connected)
+        after = after_loss(world, planned, names, is_connected=connected)
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
         outlook = msgspec.structs.replace(outlook, undetected=after.undetected or msgspec.UNSET)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})

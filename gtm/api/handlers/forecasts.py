@@ -95,7 +95,7 @@ class ForecastHandlers:
         now = step_at(forecaster.clock())
         series = seed.series()
         key = keys.demand_seed(service)
-        if seed.rates and not now - HISTORY_STEPS < series.last <= now + 1:
+        if seed.rates and not now - HISTORY_STEPS < series.last_step <= now + 1:
             raise ConfigError([f"start: the rates must end within the last {HISTORY_DAYS} days"])
         change = Put(key, msgspec.json.encode(seed)) if seed.rates else Delete(key)
         result = SeedResult(service, sum(rate is not None for rate in seed.rates))

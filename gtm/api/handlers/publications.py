@@ -60,11 +60,11 @@ class Publisher(Protocol):
         """Return all publications, sorted by name."""
         ...
 
-    def once(self, name: str) -> Publish | None:
+    def publish_function(self, name: str) -> Publish | None:
         """Return the publication with this name, or None if there is none."""
         ...
 
-    def look_again(self, name: str) -> None:
+    def reconcile_now(self, name: str) -> None:
         """Reconcile a publication with its target now."""
         ...
 
@@ -98,7 +98,7 @@ class PublicationChanges:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         if self._publisher is None:
             raise NotFound([f"{self._manager.name} publishes nothing; ask a manager"])
-        publish_once = self._publisher.once(name)
+        publish_once = self._publisher.publish_function(name)
         if publish_once is None:
             raise NotFound([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
         if actor is not None and body.force:
@@ -111,5 +111,5 @@ class PublicationChanges:
         except GtmError as error:
             raise UpstreamError(str(error)) from error
         if not body.dry_run:
-            self._publisher.look_again(name)
+            self._publisher.reconcile_now(name)
         return json_response(result)

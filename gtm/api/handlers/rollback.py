@@ -70,7 +70,7 @@ class RollbackPlan:
 
     documents: list[Document] = field(default_factory=list)
     deleted: list[DocumentKey] = field(default_factory=list)
-    since: list[str] = field(default_factory=list)
+    changed_since: list[str] = field(default_factory=list)
     """The resources that were changed again after the audit record."""
 
 
@@ -137,9 +137,18 @@ class Rollbacks:
         file_errors = check_file_owned(
             manager, rollback_plan.documents, rollback_plan.deleted, dry_run=body.dry_run
         )
-        refused = [*file_errors, *_changed_since_errors(body.record, rollback_plan.since), *prepared.refused]
-        result = {**prepared.shown(), "refused": refused, "changed_since": rollback_plan.since, "written": []}
-        result |= prepared.shown_diff(dry_run=body.dry_run)
+        refused = [
+            *file_errors,
+            *_changed_since_errors(body.record, rollback_plan.changed_since),
+            *prepared.failed_checks,
+        ]
+        result = {
+            **prepared.to_response(),
+            "refused": refused,
+            "changed_since": rollback_plan.changed_since,
+            "written": [],
+        }
+        result |= prepared.diff_response(dry_run=body.dry_run)
         if actor is not None:
             require(
                 request,
@@ -155,7 +164,7 @@ class Rollbacks:
                 rollback_plan.deleted,
                 actor,
                 "rollback",
-                what={"undoes": body.record},
+                details={"undoes": body.record},
             )
         return json_response(result)
 
@@ -248,13 +257,13 @@ def _undo_key(
 ) -> None:
     """The change wrote `revisions`. A resource with another revision was changed since."""
     parsed_key = codec.parse_store_key(key)
-    if parsed_key is None or parsed_key.slot is not codec.KeyKind.DOCUMENT:
+    if parsed_key is None or parsed_key.kind is not codec.KeyKind.DOCUMENT:
         raise ValueError(f"{key}: is not a resource key")
     document_key = DocumentKey(*parsed_key.names)
     current_revision = world.revisions.get(key, 0)
     expected_revisions = (0,) if was_deleted else revisions
     if current_revision not in expected_revisions:
-        rollback_plan.since.append(str(document_key))
+        rollback_plan.changed_since.append(str(document_key))
     if value is not None:
         document = codec.decode(key, value)
         assert isinstance(document, Document)  # every key below config/ is a resource
@@ -266,10 +275,10 @@ def _undo_key(
         rollback_plan.deleted.append(document_key)
 
 
-async def wait_until_caught_up(manager: Manager, revision: int, within_s: float = _CATCH_UP_S) -> None:
-    """Wait until the manager's state includes `revision`. Raises StaleWrite after `within_s`."""
+async def wait_until_caught_up(manager: Manager, revision: int, timeout_s: float = _CATCH_UP_S) -> None:
+    """Wait until the manager's state includes `revision`. Raises StaleWrite after `timeout_s`."""
     try:
-        async with asyncio.timeout(within_s):
+        async with asyncio.timeout(timeout_s):
             await wait_for_revision(manager, revision)
     except TimeoutError:
         raise StaleWrite(f"this manager has not received revision {revision} yet") from None

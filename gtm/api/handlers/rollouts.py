@@ -87,7 +87,9 @@ class RolloutHandlers:
             raise ConfigError(["wave: give both wave and step, or neither"])
         wave_and_step = (body.wave, body.step) if body.step else None
         return json_response(
-            await self._repository(request).promote(actor, body.run_id, full=body.full, at=wave_and_step)
+            await self._repository(request).promote(
+                actor, body.run_id, full=body.full, wave_and_step=wave_and_step
+            )
         )
 
     async def abort(self, request: web.Request) -> web.Response:

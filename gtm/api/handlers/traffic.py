@@ -24,9 +24,9 @@ from gtm.api.views.traffic import TrafficTable
 from gtm.model.errors import ConfigError
 
 EVERY_S = 2.0
-SHORTEST_RANGE_S = 60
+MIN_RANGE_S = 60
 COSTLY_S = 0.25
-LONGEST_REST_S = 5.0
+MAX_PAUSE_S = 5.0
 """After a costly update, requests reuse its result for a while, so that many viewers cannot slow planning."""
 _QUERIES = "gtm_dns_queries_total"
 Result = TypeVar("Result")
@@ -100,7 +100,7 @@ class TrafficReads:
                 self._checks.update(time.time(), world, plan)
                 self._last_inputs = (world, plan, connected)
                 if (cost_s := time.thread_time() - started_s) > COSTLY_S:
-                    self._rest_until = time.monotonic() + min(LONGEST_REST_S, 4 * cost_s)
+                    self._rest_until = time.monotonic() + min(MAX_PAUSE_S, 4 * cost_s)
             return read()
 
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
@@ -117,10 +117,6 @@ def _unknown_service(name: str) -> NotFound:
 
 def _range_of(request: web.Request) -> int:
     text = request.query.get("range_s", "3600")
-    if not (
-        text.isascii() and text.isdigit() and len(text) < 7 and SHORTEST_RANGE_S <= int(text) <= RETENTION_S
-    ):
-        raise ConfigError(
-            [f"range_s: {text[:20]!r} is not a number from {SHORTEST_RANGE_S} to {RETENTION_S}"]
-        )
+    if not (text.isascii() and text.isdigit() and len(text) < 7 and MIN_RANGE_S <= int(text) <= RETENTION_S):
+        raise ConfigError([f"range_s: {text[:20]!r} is not a number from {MIN_RANGE_S} to {RETENTION_S}"])
     return int(text)

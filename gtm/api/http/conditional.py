@@ -32,7 +32,7 @@ async def conditional_middleware(request: web.Request, handler: Handler) -> web.
     if (
         request.method not in _READ_METHODS
         and "If-Match" in request.headers
-        and not (route and route.conditional)
+        and not (route and route.supports_if_match)
     ):
         raise StaleWrite
     limit = route.max_body_bytes if route else request.client_max_size
@@ -78,11 +78,11 @@ def etag_of(body: bytes) -> str:
     return hashlib.blake2b(body, digest_size=12).hexdigest()
 
 
-async def require_if_match(request: web.Request, show: Callable[[], Awaitable[web.Response]]) -> None:
-    """Raise StaleWrite unless `If-Match` matches the response of `show`, the GET handler for this path."""
+async def require_if_match(request: web.Request, get_current: Callable[[], Awaitable[web.Response]]) -> None:
+    """Raise StaleWrite unless `If-Match` matches the response of `get_current`, the GET handler for this path."""
     if request.if_match is None:
         return
-    body = (await show()).body
+    body = (await get_current()).body
     if not isinstance(body, bytes) or not _etag_matches(request.if_match, etag_of(body)):
         raise StaleWrite
 

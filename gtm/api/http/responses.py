@@ -52,13 +52,13 @@ def json_response(value: object, status: int = 200, headers: Mapping[str, str] |
     return web.Response(body=body, status=status, headers=headers, content_type="application/json")
 
 
-def failure(status: int, code: str, faults: list[str]) -> web.Response:
-    return json_response({"error": {"code": code, "faults": faults}}, status)
+def failure(status: int, code: str, messages: list[str]) -> web.Response:
+    return json_response({"error": {"code": code, "faults": messages}}, status)
 
 
-def sanitize_input(said: str) -> str:
+def sanitize_input(text: str) -> str:
     """Truncate client input and replace its control characters, so that it is safe to print."""
-    return "".join(character if character.isprintable() else "?" for character in said[:100])
+    return "".join(character if character.isprintable() else "?" for character in text[:100])
 
 
 _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
@@ -77,13 +77,13 @@ async def read_body(request: web.Request, model: type[Body]) -> Body:
         raise ConfigError([f"{request.method} {request.path}: body: {error}"]) from error
 
 
-def query_choice(request: web.Request, name: str, known: Iterable[str]) -> str:
-    """Return the value in `known` that query parameter `name` matches, ignoring case, or "" if it is absent.
+def query_choice(request: web.Request, name: str, choices: Iterable[str]) -> str:
+    """Return the value in `choices` that query parameter `name` matches, ignoring case, or "" if it is absent.
 
     Raises ConfigError for any other value, because an empty result would hide the typo.
     """
     text = request.query.get(name, "")
-    by_name = {choice.lower(): choice for choice in known}
+    by_name = {choice.lower(): choice for choice in choices}
     if text and text.lower() not in by_name:
         raise ConfigError(
             [f"{name}: {sanitize_input(text)} is unknown (known: {', '.join(by_name.values())})"]

@@ -35,7 +35,7 @@ class ApiRoute:
     _: KW_ONLY
     queries: tuple[str, ...] = ()
     """The accepted query parameters. Others are rejected."""
-    conditional: bool = False
+    supports_if_match: bool = False
     """Whether this write honours `If-Match`. Other writes reject the header."""
     max_body_bytes: int = MAX_BODY_BYTES
     needs_state: bool = True

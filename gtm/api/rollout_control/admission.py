@@ -37,13 +37,17 @@ def check_start(world: World, plan: RoutingPlan, service: ServiceKey, record: Ro
     ]
 
 
-def check_promotion(record: RolloutRecord, by: str, *, full: bool) -> list[str]:
+def check_promotion(record: RolloutRecord, actor_name: str, *, full: bool) -> list[str]:
     """A promotion passes only as a second person's approval of a step that has passed its checks."""
     if full:
         return ["--full skips the checks and approvals of all remaining steps"]
     if record.phase is not RolloutPhase.AWAITING_APPROVAL:
         return [f"{record.name} is not waiting for approval, so promoting it skips the checks of its step"]
-    return [f"{by} started {record.name}, so somebody else must approve it"] if by == record.owner else []
+    return (
+        [f"{actor_name} started {record.name}, so somebody else must approve it"]
+        if actor_name == record.owner
+        else []
+    )
 
 
 def _check_serving_version(previous: RolloutRecord | None, record: RolloutRecord) -> list[str]:

@@ -96,7 +96,7 @@ class RolloutRepository:
                 world,
                 rollout,
                 run_id=uuid.uuid4().hex[:12],
-                by=actor.name,
+                actor=actor.name,
                 reason=actor.reason[:_MAX_REASON_LENGTH],
                 trigger=trigger,
                 plan=plan.services.get(str(rollout.service)),
@@ -124,17 +124,17 @@ class RolloutRepository:
         return await self._change("resume", commands.resume, actor, run_id, check=lambda _record: [])
 
     async def promote(
-        self, actor: Actor, run_id: str, *, full: bool, at: tuple[int, int] | None
+        self, actor: Actor, run_id: str, *, full: bool, wave_and_step: tuple[int, int] | None
     ) -> RolloutRow:
-        """Move past the step `at` (wave and step, from 1), or else past the step that is current now."""
+        """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current now."""
 
         def promote(record: RolloutRecord, now: float, by: str, reason: str) -> RolloutRecord:
-            nonlocal at
+            nonlocal wave_and_step
             current = (record.wave + 1, record.step + 1)
-            at = at or current  # a retry must not promote the following step
-            if at != current and not full:
+            wave_and_step = wave_and_step or current  # a retry must not promote the following step
+            if wave_and_step != current and not full:
                 raise GuardRefused(f"rollout {self._name} is at another step: {record.message}")
-            return commands.promote(record, now, by, reason, full=full)
+            return commands.promote(record, now, by, reason, skip_all_steps=full)
 
         def check(record: RolloutRecord) -> list[str]:
             return admission.check_promotion(record, actor.name, full=full)

@@ -65,7 +65,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def record_audit(
-    draft: Draft, record: AuditRecord, world: World, drill: State | None, active: set[str]
+    draft: Draft, record: AuditRecord, world: World, drill: State | None, active_overrides: set[str]
 ) -> bool:
     """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
     added: Sequence[str] = [record.override] if record.override else ()
@@ -82,38 +82,38 @@ def record_audit(
             return False
         if override_id in added:
             _record_override(draft, record, override_id, world.overrides.get(override_id))
-            active.add(override_id)
-        elif override_id in active:
+            active_overrides.add(override_id)
+        elif override_id in active_overrides:
             text = record.with_reason(f"{record.who} removed the override")
             _end_override(draft, override_id, record.wall_time_s, text, "removed")
-            active.remove(override_id)
+            active_overrides.remove(override_id)
     return True
 
 
-def record_overrides(draft: Draft, world: World, active: set[str]) -> None:
+def record_overrides(draft: Draft, world: World, active_overrides: set[str]) -> None:
     """Match the active overrides to the state, after every audit record that the state includes is recorded.
 
     The audit log lacks expiries, and has no record of its own for an override that a backup restored.
     """
-    for override_id in sorted({*active, *world.overrides}):
+    for override_id in sorted({*active_overrides, *world.overrides}):
         override = world.overrides.get(override_id)
         if draft.is_full or override_id.startswith(DRILL_PREFIX):
             continue
         if override is None:
             _end_override(draft, override_id, draft.now_s, "The override no longer exists", "ended")
-            active.remove(override_id)
+            active_overrides.remove(override_id)
         elif override.expires_at is not None and override.expires_at <= world.clock:
-            if override_id in active:
+            if override_id in active_overrides:
                 at_s = draft.unix_time(override.expires_at)
                 _end_override(draft, override_id, at_s, "The override expired", "expired")
-                active.remove(override_id)
-        elif override_id not in active:
+                active_overrides.remove(override_id)
+        elif override_id not in active_overrides:
             at_s = draft.unix_time(override.created_at)
             record = AuditRecord(
                 sequence=0, action="", wall_time_s=at_s, who=override.owner, why=override.reason
             )
             _record_override(draft, record, override_id, override)
-            active.add(override_id)
+            active_overrides.add(override_id)
 
 
 def record_rollouts(

@@ -18,7 +18,7 @@ from gtm.routing.inputs.service import service_inputs_of
 from gtm.routing.target_status import TargetStatus, WitnessVote, target_statuses
 
 CheckState = Literal["unhealthy", "disputed", "healthy", "unchecked"]
-KEPT_CHANGES = 20
+MAX_CHANGES = 20
 
 
 class CheckChange(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -87,10 +87,10 @@ class CheckTable:
                 self._set(at_s, key, str(key), target_statuses(world, inputs))
         self._rows = {key: rows for key, rows in self._rows.items() if key in self._inputs}
 
-    def rows(self, service: str = "", find: str = "") -> list[AddressCheck]:
-        """Return the addresses of one service or of all, the worst first. `find` matches any name."""
+    def rows(self, service: str = "", search: str = "") -> list[AddressCheck]:
+        """Return the addresses of one service or of all, the worst first. `search` matches any name."""
         order = get_args(CheckState)
-        search_text = find.lower()
+        search_text = search.lower()
         return sorted(
             (
                 row
@@ -108,7 +108,7 @@ class CheckTable:
             history = histories.get((status.cluster, status.target, status.address), ())
             if not history or history[-1].state != state:
                 reason = next((f"{vote.reason} ({vote.witness})" for vote in _failures(status)), "")
-                history = (*history, CheckChange(at_s=at_s, state=state, reason=reason))[-KEPT_CHANGES:]
+                history = (*history, CheckChange(at_s=at_s, state=state, reason=reason))[-MAX_CHANGES:]
             self._rows[key].append(
                 AddressCheck(
                     service=service,

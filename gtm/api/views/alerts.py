@@ -20,7 +20,7 @@ from gtm.api.checks.etcd_space import database_of, etcd_shortage
 from gtm.api.checks.service_health import services_failing_open
 from gtm.api.demand.forecaster import forecaster_of
 from gtm.api.views.local_answers import local_answers_of
-from gtm.api.views.sampling import LONGEST_REST_S, REST_FACTOR
+from gtm.api.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.resources import routing_findings
@@ -60,7 +60,7 @@ class IncidentTracker:
                 analyzed = world.documents
             if self._manager.ready:
                 await self.update_in_thread()
-            rest_s = min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - started_s))
+            rest_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
             await asyncio.sleep(max(UPDATE_EVERY_S, rest_s))
 
     @property
@@ -106,7 +106,7 @@ class IncidentTracker:
             connected=manager.connected,
             ready=manager.ready,
             etcd_shortage=etcd_shortage(database or database_of(manager)),
-            faults=manager.faults(),
+            errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
             local_answers=local_answers_of(manager),
             resource_findings=self._findings,

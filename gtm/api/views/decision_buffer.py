@@ -38,16 +38,16 @@ class Entry(Decision, frozen=True, kw_only=True):
 class DecisionBuffer:
     """Records the differences between a manager's plans while the application runs."""
 
-    def __init__(self, manager: Manager, most: int = MAX_ENTRIES) -> None:
+    def __init__(self, manager: Manager, max_entries: int = MAX_ENTRIES) -> None:
         self._manager = manager
         self._process = secrets.token_hex(4)
-        self._entries: deque[Entry] = deque(maxlen=most)
+        self._entries: deque[Entry] = deque(maxlen=max_entries)
         self._count = 0
         self._readers: set[asyncio.Event] = set()
-        self.began_s = time.time()
+        self.started_s = time.time()
 
     @property
-    def last(self) -> int:
+    def last_number(self) -> int:
         """The number of the latest entry, or 0 if there is none."""
         return self._count
 
@@ -69,10 +69,10 @@ class DecisionBuffer:
         """Return all entries, newest first."""
         return list(reversed(self._entries))
 
-    def wake(self, reader: asyncio.Event) -> Callable[[], None]:
-        """Set `reader` whenever entries are added. Return a function that unsubscribes."""
-        self._readers.add(reader)
-        return lambda: self._readers.discard(reader)
+    def subscribe(self, changed: asyncio.Event) -> Callable[[], None]:
+        """Set `changed` whenever entries are added. Return a function that unsubscribes."""
+        self._readers.add(changed)
+        return lambda: self._readers.discard(changed)
 
     async def run(self, _application: web.Application) -> AsyncIterator[None]:
         """Record decisions while the application runs (an aiohttp cleanup context)."""

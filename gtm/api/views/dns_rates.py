@@ -10,7 +10,7 @@ from gtm.api.views.time_series import SeriesStore, TimeSeries
 
 WINDOW_SAMPLES = 6
 """Workers report their counters in batches, so a rate covers several samples."""
-CHARTED = 8
+MAX_CHARTED_SERIES = 8
 _LABELS = ("rcode", "cluster")
 
 
@@ -54,7 +54,7 @@ class DnsRateTable:
         """Return the last `range_s` seconds."""
 
         def series_of(label: str) -> TimeSeries:
-            busiest = self._window[-1][1][label].most_common(CHARTED) if self._window else []
+            busiest = self._window[-1][1][label].most_common(MAX_CHARTED_SERIES) if self._window else []
             return self._history.read(label, sorted(name for name, _ in busiest), now_s, range_s)
 
         return DnsRates(by_rcode=series_of("rcode"), by_cluster=series_of("cluster"))

@@ -35,7 +35,7 @@ from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reu
 
 View = dict[str, Any]
 NO_AGENT = "it has no agent, and routing follows the health checks of its targets"
-MOVING_S = 3.0
+AGENT_RECONNECT_S = 3.0
 """The time that an agent may take to move to another manager, as it does when its connection ages out."""
 
 
@@ -159,11 +159,11 @@ def witness_views(world: World) -> list[View]:
     return rows
 
 
-def service_views(plan: RoutingPlan, find: str = "", kind: SourceKind | None = None) -> list[View]:
-    """Return one row per service and source, with the traffic split and its reason. `find` filters by a
-    substring of the name or a host, and `kind` by the kind of source.
+def service_views(plan: RoutingPlan, search: str = "", source_kind: SourceKind | None = None) -> list[View]:
+    """Return one row per service and source, with the traffic split and its reason. `search` filters by a
+    substring of the name or a host, and `source_kind` by the kind of source.
     """
-    search_text = find.lower()
+    search_text = search.lower()
     rows: list[View] = []
     for name, service in sorted(plan.services.items()):
         if search_text not in " ".join((name, *service.hosts)).lower():
@@ -179,7 +179,7 @@ def service_views(plan: RoutingPlan, find: str = "", kind: SourceKind | None = N
                 "ttl_s": service.ttl_s,
             }
             for route in service.routes
-            if kind in (None, route.source.kind)
+            if source_kind in (None, route.source.kind)
         ]
     return rows
 
@@ -304,7 +304,9 @@ def document_views(
     ]
 
 
-def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bool = True) -> list[View]:
+def gateway_views(
+    world: World, assignment_digests: Mapping[str, str], *, connected: bool = True
+) -> list[View]:
     """Return one row per gateway: its applied and desired configuration and its NACKs. `connected`: etcd is
     reachable.
     """
@@ -312,10 +314,12 @@ def gateway_views(world: World, assignments: Mapping[str, str], *, connected: bo
         {
             "cluster": cluster,
             "gateway": node,
-            **_gateway_state(world, cluster, status, assignments.get(cluster, ""), connected=connected),
+            **_gateway_state(
+                world, cluster, status, assignment_digests.get(cluster, ""), connected=connected
+            ),
             "applied": status.applied_digest,
             "wanted": status.wanted_digest,
-            "assignment": assignments.get(cluster, ""),
+            "assignment": assignment_digests.get(cluster, ""),
             "remaining": {listener: plain(traffic) for listener, traffic in status.remaining.items()},
             "nacks": [
                 {
@@ -348,7 +352,7 @@ def _gateway_state(
         state, since_s, reason = "UNKNOWN", 0.0, "this manager can't reach etcd"
     elif liveness_of(world, cluster) is not Liveness.FRESH:
         state, since_s, reason = "UNKNOWN", 0.0, "its agent is silent"
-    elif (unserved_s := control_plane.unserved_s(heartbeat := world.heartbeats[cluster])) > MOVING_S:
+    elif (unserved_s := control_plane.unserved_s(heartbeat := world.heartbeats[cluster])) > AGENT_RECONNECT_S:
         state = "PENDING"
         since_s = heartbeat.wall_time_s - unserved_s
         reason = "its agent is not connected to a manager"

@@ -12,17 +12,17 @@ from gtm.api.backend import Manager
 from gtm.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
-REST_FACTOR = 10
+PAUSE_FACTOR = 10
 """The loop rests at least this many times as long as a sample took, so that it never crowds out planning."""
-LONGEST_REST_S = 30.0
+MAX_PAUSE_S = 30.0
 
 
 @asynccontextmanager
 async def sampling(
-    manager: Manager, take: Callable[[], Awaitable[None]], every_s: float
+    manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float
 ) -> AsyncIterator[None]:
-    """Call `take` every `every_s` seconds while the manager has a state, until the end of the block."""
-    task = asyncio.create_task(_sample(manager, take, every_s), name="history")
+    """Call `take_sample` every `every_s` seconds while the manager has a state, until the end of the block."""
+    task = asyncio.create_task(_sample(manager, take_sample, every_s), name="history")
     try:
         yield
     finally:
@@ -39,4 +39,4 @@ async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], 
             await take_sample()
         except Exception:  # a gap in a chart must not stop the manager
             _log.exception("history_sample_failed")
-        await asyncio.sleep(max(every_s, min(LONGEST_REST_S, REST_FACTOR * (time.monotonic() - started_s))))
+        await asyncio.sleep(max(every_s, min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))))

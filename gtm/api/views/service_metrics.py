@@ -55,7 +55,7 @@ class ServiceMetrics:
         self._demand: Demand = {}
         self._shared: object = None
         self._services: dict[str, _Rendered] = {}
-        self.rendered = 0
+        self.render_count = 0
 
     async def text(self, world: World, plan: RoutingPlan) -> bytes:
         """Return the metrics of `plan`, which must be the plan of `world`."""
@@ -81,7 +81,7 @@ class ServiceMetrics:
                     # Resource names contain nothing that a label value must escape.
                     lines[family.name] += f'{family.name}{{{labels}service="{name}"}} {value:.6g}\n'
                 rendered = _Rendered(inputs, lines)
-                self.rendered += 1
+                self.render_count += 1
             services[name] = rendered
         self._demand, self._shared, self._services = demand, shared, services
         return "".join(

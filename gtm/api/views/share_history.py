@@ -20,7 +20,7 @@ from gtm.model.world import World
 from gtm.routing.inputs.demand import Demand, demand_of
 
 EVERY_S = 30.0
-KEPT = 120
+MAX_SAMPLES = 120
 """An hour of samples."""
 MAX_SERIES = 20_000
 """The maximum number of (service, source, cluster) series. Each takes about 400 bytes."""
@@ -54,14 +54,14 @@ class Samples:
     At the limit, existing keys stay, and client sources take priority over in-cluster sources.
     """
 
-    def __init__(self, most: int = MAX_SERIES) -> None:
-        self._max_series = most
-        self._times: deque[float] = deque(maxlen=KEPT)
+    def __init__(self, max_series: int = MAX_SERIES) -> None:
+        self._max_series = max_series
+        self._times: deque[float] = deque(maxlen=MAX_SAMPLES)
         self._count = 0
         self._rings: dict[_Key, bytearray] = {}
 
     def add(self, at_s: float, plan: RoutingPlan, demand: Demand) -> None:
-        slot = self._count % KEPT
+        slot = self._count % MAX_SAMPLES
         for ring in self._rings.values():
             ring[slot] = 0
         for key, percent in _planned(plan):
@@ -73,20 +73,24 @@ class Samples:
         }
         for (service, source), percentages in arrivals.items():
             for cluster in percentages:
-                self._put((service, source, cluster), KEPT + slot, 0)  # creates the series
+                self._put((service, source, cluster), MAX_SAMPLES + slot, 0)  # creates the series
         for (service, source, cluster), ring in self._rings.items():
             measured = figures.arrival_percentage(arrivals.get((service, source), {}), cluster, silent)
-            ring[KEPT + slot] = UNKNOWN if measured is None else round(measured)
+            ring[MAX_SAMPLES + slot] = UNKNOWN if measured is None else round(measured)
         self._count += 1
         self._times.append(at_s)
-        idle = [key for key, ring in self._rings.items() if not any(ring[:KEPT]) and _is_idle(ring[KEPT:])]
+        idle = [
+            key
+            for key, ring in self._rings.items()
+            if not any(ring[:MAX_SAMPLES]) and _is_idle(ring[MAX_SAMPLES:])
+        ]
         for key in idle:
             del self._rings[key]
 
     def of(self, service: str, source: str = "") -> Past:
         """Return the history of one service, optionally for one source only."""
         begin = self._count - len(self._times)
-        slots = [number % KEPT for number in range(begin, self._count)]
+        slots = [number % MAX_SAMPLES for number in range(begin, self._count)]
         return Past(
             at_s=list(self._times),
             series=[
@@ -94,7 +98,7 @@ class Samples:
                     source=key[1],
                     cluster=key[2],
                     planned=[_known(ring[slot]) for slot in slots],
-                    measured=[_known(ring[KEPT + slot]) for slot in slots],
+                    measured=[_known(ring[MAX_SAMPLES + slot]) for slot in slots],
                 )
                 for key, ring in sorted(self._rings.items())
                 if key[0] == service and source in ("", key[1])
@@ -107,7 +111,7 @@ class Samples:
             if len(self._rings) >= self._max_series:
                 return
             # Before this sample, the key had no planned share and no measurement.
-            ring = self._rings[key] = bytearray(KEPT) + bytearray([UNKNOWN]) * KEPT
+            ring = self._rings[key] = bytearray(MAX_SAMPLES) + bytearray([UNKNOWN]) * MAX_SAMPLES
         ring[offset] = percent
 
 

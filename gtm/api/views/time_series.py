@@ -41,17 +41,17 @@ class SeriesStore:
     """Groups of named series that have the same `metrics`. Reads keep the spikes of the peak metrics."""
 
     def __init__(
-        self, metrics: Sequence[str], *, peaks: Collection[str] = (), max_points: int = MAX_POINTS
+        self, metrics: Sequence[str], *, peak_metrics: Collection[str] = (), max_points: int = MAX_POINTS
     ) -> None:
         self._metrics = metrics
-        self._peaks = peaks
+        self._peaks = peak_metrics
         self._max_points = max_points
         self._point = struct.Struct(f"<d{len(metrics)}f")
         self._groups: dict[str, dict[str, bytearray]] = {}
         self._no_data = self._pack(0.0, ())[8:]
         self._since = self._latest = -math.inf
         self._series_count = 0
-        self.points = 0
+        self.point_count = 0
 
     def record(self, at_s: float, group: str, current: Mapping[str, Values]) -> None:
         """Set the current values of a group. Its other series have no data from now on."""
@@ -71,11 +71,11 @@ class SeriesStore:
                 self._series_count += 1
             if name in group_series and not group_series[name].endswith(point[8:]):
                 group_series[name] += point
-                self.points += 1
+                self.point_count += 1
         if at_s - self._since > 1.1 * RETENTION_S:
             self._drop_before(at_s - RETENTION_S)
-        if self.points > self._max_points:
-            while self.points > 0.9 * self._max_points:
+        if self.point_count > self._max_points:
+            while self.point_count > 0.9 * self._max_points:
                 self._drop_before(min(at_s, self._since + max(1.0, (at_s - self._since) / 4)))
 
     def names(self, group: str) -> list[str]:
@@ -130,7 +130,7 @@ class SeriesStore:
 
     def _drop_before(self, since_s: float) -> None:
         self._since = since_s
-        self.points = 0
+        self.point_count = 0
         self._series_count = 0
         for group, group_series in list(self._groups.items()):
             for name, data in list(group_series.items()):
@@ -138,7 +138,7 @@ class SeriesStore:
                 if data[8:] == self._no_data:
                     del group_series[name]
                 else:
-                    self.points += len(data) // self._point.size
+                    self.point_count += len(data) // self._point.size
             self._series_count += len(group_series)
             if not group_series:
                 del self._groups[group]

@@ -148,7 +148,7 @@ class TrafficTable:
         self._silent = figures.SilentClusters()
         self._reporting = self._unreachable = frozenset[str]()
         self._summaries: dict[str, ServiceSummary] = {}
-        self._history = SeriesStore(_METRICS, peaks=("error_ratio", "p50_ms", "p99_ms"))
+        self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
         self._responses = SeriesStore(("requests_per_s",), max_points=MAX_RESPONSE_POINTS)
 
     def update(self, at_s: float, world: World, plan: RoutingPlan, *, connected: bool = True) -> None:
@@ -182,10 +182,10 @@ class TrafficTable:
             self._history.record(at_s, name, values)
             self._responses.record(at_s, name, _response_rates(self._summaries[name]))
 
-    def services(self, find: str = "") -> list[ServiceSummary]:
-        """Return the services whose name or host contains `find`, the worst first and then the busiest."""
+    def services(self, search: str = "") -> list[ServiceSummary]:
+        """Return the services whose name or host contains `search`, the worst first and then the busiest."""
         order = get_args(Health)
-        search_text = find.lower()
+        search_text = search.lower()
         return sorted(
             (
                 row
@@ -211,9 +211,9 @@ class TrafficTable:
             subsets=self._subsets(name, summary.requests_per_s),
         )
 
-    def graph(self, find: str = "") -> ServiceGraph:
+    def graph(self, search: str = "") -> ServiceGraph:
         """Return the graph of the first services of `services`."""
-        matching = self.services(find)
+        matching = self.services(search)
         shown = sorted(matching[:GRAPHED_SERVICES], key=lambda row: (row.health == "healthy", row.service))
         callers = []
         backends = []

@@ -44,7 +44,7 @@ class Checkpoint:
 class Link:
     """The two hashes that tie a record into the chain. An unreadable record has no previous hash."""
 
-    previous: str | None
+    previous_digest: str | None
     digest: str
 
 
@@ -57,9 +57,9 @@ def read_head(value: bytes, mod_revision: int) -> Head:
     return Head(sequence, digest, mod_revision)
 
 
-def head_after_break(last: str, mod_revision: int) -> Head:
-    """Return a head that continues after the key `last` ("" for none), in place of an unreadable head."""
-    digits = last[-_DIGITS:]
+def head_after_break(last_key: str, mod_revision: int) -> Head:
+    """Return a head that continues after the key `last_key` ("" for none), in place of an unreadable head."""
+    digits = last_key[-_DIGITS:]
     return Head(int(digits) if digits.isdecimal() else 0, "unreadable", mod_revision)
 
 
@@ -76,12 +76,12 @@ def next_records(head: Head, body: Mapping[str, object]) -> list[Put]:
     return [Put(key_of(sequence), value), Put(HEAD, chain)]
 
 
-def pack(before: Mapping[str, bytes | None]) -> str:
+def pack(previous_values: Mapping[str, bytes | None]) -> str:
     """Encode the previous values by key (None if absent). Return "" if the result is too large to keep.
 
     They are compressed so that a large resource and its previous value fit into one transaction.
     """
-    plain = {key: None if value is None else msgspec.Raw(value) for key, value in before.items()}
+    plain = {key: None if value is None else msgspec.Raw(value) for key, value in previous_values.items()}
     packed = base64.b64encode(zlib.compress(msgspec.json.encode(plain))).decode()
     return packed if len(packed) <= MAX_PREVIOUS_BYTES else ""
 
@@ -128,7 +128,7 @@ def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[st
         link = links.get(key)
         if link is None:
             problems.append(f"{key}: is missing")
-        elif expected_digest is not None and link.previous != expected_digest:
+        elif expected_digest is not None and link.previous_digest != expected_digest:
             problems.append(f"{key}: doesn't follow the record before it; one of them was altered")
         expected_digest = link.digest if link else None
     if expected_digest is not None and expected_digest != head.digest:
@@ -136,8 +136,8 @@ def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[st
     return problems + [f"{key}: is beyond the end of the log" for key in records if key > last]
 
 
-def check_start(stored_checkpoint: bytes | None, first: int, link: Link | None) -> list[str]:
-    """Check that the oldest stored record, number `first` (0 = none), directly follows the checkpoint.
+def check_start(stored_checkpoint: bytes | None, first_sequence: int, link: Link | None) -> list[str]:
+    """Check that the oldest stored record, number `first_sequence` (0 = none), directly follows the checkpoint.
 
     `link` is None while that record has not been read.
     """
@@ -146,14 +146,16 @@ def check_start(stored_checkpoint: bytes | None, first: int, link: Link | None) 
         checkpoint = msgspec.json.decode(stored_checkpoint or b"{}", type=Checkpoint)
     except msgspec.DecodeError as error:
         return [f"{name}: is unreadable, so the start of the audit log can't be checked: {error}"]
-    if not first:
+    if not first_sequence:
         pruned = checkpoint.sequence
         return [f"{name}: every audit record after {pruned} is missing"] if pruned else []
-    if first > checkpoint.sequence + 1:
-        missing = f"records {checkpoint.sequence + 1} to {first - 1}"
-        return [f"before {key_of(first)}: {missing} are missing, and retention did not remove them"]
-    if first <= checkpoint.sequence or (link is not None and link.previous not in (None, checkpoint.digest)):
-        return [f"{key_of(first)}: doesn't follow {name}; one of them was altered"]
+    if first_sequence > checkpoint.sequence + 1:
+        missing = f"records {checkpoint.sequence + 1} to {first_sequence - 1}"
+        return [f"before {key_of(first_sequence)}: {missing} are missing, and retention did not remove them"]
+    if first_sequence <= checkpoint.sequence or (
+        link is not None and link.previous_digest not in (None, checkpoint.digest)
+    ):
+        return [f"{key_of(first_sequence)}: doesn't follow {name}; one of them was altered"]
     return []
 
 

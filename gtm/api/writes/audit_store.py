@@ -49,16 +49,16 @@ async def first_sequence(store: Store) -> int:
     return 0
 
 
-async def keys_before(store: Store, sequence: int, limit: int, first: int) -> list[Entry]:
+async def keys_before(store: Store, sequence: int, limit: int, oldest_sequence: int) -> list[Entry]:
     """The last `limit` keys before record `sequence`, oldest first and without values.
 
-    `first` is the number of the oldest record. etcd loads a whole range to sort it in descending order, so
+    `oldest_sequence` is the number of the oldest record. etcd loads a whole range to sort it in descending order, so
     this reads ranges of numbers instead. The ranges widen quickly where records are missing.
     """
     entries: list[Entry] = []
     span = limit
     while sequence > 0 and len(entries) < limit:
-        low = sequence - span if sequence - span > first else 0
+        low = sequence - span if sequence - span > oldest_sequence else 0
         start = audit_log.key_of(low) if low else PREFIX
         entries[:0] = await read_range(store, start, audit_log.key_of(sequence), limit + 1, keys_only=True)
         sequence = low

@@ -41,7 +41,7 @@ async def write_bulk(
     commit: Callable[[Staged, Check], Awaitable[object]],
     *,
     confirm_as: tuple[str, str] | None,
-    progress: Progress,
+    on_progress: Progress,
 ) -> int:
     """Stage, commit and finish a change. Returns a revision at which it is in effect.
 
@@ -51,11 +51,15 @@ async def write_bulk(
     expected = {previous_value.key: previous_value.mod_revision for previous_value in previous}
     try:
         async with staging.stage(
-            store, writes, previous, confirm_as=confirm_as, progress=lambda fraction: progress(fraction / 2)
+            store,
+            writes,
+            previous,
+            confirm_as=confirm_as,
+            on_progress=lambda fraction: on_progress(fraction / 2),
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))
             try:
-                revision = await staging.finish(store, lambda fraction: progress((1 + fraction) / 2))
+                revision = await staging.finish(store, lambda fraction: on_progress((1 + fraction) / 2))
             except StoreUnavailable as error:
                 text = "the change is committed and takes effect as a whole once a manager can write to etcd"
                 raise StoreUnavailable(f"{text}: {error}") from error
@@ -103,12 +107,12 @@ def audited_names(names: Sequence[str]) -> list[str]:
     return [name for name, size in zip(names, sizes, strict=True) if size <= _AUDITED_NAME_BYTES]
 
 
-async def until_visible(manager: Manager, before: World, written: DocumentKey) -> None:
+async def until_visible(manager: Manager, before: World, written_key: DocumentKey) -> None:
     """Wait until this manager shows a bulk change, so that the client's next request sees it.
 
     A bulk change takes seconds to load. It is written either way, so a timeout is not an error.
     """
-    key = keys.document(written)
+    key = keys.document(written_key)
     changed = asyncio.Event()
     unsubscribe = manager.subscribe(lambda _cycle: changed.set())
     try:

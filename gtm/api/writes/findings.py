@@ -18,12 +18,12 @@ def findings_of(
     documents: Sequence[Document],
     created: Mapping[DocumentKey, int],
     *,
-    told: Sequence[Finding] = (),
-    new: Sequence[Document] | None = None,
+    load_findings: Sequence[Finding] = (),
+    changed_documents: Sequence[Document] | None = None,
 ) -> list[Finding]:
-    """Return `told`, followed by the findings that need only the resources. Parsing a zone is slow, so only
-    the zones in `new` are checked, or all zones if `new` is None.
+    """Return `load_findings`, followed by the findings that need only the resources. Parsing a zone is slow, so only
+    the zones in `changed_documents` are checked, or all zones if `changed_documents` is None.
     """
-    findings = [*told, *rules.analyze(documents, created)]
-    findings += document_findings(documents if new is None else new, findings)
+    findings = [*load_findings, *rules.analyze(documents, created)]
+    findings += document_findings(documents if changed_documents is None else changed_documents, findings)
     return [*findings, *patch_findings(documents, created)]

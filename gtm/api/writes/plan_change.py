@@ -29,14 +29,14 @@ class PlannedChange:
     documents: Sequence[Document]
     changes: list[str]
     findings: list[Finding]
-    refused: list[str]
+    failed_checks: list[str]
     diff: Sequence[str] = ()
 
-    def shown(self) -> dict[str, object]:
+    def to_response(self) -> dict[str, object]:
         findings = [str(finding) for finding in self.findings]
-        return {"changes": self.changes, "findings": findings, "refused": self.refused}
+        return {"changes": self.changes, "findings": findings, "refused": self.failed_checks}
 
-    def shown_diff(self, *, dry_run: bool) -> dict[str, object]:
+    def diff_response(self, *, dry_run: bool) -> dict[str, object]:
         """Return the response field that only a dry run has."""
         return {"diff": self.diff} if dry_run else {}
 
@@ -67,9 +67,11 @@ def prepare(
     changes = diff.diff(stored, proposed)
     unchanged = sorted(document.key for document in documents if present.get(document.key) == document)
     restored = [f"restored {key}" for key in unchanged if is_missing_from_store(world, key)]
-    before = {str(finding) for finding in findings_of(list(present.values()), world.created, new=())}
+    before = {
+        str(finding) for finding in findings_of(list(present.values()), world.created, changed_documents=())
+    }
     changed_documents = [document for document in documents if present.get(document.key) != document]
-    after = findings_of(list(merged.values()), world.created, new=changed_documents)
+    after = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
     errors = [str(finding) for finding in after if finding.severity is Severity.ERROR]
     errors += [
         (
@@ -84,7 +86,7 @@ def prepare(
         changes=[*map(str, changes), *restored],
         diff=[*(line for change in changes for line in change.lines()), *restored],
         findings=[*findings, *after, *drain_warnings(world, changed)],
-        refused=[
+        failed_checks=[
             *(error for error in errors if error not in before),
             *check_not_emptying(world, documents, deleted),
         ],

@@ -29,7 +29,7 @@ from gtm.store.codec import Confirm
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import Change, Committed, Compare, Delete, Put, Store
 
-HIGHEST_WEIGHT = 1_000_000
+MAX_WEIGHT = 1_000_000
 _ATTEMPTS = 10
 _MAX_SINGLE_OPERATIONS = 1024
 _MAX_SINGLE_BYTES = 5 * 1024 * 1024
@@ -43,7 +43,7 @@ class Actor:
     name: str
     reason: str
     forced: bool = False
-    proof: str = ""
+    auth_method: str = ""
 
 
 def is_missing_from_store(world: World, key: DocumentKey) -> bool:
@@ -58,7 +58,7 @@ async def apply_documents(
     documents: Sequence[Document],
     actor: Actor,
     *,
-    progress: Progress = no_progress,
+    on_progress: Progress = no_progress,
 ) -> list[str]:
     """Write the resources that differ from the stored ones, and return their names in order.
 
@@ -66,7 +66,7 @@ async def apply_documents(
     defaults.
     """
     changed = await asyncio.to_thread(_changed, world, documents)
-    return await change_documents(store, world, changed, [], actor, "apply", progress=progress)
+    return await change_documents(store, world, changed, [], actor, "apply", on_progress=on_progress)
 
 
 def _changed(world: World, documents: Sequence[Document]) -> list[Document]:
@@ -107,8 +107,8 @@ async def change_documents(
     actor: Actor,
     action: str,
     *,
-    what: Mapping[str, object] | None = None,
-    progress: Progress = no_progress,
+    details: Mapping[str, object] | None = None,
+    on_progress: Progress = no_progress,
 ) -> list[str]:
     """Write and delete resources as one safety-checked change, and return their names.
 
@@ -118,7 +118,15 @@ async def change_documents(
         return []
     is_bulk_deletion = await asyncio.to_thread(guard_documents, world, written, deleted, actor)
     revision = await write_documents(
-        store, world, written, deleted, actor, action, what=what, confirm=is_bulk_deletion, progress=progress
+        store,
+        world,
+        written,
+        deleted,
+        actor,
+        action,
+        details=details,
+        confirm_deletion=is_bulk_deletion,
+        on_progress=on_progress,
     )
     if is_bulk_deletion:
         await accept_deletions(store, world, revision, actor, len(deleted))
@@ -171,24 +179,24 @@ async def write_documents(
     actor: Actor,
     action: str,
     *,
-    absent: Sequence[Put] = (),
-    also: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
-    what: Mapping[str, object] | None = None,
-    confirm: bool = False,
-    progress: Progress = no_progress,
+    create_only: Sequence[Put] = (),
+    extra_guards: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
+    details: Mapping[str, object] | None = None,
+    confirm_deletion: bool = False,
+    on_progress: Progress = no_progress,
 ) -> int:
     """Write one change with its audit record, and return its revision. Call `guard_documents` first.
 
-    `absent` are puts of keys that must not exist yet, and `also` is compared and written besides. A change
-    that etcd rejects for its size is written as a bulk change. `confirm` lets whoever finishes that bulk
+    `create_only` are puts of keys that must not exist yet, and `extra_guards` is compared and written besides. A change
+    that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets whoever finishes that bulk
     change confirm its mass deletion.
     """
     writes, previous, before = await asyncio.to_thread(_encode, world, written, deleted)
     names = [str(key) for key in (*(document.key for document in written), *deleted)]
     deleted_keys = [keys.document(key) for key in deleted]
-    guard_compares, guard_puts = also
-    other_compares = [*(Compare(put.key, 0) for put in absent), *guard_compares]
-    other_puts = [*absent, *guard_puts]
+    guard_compares, guard_puts = extra_guards
+    other_compares = [*(Compare(put.key, 0) for put in create_only), *guard_compares]
+    other_puts = [*create_only, *guard_puts]
     if before is not None:
         compares = [
             *(Compare(previous_value.key, previous_value.mod_revision) for previous_value in previous),
@@ -198,7 +206,7 @@ async def write_documents(
             *(Delete(key) if value is None else Put(key, value) for key, value in writes),
             *other_puts,
         ]
-        body = {"documents": names, "deleted": deleted_keys, "before": before, **(what or {})}
+        body = {"documents": names, "deleted": deleted_keys, "before": before, **(details or {})}
         try:
             return await _commit_after_bulk(store, world, compares, operations, actor, action, body)
         except _Oversized:
@@ -212,14 +220,16 @@ async def write_documents(
             "before": "",
             "bulk": staged.id,
             "resources": len(names),
-            **(what or {}),
+            **(details or {}),
         }
         compares = [*staged.compares, *other_compares]
         puts = [*staged.operations, *other_puts]
         return await commit(store, world, compares, puts, actor, action, body, check=check)
 
-    confirm_as = (actor.name, actor.reason) if confirm else None
-    return await write_bulk(store, writes, previous, commit_staged, confirm_as=confirm_as, progress=progress)
+    confirm_as = (actor.name, actor.reason) if confirm_deletion else None
+    return await write_bulk(
+        store, writes, previous, commit_staged, confirm_as=confirm_as, on_progress=on_progress
+    )
 
 
 def _encode(
@@ -256,15 +266,15 @@ async def _commit_after_bulk(
     operations: Sequence[Put | Delete],
     actor: Actor,
     action: str,
-    what: Mapping[str, object],
+    details: Mapping[str, object],
 ) -> int:
     """Commit one transaction. A pending bulk change would overwrite it, so finish such a change first."""
     compares = [*compares, Compare(PENDING, 0)]
     try:
-        return (await commit(store, world, compares, operations, actor, action, what)).revision
+        return (await commit(store, world, compares, operations, actor, action, details)).revision
     except StaleWrite:
         await finish(store)
-    return (await commit(store, world, compares, operations, actor, action, what)).revision
+    return (await commit(store, world, compares, operations, actor, action, details)).revision
 
 
 def _stored(world: World, key: DocumentKey) -> bytes | None:
@@ -359,16 +369,18 @@ async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
     return len(world.held)
 
 
-async def accept_deletions(store: Store, world: World, at: int, actor: Actor, count: int) -> None:
-    """Tell all followers that the bulk deletions up to revision `at` are intended."""
-    record = Confirm(owner=actor.name, reason=actor.reason, at=at)
+async def accept_deletions(store: Store, world: World, revision: int, actor: Actor, key_count: int) -> None:
+    """Tell all followers that the bulk deletions up to revision `revision` are intended."""
+    record = Confirm(owner=actor.name, reason=actor.reason, at=revision)
     put = Put(keys.CONFIRM, codec.encode(record))
-    await commit(store, world, [], [put], actor, "confirm", {"keys": count, "revision": at})
+    await commit(store, world, [], [put], actor, "confirm", {"keys": key_count, "revision": revision})
 
 
-async def record(store: Store, world: World, actor: Actor, action: str, what: Mapping[str, object]) -> None:
+async def record(
+    store: Store, world: World, actor: Actor, action: str, details: Mapping[str, object]
+) -> None:
     """Write an audit record for an action outside etcd, which changes no key."""
-    await commit(store, world, [], [], actor, action, what)
+    await commit(store, world, [], [], actor, action, details)
 
 
 def _would_be_pending(world: World, targets: Collection[DocumentKey]) -> bool:
@@ -393,20 +405,20 @@ async def commit(
     operations: Sequence[Put | Delete],
     actor: Actor,
     action: str,
-    what: Mapping[str, object],
+    details: Mapping[str, object],
     *,
     check: Check | None = None,
 ) -> Committed:
     """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
     body = {
         "who": actor.name,
-        "proof": actor.proof,
+        "proof": actor.auth_method,
         "why": actor.reason,
         "forced": actor.forced,
         "action": action,
         "plan_time": world.clock,
         "wall_time_s": round(time.time(), 3),
-        **what,
+        **details,
     }
 
     async def append() -> Committed:
@@ -462,7 +474,9 @@ def check_file_owned(
     stored = manager.world.documents
     changed = [*(document.key for document in written if stored.get(document.key) != document), *deleted]
     refusals = [
-        f"{key}: comes from {file.path}; edit that file instead" for key in changed if key in file.owned
+        f"{key}: comes from {file.path}; edit that file instead"
+        for key in changed
+        if key in file.owned_resources
     ]
     refusals += [
         f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__

@@ -17,7 +17,7 @@ from gtm.cli.render.sarif import LocatedFinding, render_sarif
 from gtm.model.errors import ConfigError
 from gtm.policy.finding import Finding, Severity, describe_rules, rule_of, with_dead_ends_as_errors
 
-LONGEST_S = 300.0
+ANALYZE_TIMEOUT_S = 300.0
 """How long a manager may take to analyze a large fleet."""
 
 
@@ -84,7 +84,9 @@ async def analyze(
         analysis = _analyze_offline(text)
     else:
         async with access.connect() as client:
-            response = await client.post("analyze", {"text": text if files else None}, within_s=LONGEST_S)
+            response = await client.post(
+                "analyze", {"text": text if files else None}, within_s=ANALYZE_TIMEOUT_S
+            )
         analysis = msgspec.convert(response, _Analysis)
     _report(analysis, files, texts, output)
     rank = list(Severity).index
@@ -99,7 +101,7 @@ def _analyze_offline(text: str) -> _Analysis:
     from gtm.policy.load import load_text
 
     loaded = load_text(text)
-    findings = findings_of(loaded.documents, {}, told=loaded.findings)
+    findings = findings_of(loaded.documents, {}, load_findings=loaded.findings)
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.
     if any(isinstance(document, GlobalService) for document in loaded.documents):
         findings = with_dead_ends_as_errors(findings)

@@ -13,7 +13,7 @@ from rich.console import Console
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
 from gtm.cli.commands.documents import (
-    LONGEST_APPLY_S,
+    APPLY_TIMEOUT_S,
     DryRunOption,
     ForceOption,
     ReasonOption,
@@ -40,7 +40,7 @@ from gtm.model.errors import ConfigError
 
 _DEFAULT_LIMIT = 20
 _MAX_SEARCHED_RECORDS = 1000
-LONGEST_RESTORE_S = 300.0
+RESTORE_TIMEOUT_S = 300.0
 
 
 @api_command
@@ -91,9 +91,9 @@ async def rollback(
             show(rows, output, lambda console: _print_records(rows, console))
             return
         body = {"record": record, "dry_run": dry_run, "reason": reason, "force": force}
-        existing = await existing_findings(client, output, LONGEST_APPLY_S)
+        existing = await existing_findings(client, output, APPLY_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=dry_run):
-            response = await client.post("rollback", body, within_s=LONGEST_APPLY_S)
+            response = await client.post("rollback", body, within_s=APPLY_TIMEOUT_S)
     show(response, output, lambda console: _print_changes(response, existing, console, dry_run=dry_run))
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
@@ -200,9 +200,9 @@ async def restore(
         raise ConfigError([f"{file}: isn't a backup: {error}"]) from error
     body = {"backup": content, "dry_run": not yes, "reason": reason, "force": force}
     async with access.connect() as client:
-        existing = await existing_findings(client, output, LONGEST_RESTORE_S)
+        existing = await existing_findings(client, output, RESTORE_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=not yes):
-            response = await client.post("restore", body, within_s=LONGEST_RESTORE_S)
+            response = await client.post("restore", body, within_s=RESTORE_TIMEOUT_S)
     show(response, output, lambda console: _print_changes(response, existing, console, dry_run=not yes))
     if not yes and response["changes"]:
         raise typer.Exit(EXIT_FAILED)

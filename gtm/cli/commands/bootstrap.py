@@ -70,7 +70,7 @@ async def etcd(
     )
     try:
         result = await bootstrap_etcd(
-            connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), patience_s=timeout_s
+            connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
         )
     finally:
         await connection.channel.close()

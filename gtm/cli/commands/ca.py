@@ -33,13 +33,13 @@ from gtm.model.syntax.quantity import parse_duration
 from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)
-FolderArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The CA directory.")]
+CaDirectoryArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The CA directory.")]
 
 
 @app.command()
 @sync_command
 def init(
-    directory: FolderArgument,
+    directory: CaDirectoryArgument,
     trust_domain: Annotated[str, typer.Argument(metavar="TRUST-DOMAIN", help="Such as control.example.com.")],
 ) -> None:
     """Create a trust domain with a root CA and an intermediate CA. Only this user can read the keys.
@@ -53,7 +53,7 @@ def init(
 @app.command()
 @command
 async def issue(
-    directory: FolderArgument,
+    directory: CaDirectoryArgument,
     kind: Annotated[str, typer.Argument(help=f"{', '.join(KINDS)}.")],
     name: Annotated[
         str,
@@ -121,7 +121,7 @@ def show_identity(
 
 @app.command()
 @sync_command
-def bundle(directory: FolderArgument) -> None:
+def bundle(directory: CaDirectoryArgument) -> None:
     """Print the trust domain's bundle in SPIFFE format.
 
     Example: gtm ca bundle /etc/gtm/ca > bundle.json
@@ -132,7 +132,7 @@ def bundle(directory: FolderArgument) -> None:
 @app.command()
 @sync_command
 def rotate(
-    directory: FolderArgument,
+    directory: CaDirectoryArgument,
     root: Annotated[bool, typer.Option("--root", help="Also replace the root CA, gradually.")] = False,
     wait: Annotated[
         str | None,

@@ -50,7 +50,7 @@ def check(file: FileArgument) -> None:
         if settings.dns.cookies.enabled:
             loaders.append(partial(load_cookie_secrets, settings.dns.cookies.secret_files))
         if (tls := settings.dns.tls) and not errors and (tls.listen or tls.quic or tls.https):
-            errors += filter(None, [Certificate(str(tls.certificate), str(tls.key)).fault])
+            errors += filter(None, [Certificate(str(tls.certificate), str(tls.key)).error])
     for load in loaders:
         try:
             load()

@@ -8,7 +8,7 @@ from rich.text import Text
 from gtm.cli.commands.status import print_database
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
 
-LONGEST_S = 1800.0
+DOCTOR_TIMEOUT_S = 1800.0
 """Long enough to simulate the loss of each of 100 clusters with 1,000 services."""
 
 
@@ -27,7 +27,7 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     gtm doctor -o json | jq -r '.risks[].what'
     """
     async with access.connect() as client:
-        diagnosis = await client.get("doctor", LONGEST_S)
+        diagnosis = await client.get("doctor", DOCTOR_TIMEOUT_S)
 
     def print_table(console: Console) -> None:
         for risk in diagnosis["risks"]:

@@ -13,7 +13,7 @@ from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, T
 from rich.text import Text
 
 from gtm.api.bulk import PERCENT, raise_late_error
-from gtm.api.client import TOTAL_S, ApiClient, ApiUnreachable, ResponseLost
+from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, ResponseLost
 from gtm.cli.manifests import (
     FILE_OPTION,
     SEPARATOR,
@@ -41,7 +41,7 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
 
-LONGEST_APPLY_S = 900.0
+APPLY_TIMEOUT_S = 900.0
 """How long the CLI waits for a large change."""
 _NO_CHANGE = "apiVersion: v1\nkind: Namespace\nmetadata: {name: default}\n"
 """A manifest that managers skip, so its dry run returns the findings of the stored resources."""
@@ -150,7 +150,7 @@ async def _send(
     async with access.connect() as client:
         is_large = len(text) > _LARGE_CHARACTERS or len(keys) > _LARGE_RESOURCES
         # A short zone file can still generate many records.
-        timeout_s = LONGEST_APPLY_S if is_large or "$GENERATE" in text.upper() else TOTAL_S
+        timeout_s = APPLY_TIMEOUT_S if is_large or "$GENERATE" in text.upper() else REQUEST_TIMEOUT_S
         existing = await existing_findings(client, output, timeout_s)
         with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run):
             if is_large:
@@ -167,25 +167,33 @@ async def _send(
 
 
 def show_changes(
-    value: Row, existing: set[str], keys: set[str], done: str, console: Console, *, dry_run: bool
+    response: Row,
+    known_findings: set[str],
+    resource_keys: set[str],
+    past_tense_verb: str,
+    console: Console,
+    *,
+    dry_run: bool,
 ) -> None:
     if dry_run:
-        for line in value.get("diff") or value["changes"]:  # restores and older managers have no `diff`
+        for line in response.get("diff") or response["changes"]:  # restores and older managers have no `diff`
             console.print(line, style=_DIFF_STYLES.get(line[0]))
     else:
-        for change in value["changes"]:
+        for change in response["changes"]:
             console.print(shorten_change(change))
-    show_related_findings(value["findings"], existing, keys, console)
+    show_related_findings(response["findings"], known_findings, resource_keys, console)
     if dry_run:
-        show_refusals(value["refused"], console)
-        console.print(describe_dry_run(value, done))
+        show_refusals(response["refused"], console)
+        console.print(describe_dry_run(response, past_tense_verb))
     else:
-        console.print(f"{len(value['written'])} {done}" if value["written"] else "nothing to change")
+        console.print(
+            f"{len(response['written'])} {past_tense_verb}" if response["written"] else "nothing to change"
+        )
 
 
 @contextmanager
-def explain_lost_response(check: str, *, dry_run: bool) -> Iterator[None]:
-    """Add to a ResponseLost that the outcome is unknown, and that the command `check` shows it."""
+def explain_lost_response(check_command: str, *, dry_run: bool) -> Iterator[None]:
+    """Add to a ResponseLost that the outcome is unknown, and that the command `check_command` shows it."""
     try:
         yield
     except ResponseLost as error:
@@ -193,7 +201,7 @@ def explain_lost_response(check: str, *, dry_run: bool) -> Iterator[None]:
             raise
         raise ResponseLost(
             f"{error}. The change may be committed, and may take effect later as a whole. "
-            f"When a manager is back, run {check} to check"
+            f"When a manager is back, run {check_command} to check"
         ) from error
 
 
@@ -201,12 +209,12 @@ async def _post_large(client: ApiClient, body: dict[str, object], resource_count
     with _progress(resource_count) as advance:
         try:
             response: Row = await client.post(
-                "documents", {**body, "progress": True}, within_s=LONGEST_APPLY_S, heard=advance
+                "documents", {**body, "progress": True}, within_s=APPLY_TIMEOUT_S, heard=advance
             )
         except ConfigError as error:
             if "unknown field `progress`" not in str(error):
                 raise
-            response = await client.post("documents", body, within_s=LONGEST_APPLY_S)  # a 0.1.0 manager
+            response = await client.post("documents", body, within_s=APPLY_TIMEOUT_S)  # a 0.1.0 manager
     raise_late_error(response)
     return response
 
@@ -235,12 +243,12 @@ def _progress(resource_count: int) -> Iterator[Callable[[int], None]]:
         yield advance
 
 
-async def existing_findings(client: ApiClient, output: Output, within_s: float) -> set[str]:
+async def existing_findings(client: ApiClient, output: Output, timeout_s: float) -> set[str]:
     """Return the fleet's findings before a change. Only table output needs them."""
     if output is not Output.TABLE:
         return set()
     try:
-        response = await client.post("documents", {"text": _NO_CHANGE, "dry_run": True}, within_s=within_s)
+        response = await client.post("documents", {"text": _NO_CHANGE, "dry_run": True}, within_s=timeout_s)
     except ApiUnreachable:
         raise
     except GtmError:
@@ -249,13 +257,15 @@ async def existing_findings(client: ApiClient, output: Output, within_s: float) 
 
 
 def show_related_findings(
-    findings: Sequence[str], existing: Collection[str], keys: Collection[str], console: Console
+    findings: Sequence[str], known_findings: Collection[str], resource_keys: Collection[str], console: Console
 ) -> None:
-    """Print errors, new findings and findings about the resources in `keys`. Only count the others."""
+    """Print errors, new findings and findings about the resources in `resource_keys`. Only count the others."""
     shown = [
         finding
         for finding in findings
-        if finding not in existing or finding.startswith(Severity.ERROR) or finding.split(": ")[1] in keys
+        if finding not in known_findings
+        or finding.startswith(Severity.ERROR)
+        or finding.split(": ")[1] in resource_keys
     ]
     show_findings(shown, console)
     if hidden := len(findings) - len(shown):
@@ -278,12 +288,12 @@ def show_findings(findings: Sequence[str], console: Console) -> None:
         console.print(make_grid(*((Text(finding, style="yellow"),) for finding in findings)))
 
 
-def describe_dry_run(value: Row, done: str) -> str:
-    if any(refusal.endswith(_NOT_FORCEABLE) for refusal in value["refused"]):
-        return f"would not be {done}"
-    if value["refused"]:
-        return f"would not be {done} without --force"
-    return f"would be {done}" if value["changes"] else "nothing would change"
+def describe_dry_run(response: Row, past_tense_verb: str) -> str:
+    if any(refusal.endswith(_NOT_FORCEABLE) for refusal in response["refused"]):
+        return f"would not be {past_tense_verb}"
+    if response["refused"]:
+        return f"would not be {past_tense_verb} without --force"
+    return f"would be {past_tense_verb}" if response["changes"] else "nothing would change"
 
 
 @break_glass_command
@@ -333,11 +343,11 @@ async def get(
     show(resources[0] if name and len(resources) == 1 else resource_list, output, print_table)
 
 
-def refusals_of(document: str, gateways: list[Row]) -> list[str]:
+def refusals_of(resource_key: str, gateways: list[Row]) -> list[str]:
     """Return the gateways that NACKed a resource, each with Envoy's message."""
     rejections = []
     for row in gateways:
-        nacks = [nack for nack in row["nacks"] if document in nack["documents"]]
+        nacks = [nack for nack in row["nacks"] if resource_key in nack["documents"]]
         rejections += [f"{row['gateway']} of {row['cluster']}: {nack['message']}" for nack in nacks]
     return rejections
 

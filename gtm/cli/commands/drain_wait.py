@@ -35,7 +35,7 @@ _CLIENT_SOURCE_PREFIX = "clients:"
 _CALLERS_BY_LISTENER = {"public": "clients", "ingress": "other clusters"}
 
 
-def remaining(gateways: list[_Row]) -> str:
+def describe_remaining_traffic(gateways: list[_Row]) -> str:
     """Describe the traffic that these gateways still receive, by listener, or return '' if there is none.
 
     Idle connections alone do not count, because witnesses keep some open.
@@ -56,9 +56,9 @@ def remaining(gateways: list[_Row]) -> str:
     return "; ".join(descriptions)
 
 
-def behind(gateways: list[_Row], *, refusing_only: bool) -> list[str]:
+def unsynced_gateways(gateways: list[_Row], *, nacked_only: bool) -> list[str]:
     """Return the connected gateways that are not synced, or only those that NACKed the weights."""
-    if refusing_only:
+    if nacked_only:
         gateways = [
             row for row in gateways if any(nack["type"] in _WEIGHT_RESOURCE_TYPES for nack in row["nacks"])
         ]
@@ -77,7 +77,7 @@ class DrainProgress:
         self._cached_until = self._longest_ttl_s = 0.0
         self._last_message = ""
 
-    async def look(self) -> int:
+    async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
         polled_at = time.monotonic()
         rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
@@ -86,15 +86,15 @@ class DrainProgress:
         self._note_answers(polled_at, max(ttls, default=0.0))
         return max((row["targets"][self._cluster] for row in rows_with_share), default=0)
 
-    async def gone(self) -> None:
+    async def wait_until_drained(self) -> None:
         """Wait until the cluster has no share, DNS answers have expired, and the gateways are synced."""
-        while share := await self.look():
+        while share := await self.poll():
             self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
             await asyncio.sleep(_POLL_S)
         await self._wait_until_answers_expire()
         settle_until = time.monotonic() + _SETTLE_S
-        while unsynced := behind(
-            await self._client.get("gateways"), refusing_only=time.monotonic() > settle_until
+        while unsynced := unsynced_gateways(
+            await self._client.get("gateways"), nacked_only=time.monotonic() > settle_until
         ):
             self._print_progress(f"waiting for gateways: {', '.join(unsynced)}")
             await asyncio.sleep(_POLL_S)
@@ -151,7 +151,7 @@ class DrainProgress:
                         f"{', '.join(silent)}: remaining traffic is not reported; see `gtm xds bootstrap`"
                     )
                     return
-            elif traffic := remaining(cluster_gateways):
+            elif traffic := describe_remaining_traffic(cluster_gateways):
                 idle_since = time.monotonic()
                 self._print_progress(f"{self._cluster} still serves {traffic}")
             await asyncio.sleep(_POLL_S)
@@ -165,7 +165,7 @@ class DrainProgress:
 class AddressDrainProgress(DrainProgress):
     """Tracks the drain of a target's address or host name. Only DNS sends traffic to a target."""
 
-    async def look(self) -> int:
+    async def poll(self) -> int:
         """Return the number of services that still answer with the address, and note when answers expire."""
         with invalid_value("ADDRESS"):
             address = canonical_address(self._cluster)
@@ -182,9 +182,9 @@ class AddressDrainProgress(DrainProgress):
                 count += 1
         return count
 
-    async def gone(self) -> None:
+    async def wait_until_drained(self) -> None:
         """Wait until no service answers with the address, and the cached answers have expired."""
-        while await self.look():
+        while await self.poll():
             self._print_progress(f"DNS still returns {self._cluster}")
             await asyncio.sleep(_POLL_S)
         await self._wait_until_answers_expire()

@@ -24,11 +24,11 @@ from gtm.cli.output import (
     sync_command,
 )
 from gtm.lab.binaries import check_binaries
-from gtm.lab.context import default_folder, read_context, read_exits
-from gtm.lab.reaper import end_remains
+from gtm.lab.context import default_lab_dir, read_context, read_exits
+from gtm.lab.reaper import clean_up_leftovers
 
 app = typer.Typer(no_args_is_help=True)
-FolderOption = Annotated[
+DirectoryOption = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="The lab's directory. The default is per user.")
 ]
 _STOP_TIMEOUT_S = 120.0
@@ -64,7 +64,7 @@ async def demo(
 @app.command()
 @sync_command
 def up(
-    directory: FolderOption = None,
+    directory: DirectoryOption = None,
     sidecars: Annotated[
         bool, typer.Option("--sidecars", help="Also run two callers and a service with sidecars.")
     ] = False,
@@ -73,7 +73,7 @@ def up(
 
     Example: gtm lab up && gtm status
     """
-    lab_dir = directory or default_folder()
+    lab_dir = directory or default_lab_dir()
     if read_context(lab_dir):
         fail(2, f"{lab_dir}: a lab is already running; see `gtm lab status`, or stop it with `gtm lab down`")
     check_binaries()
@@ -120,12 +120,12 @@ def up(
 
 @app.command()
 @sync_command
-def status(output: OutputOption = Output.TABLE, directory: FolderOption = None) -> None:
+def status(output: OutputOption = Output.TABLE, directory: DirectoryOption = None) -> None:
     """Show the lab's directory, its addresses and any process that died. Exits with 1 if no lab is running.
 
     Example: gtm lab status
     """
-    lab_dir = directory or default_folder()
+    lab_dir = directory or default_lab_dir()
     context = read_context(lab_dir)
     if context is None:
         fail(EXIT_FAILED, f"{lab_dir}: no lab is running; start one with `gtm lab up`")
@@ -146,15 +146,15 @@ def status(output: OutputOption = Output.TABLE, directory: FolderOption = None) 
 
 @app.command()
 @sync_command
-def down(directory: FolderOption = None) -> None:
+def down(directory: DirectoryOption = None) -> None:
     """Stop the lab and remove its files.
 
     Example: gtm lab down
     """
-    lab_dir = directory or default_folder()
+    lab_dir = directory or default_lab_dir()
     context = read_context(lab_dir)
     if context is None:
-        had_leftovers = end_remains(lab_dir)
+        had_leftovers = clean_up_leftovers(lab_dir)
         typer.echo(
             "stopped and removed the lab" if had_leftovers else f"{lab_dir}: no lab is running; nothing to do"
         )

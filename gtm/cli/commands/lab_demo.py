@@ -35,10 +35,14 @@ _CHART_WIDTHS = (40, 100)
 
 
 async def run_demo(
-    json_file: Path | None, only: list[str] | None, *, tour: bool = False, html_file: Path | None = None
+    json_file: Path | None,
+    chapter_names: list[str] | None,
+    *,
+    tour: bool = False,
+    html_file: Path | None = None,
 ) -> None:
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
-    chapters = _select_chapters(TOUR if tour else CHAPTERS, only)
+    chapters = _select_chapters(TOUR if tour else CHAPTERS, chapter_names)
     for flag, path in (("--json", json_file), ("--html", html_file)):
         if path and not may_write(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
@@ -109,9 +113,9 @@ async def _play_all(
     # The first manager dies with eu.
     dashboard_url = lab.dashboard(lab.topology.managers[-1])
     _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
-    observer = Observer(lab.folder, lab.topology)
+    observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
-    stage = Stage(lab, observer.seen, on_progress, slack=slack)
+    stage = Stage(lab, observer.observations, on_progress, slack_factor=slack)
     steps = []
     starts = []
     try:
@@ -129,7 +133,7 @@ async def _play_all(
         await cancel_and_wait(observer_task)
     clusters = [cluster.name for cluster in lab.topology.clusters]
     return steps, report.Timeline(
-        clusters=clusters, requests=observer.seen.requests, step_starts=starts, end=time.monotonic()
+        clusters=clusters, requests=observer.observations.requests, step_starts=starts, end=time.monotonic()
     )
 
 
@@ -179,7 +183,7 @@ def print_summary(result: DemoResult, timeline: report.Timeline) -> None:
     """Print the table of steps and the chart of traffic by cluster."""
 
     def draw(console: Console) -> None:
-        table = make_table(*report.TABLE_HEAD)
+        table = make_table(*report.TABLE_HEADERS)
         for row in report.table_rows(result):
             table.add_row(*row)
         console.print()

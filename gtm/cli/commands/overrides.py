@@ -20,7 +20,7 @@ from gtm.cli.output import (
     break_glass_command,
     duration_s,
     invalid_value,
-    remark,
+    print_stderr,
     show,
     show_line,
 )
@@ -34,7 +34,7 @@ app = typer.Typer(no_args_is_help=True)
 ReasonOption = Annotated[
     str, typer.Option("--reason", help=("The reason. It is audited and shown in status."))
 ]
-NeededOption = Annotated[
+RequiredReasonOption = Annotated[
     str,
     typer.Option(
         "--reason", help=("The reason. It is audited and shown in status. Required except with --dry-run.")
@@ -78,7 +78,7 @@ async def _service_scope(client: ApiClient, service: str, namespace: str) -> str
 async def drain(
     access: ApiAccess,
     cluster: DrainedArgument,
-    reason: NeededOption = "",
+    reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     duration: ForOption = None,
     service: ServiceOption = "",
@@ -136,7 +136,7 @@ async def drain(
         progress_class = AddressDrainProgress if names_address(cluster) else DrainProgress
         progress = progress_class(client, cluster, service, quiet=output is not Output.TABLE)
         if wait:
-            await progress.look()  # DNS answers from before the drain may still be cached
+            await progress.poll()  # DNS answers from before the drain may still be cached
         response = await client.post("overrides", {**body, **options})
         response |= await _demand_advice(client, cluster, service, options["for_s"])
         if output is Output.TABLE:
@@ -157,14 +157,14 @@ async def _demand_advice(
             "demand": await client.get("forecast/drain", cluster=cluster, service=service, for_s=str(for_s))
         }
     except GtmError as error:
-        remark(f"no demand forecast for this drain: {error}")
+        print_stderr(f"no demand forecast for this drain: {error}")
         return {}
 
 
 async def _wait_until_drained(progress: DrainProgress, timeout_s: float | None) -> None:
     try:
         async with asyncio.timeout(timeout_s):
-            await progress.gone()
+            await progress.wait_until_drained()
     except TimeoutError:
         raise GtmError(f"traffic isn't gone after {timeout_s:g} s; the drain stays in effect") from None
 
@@ -206,7 +206,7 @@ async def set_override(
     access: ApiAccess,
     cluster: ClusterArgument,
     action: Annotated[Action, typer.Argument(help="The kind of override.")],
-    reason: NeededOption = "",
+    reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     weight: Annotated[int | None, typer.Option("--weight", min=0, help="For the weight action.")] = None,
     listener: Annotated[
@@ -298,7 +298,7 @@ async def clear(
 @break_glass_command
 async def switch(
     access: ApiAccess,
-    reason: NeededOption = "",
+    reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     on: Annotated[
         list[str] | None, typer.Option("--on", metavar="CLUSTER", help="End its drains and force-downs.")

@@ -24,7 +24,7 @@ from gtm.cli.output import (
     fail,
     make_grid,
     make_table,
-    remark,
+    print_stderr,
     show,
     show_line,
 )
@@ -130,7 +130,7 @@ async def status(
             rows = [await client.get(await _rollout_path(client, name, namespace))]
             show(rows[0], output, partial(_print_details, rows[0]))
     if any(row["stale"] for row in rows):
-        remark(_STALE_WARNING)
+        print_stderr(_STALE_WARNING)
     raise typer.Exit(0 if name is None else EXIT_CODES.get(rows[0]["phase"], 0))
 
 
@@ -292,7 +292,7 @@ async def _wait(
         row: Row = await client.get(path, _POLL_TIMEOUT_S)
         return row
 
-    on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else remark
+    on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else print_stderr
     result = await RolloutWaiter(fetch, on_event, **limits).wait(started_run)
     if result.row is not None and output is not Output.TABLE:
         _show_result(result.row, output)

@@ -24,7 +24,7 @@ EXIT_CODES: dict[str, int] = {
 }
 AUTOMATIC_PAUSE_S = 120.0
 """How long to wait for a pause that can end by itself."""
-OUTAGE_S = 300.0
+MAX_OUTAGE_S = 300.0
 """How long to wait for a manager if there is no timeout."""
 _POLL_S = 0.5
 
@@ -44,13 +44,13 @@ class RolloutWaiter:
     def __init__(
         self,
         fetch: Callable[[], Awaitable[Row]],
-        report: Callable[[str], object],
+        on_event: Callable[[str], object],
         *,
         timeout_s: float | None = None,
         max_pause_s: float | None = None,
     ) -> None:
         self._fetch = fetch
-        self._on_event = report
+        self._on_event = on_event
         self._timeout_s = timeout_s
         self._max_pause_s = max_pause_s
         self._row: Row | None = None
@@ -58,9 +58,9 @@ class RolloutWaiter:
         self._last_event_number = 0
         self._paused_at: float | None = None
 
-    async def wait(self, started: Row | None = None) -> WaitResult:
-        """Follow the run `started`, or else the latest run. Raises ConfigError for an unknown rollout."""
-        self._row = started
+    async def wait(self, started_run: Row | None = None) -> WaitResult:
+        """Follow the run `started_run`, or else the latest run. Raises ConfigError for an unknown rollout."""
+        self._row = started_run
         try:
             async with asyncio.timeout(self._timeout_s):
                 return await self._follow()
@@ -78,7 +78,7 @@ class RolloutWaiter:
                 answered_at = now()
                 if result := self._evaluate(row, answered_at):
                     return result
-            elif self._timeout_s is None and now() - answered_at > OUTAGE_S:
+            elif self._timeout_s is None and now() - answered_at > MAX_OUTAGE_S:
                 return WaitResult(EXIT_UNREACHABLE, self._row, self._outage)
             await asyncio.sleep(_POLL_S)
 

@@ -45,12 +45,12 @@ def dns_node(config: ConfigOption) -> None:
     run_app(settings, config)
 
 
-def run_app(settings: ManagerSettings, config: Path) -> None:
+def run_app(settings: ManagerSettings, config_file: Path) -> None:
     """Run until a signal arrives. An unusable port or identity prints one message and exits with 2."""
     configure_logging(settings.log.level, settings.log.json_lines)
     asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
     tune_interpreter_for_latency()
-    command(lambda: _run(settings, config))()
+    command(lambda: _run(settings, config_file))()
 
 
 async def _run(settings: ManagerSettings, config_file: Path) -> None:

@@ -146,9 +146,9 @@ def _store_summary(fleet_status: Row) -> Text:
     return Text("etcd ok")
 
 
-def print_database(value: Row, console: Console) -> None:
+def print_database(response: Row, console: Console) -> None:
     """Print the size of the etcd database, if the manager reports it."""
-    if database := value.get("etcd_database"):
+    if database := response.get("etcd_database"):
         size = describe_size(database["size_bytes"], database["quota_bytes"], database["full_in_s"])
         console.print(f"etcd database: {size}")
 

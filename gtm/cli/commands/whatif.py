@@ -26,13 +26,13 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.cli.render.forecasts import faults_of, show_changes, show_faults
+from gtm.cli.render.forecasts import problems_of, show_changes, show_problems
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.yaml_parser import read_text
 
-SLACK_S = 120.0
+EXTRA_TIMEOUT_S = 120.0
 """Extra time for the baseline plan and the last simulation."""
 WithoutOption = Annotated[
     list[str] | None, typer.Option("--without", metavar="CLUSTER", help="Simulate the loss of this cluster.")
@@ -101,7 +101,9 @@ async def whatif(
         cluster_count = len(await client.get("clusters")) if each_cluster or pairs else 0
         total = _count_losses(cluster_count, each_cluster=each_cluster, pairs=pairs)
         with _progress(total) as on_progress:
-            response = await client.post("whatif", body, within_s=time_limit_s + SLACK_S, heard=on_progress)
+            response = await client.post(
+                "whatif", body, within_s=time_limit_s + EXTRA_TIMEOUT_S, heard=on_progress
+            )
     is_sweep = each_cluster or pairs
 
     def print_table(console: Console) -> None:
@@ -244,10 +246,10 @@ def _print_losses(results: dict[str, Row], console: Console) -> None:
         summary.add_row(label, moves, *(_busiest_cells(name, changes) if has_limits else ()))
         problems += [
             (f"without {label}", f"{kind}: {description}")
-            for kind, description in faults_of(changes, changes["impact"])
+            for kind, description in problems_of(changes, changes["impact"])
         ]
     console.print(summary)
-    show_faults(problems, console)
+    show_problems(problems, console)
     if not has_limits:
         console.print(
             "It is unknown whether the other clusters can carry the load. That needs "

@@ -20,7 +20,7 @@ from gtm.cli.output import (
     emit,
     invalid_value,
     make_table,
-    remark,
+    print_stderr,
     show,
     sync_command,
 )
@@ -44,7 +44,7 @@ from gtm.xds.server.config_dump import (
 )
 from gtm.xds.server.csds import StatusUnreachable, fetch_rows
 
-Held = Mapping[tuple[str, str], DumpedResource]
+DumpedResources = Mapping[tuple[str, str], DumpedResource]
 
 _ADMIN_TIMEOUT_S = 10.0
 # These defaults match deploy/systemd/agent.yaml.
@@ -106,7 +106,7 @@ async def configuration(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _resource_row(row: ResourceStatus, dumped: Held | None) -> dict[str, str]:
+def _resource_row(row: ResourceStatus, dumped: DumpedResources | None) -> dict[str, str]:
     state_descriptions = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
     differs = row.error or state_descriptions.get(row.state, "")
     if dumped is not None and row.state != ERROR and row.type_url in DUMPED:
@@ -150,7 +150,7 @@ async def _config_dump(admin: str) -> dict[str, Any]:
     return dump
 
 
-FolderOption = Annotated[
+GatewayIdentityOption = Annotated[
     Path | None,
     typer.Option(
         "--identity",
@@ -239,7 +239,7 @@ def bootstrap(
     trust_domain: DomainOption = "",
     agent: AgentOption = "",
     region: Annotated[str, typer.Option("--region", help="The default is the cluster name.")] = "",
-    identity: FolderOption = None,
+    identity: GatewayIdentityOption = None,
     mounted: MountedOption = False,
     spire: SpireOption = None,
     zone: Annotated[str, typer.Option("--zone", help="The gateway's zone.")] = "",
@@ -270,13 +270,13 @@ def bootstrap(
         xds_sidecar.reject_options("cannot be combined with --sidecar", unused)
         xds_sidecar.emit_sidecar_bootstrap(
             cluster=cluster,
-            node=node,
+            node_id=node,
             trust_domain=trust_domain,
-            agent=agent,
-            admin=admin,
-            secrets=secrets,
-            bundle=bundle,
-            token=workload_token,
+            agent_address=agent,
+            admin_address=admin,
+            secrets_dir=secrets,
+            bundle_file=bundle,
+            token_file=workload_token,
             metadata=metadata,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
@@ -334,7 +334,7 @@ def _write_secrets(
 
 
 def _assume(option: str, value: str, note: str = "") -> str:
-    remark(f"assuming {option} {value}" + (f" ({note})" if note else ""))
+    print_stderr(f"assuming {option} {value}" + (f" ({note})" if note else ""))
     return value
 
 

@@ -64,41 +64,44 @@ def reject_options(reason: str, options: dict[str, object]) -> None:
 def emit_sidecar_bootstrap(
     *,
     cluster: str,
-    node: str,
+    node_id: str,
     trust_domain: str,
-    agent: str,
-    admin: str,
-    secrets: Path | None,
-    bundle: Path | None,
-    token: Path | None,
+    agent_address: str,
+    admin_address: str,
+    secrets_dir: Path | None,
+    bundle_file: Path | None,
+    token_file: Path | None,
     metadata: dict[str, str],
     memory_limit_bytes: int = 0,
 ) -> None:
     """Print the bootstrap and write its SDS files. `metadata` has the options of `SidecarOptions`."""
-    required = {"--agent": agent, "--trust-domain": trust_domain, "--secrets": secrets}
-    required |= {"--bundle": bundle, "--workload-token": token}
+    required = {"--agent": agent_address, "--trust-domain": trust_domain, "--secrets": secrets_dir}
+    required |= {"--bundle": bundle_file, "--workload-token": token_file}
     reject_options("is required with --sidecar", {name: not value for name, value in required.items()})
-    assert secrets is not None
-    assert bundle is not None
-    assert token is not None
+    assert secrets_dir is not None
+    assert bundle_file is not None
+    assert token_file is not None
     try:
         options = SidecarOptions.from_metadata({name: value for name, value in metadata.items() if value})
     except WireError as error:
         raise ConfigError([str(error)]) from error
     with invalid_value("--agent, --admin"):
         text = render_sidecar_bootstrap(
-            node_id=node or "sidecar",
+            node_id=node_id or "sidecar",
             cluster=cluster,
-            agent_address=agent,
-            admin=admin,
-            secrets=secrets,
+            agent_address=agent_address,
+            admin_address=admin_address,
+            secrets_directory=secrets_dir,
             options=options,
             memory_limit_bytes=memory_limit_bytes,
         )
     files = render_sidecar_secrets(
-        cluster=cluster, trust_domain=trust_domain, bundle=bundle.absolute(), token=token.absolute()
+        cluster=cluster,
+        trust_domain=trust_domain,
+        bundle_path=bundle_file.absolute(),
+        token_path=token_file.absolute(),
     )
-    secrets.mkdir(parents=True, exist_ok=True)
+    secrets_dir.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
-        (secrets / name).write_text(content)
+        (secrets_dir / name).write_text(content)
     emit(text)

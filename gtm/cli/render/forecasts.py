@@ -12,7 +12,7 @@ from gtm.cli.output import EXIT_REFUSED, Output, make_grid, make_table, show
 from gtm.cli.watch import Row
 from gtm.model.impact import Impact, describe_impact
 
-MOST_ROWS = 40
+MAX_ROWS = 40
 """The row limit of a table. JSON output has no limit."""
 
 
@@ -21,9 +21,9 @@ def show_impact(impact: Row, console: Console) -> None:
     console.print(make_grid(*describe_impact(msgspec.convert(impact, type=Impact))))
 
 
-def show_loads(changes: Row, console: Console, gone: Sequence[str] = ()) -> None:
+def show_loads(changes: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
     """Print the remaining clusters' requests per second, if demand and capacity are known."""
-    totals = [total for total in changes["totals"] if total["cluster"] not in gone]
+    totals = [total for total in changes["totals"] if total["cluster"] not in lost_clusters]
     if totals:
         table = make_table("cluster", "load before", "after", "limit")
         for total in totals:
@@ -40,8 +40,8 @@ def show_shares(changes: Row, console: Console) -> None:
         scope = " between clusters" if changes.get("addresses") else ""
         console.print(f"the traffic split{scope} does not change")
         return
-    if len(shares) > MOST_ROWS:
-        shares = sorted(shares, key=lambda share: -abs(share["after"] - share["before"]))[:MOST_ROWS]
+    if len(shares) > MAX_ROWS:
+        shares = sorted(shares, key=lambda share: -abs(share["after"] - share["before"]))[:MAX_ROWS]
     table = make_table("service", "source", "cluster", "before", "after")
     for share in shares:
         percents = (f"{share['before']} %", f"{share['after']} %")
@@ -55,13 +55,13 @@ def show_addresses(changes: Row, console: Console) -> None:
     rows = changes.get("addresses")
     if rows:
         table = make_table("service", "leaves DNS answers", "enters DNS answers")
-        for row in rows[:MOST_ROWS]:
+        for row in rows[:MAX_ROWS]:
             table.add_row(row["service"], ", ".join(row["removed"]) or "-", ", ".join(row["added"]) or "-")
         console.print(table)
         _print_truncation_note(rows, "services change", console)
 
 
-def faults_of(changes: Row, impact: Row) -> list[tuple[str, str]]:
+def problems_of(changes: Row, impact: Row) -> list[tuple[str, str]]:
     """Return (kind, description) for each problem that a change causes, most severe first."""
     problems = [("not detected", description) for description in changes.get("undetected", ())]
     problems += [("no target", description) for description in changes["outcomes"]]
@@ -69,35 +69,35 @@ def faults_of(changes: Row, impact: Row) -> list[tuple[str, str]]:
     return problems + [("over its limit", description) for description in impact["over_limit"]]
 
 
-def show_faults(told: Sequence[tuple[str, str]], console: Console) -> None:
+def show_problems(problems: Sequence[tuple[str, str]], console: Console) -> None:
     """Print up to MOST_ROWS problems in red."""
-    if told:
+    if problems:
         console.print(
-            make_grid(*((Text(kind, style="red"), description) for kind, description in told[:MOST_ROWS]))
+            make_grid(*((Text(kind, style="red"), description) for kind, description in problems[:MAX_ROWS]))
         )
-        _print_truncation_note(told, "problems", console)
+        _print_truncation_note(problems, "problems", console)
 
 
 def _print_truncation_note(rows: Sequence[object], noun_phrase: str, console: Console) -> None:
-    if len(rows) > MOST_ROWS:
-        console.print(f"{MOST_ROWS} of {len(rows)} {noun_phrase}; --output json has all")
+    if len(rows) > MAX_ROWS:
+        console.print(f"{MAX_ROWS} of {len(rows)} {noun_phrase}; --output json has all")
 
 
-def show_changes(changes: Row, console: Console, gone: Sequence[str] = ()) -> None:
-    """Print a whole forecast. The load of the clusters in `gone` is omitted."""
+def show_changes(changes: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
+    """Print a whole forecast. The load of the clusters in `lost_clusters` is omitted."""
     show_impact(changes["impact"], console)
-    show_loads(changes, console, gone)
+    show_loads(changes, console, lost_clusters)
     show_shares(changes, console)
     show_addresses(changes, console)
-    show_faults(faults_of(changes, changes["impact"]), console)
+    show_problems(problems_of(changes, changes["impact"]), console)
 
 
-def show_drain_advice(value: Row, console: Console) -> None:
+def show_drain_advice(response: Row, console: Console) -> None:
     """Print whether the other clusters can carry the demand that is forecast for a drain."""
-    advice = value.get("demand")
+    advice = response.get("demand")
     if not advice or not advice["services"]:
         return
-    show_faults([("warning", warning) for warning in advice["warnings"]], console)
+    show_problems([("warning", warning) for warning in advice["warnings"]], console)
     if not advice["warnings"]:
         console.print("the demand that is forecast for this drain fits into the other clusters")
     if advice["skipped"]:
@@ -106,21 +106,21 @@ def show_drain_advice(value: Row, console: Console) -> None:
         )
 
 
-def show_dry_run(value: Row, output: Output) -> None:
+def show_dry_run(response: Row, output: Output) -> None:
     """Print the dry run of an override change. Exit with 3 if a safety check would reject it."""
 
     def print_table(console: Console) -> None:
-        show_changes(value["forecast"], console)
-        show_drain_advice(value, console)
-        show_refusals(value["refused"], console)
+        show_changes(response["forecast"], console)
+        show_drain_advice(response, console)
+        show_refusals(response["refused"], console)
         console.print("nothing was changed")
 
-    show(value, output, print_table)
-    if value["refused"]:
+    show(response, output, print_table)
+    if response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
-def show_refusals(refused: Sequence[str], console: Console) -> None:
+def show_refusals(failed_checks: Sequence[str], console: Console) -> None:
     """Print the safety checks that a dry run failed."""
-    if refused:
-        console.print(make_grid(*((Text("rejected", style="red"), reason) for reason in refused)))
+    if failed_checks:
+        console.print(make_grid(*((Text("rejected", style="red"), reason) for reason in failed_checks)))

@@ -30,10 +30,10 @@ class LocatedFinding:
 
 
 def render_sarif(
-    found: Sequence[LocatedFinding], asked: Mapping[str, str], version: str
+    findings: Sequence[LocatedFinding], rule_descriptions: Mapping[str, str], version: str
 ) -> dict[str, object]:
-    """Return a SARIF log with one run. It lists every rule in `asked`, even those without findings."""
-    rules = {**_VALIDATION_RULES, **asked}
+    """Return a SARIF log with one run. It lists every rule in `rule_descriptions`, even those without findings."""
+    rules = {**_VALIDATION_RULES, **rule_descriptions}
     index = {name: number for number, name in enumerate(rules)}
     driver = {
         "name": "gtm",
@@ -43,7 +43,7 @@ def render_sarif(
     run = {
         "tool": {"driver": driver},
         "columnKind": "unicodeCodePoints",
-        "results": [_result(located, index) for located in found],
+        "results": [_result(located, index) for located in findings],
     }
     return {"$schema": SCHEMA, "version": "2.1.0", "runs": [run]}
 

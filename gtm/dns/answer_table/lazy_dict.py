@@ -20,10 +20,10 @@ class LazyDict(dict[bytes, Value]):
 
     __slots__ = ("_decode", "raw")
 
-    def __init__(self, raw: Mapping[bytes, msgspec.Raw], make: Callable[[msgspec.Raw], Value]) -> None:
+    def __init__(self, raw: Mapping[bytes, msgspec.Raw], decode: Callable[[msgspec.Raw], Value]) -> None:
         super().__init__()
         self.raw = raw
-        self._decode = make
+        self._decode = decode
 
     def __missing__(self, key: bytes) -> Value:
         value = self._decode(self.raw[key])
@@ -48,7 +48,7 @@ class LazyDict(dict[bytes, Value]):
     def __len__(self) -> int:
         return len(self.raw)
 
-    def differing(self, other: "LazyDict[Value]") -> set[bytes]:
+    def differing_keys(self, other: "LazyDict[Value]") -> set[bytes]:
         """Return the keys whose encoded values differ, or that only one dictionary has."""
         own_values, other_values = self.raw, other.raw
         return {

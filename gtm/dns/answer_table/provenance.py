@@ -31,52 +31,52 @@ class ServiceSteeredSets(NamedTuple):
     """
 
     clusters: frozenset[str]
-    sets: dict[int, bytes]
+    encoded_sets: dict[int, bytes]
     cnames: tuple[bytes, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class NameLayout:
-    """The other inputs that decide which names exist. `zones` is ordered and compared by identity. `names`
-    holds the names assigned to each service, and `outside` the addresses of external ALIAS targets.
+    """The other inputs that decide which names exist. `zones` is ordered and compared by identity. `names_by_service`
+    holds the names assigned to each service, and `external_addresses` the addresses of external ALIAS targets.
 
     `findings` were made while the names were assigned. A change to one of the `cname_services` may change how
-    a CNAME target is answered. `external` holds the names that flattening needs resolved, and `unresolved`
+    a CNAME target is answered. `external_names` holds the names that flattening needs resolved, and `unresolved_targets`
     the CNAME targets that could not be flattened, by name.
     """
 
     zones: tuple[Zone, ...]
-    names: Mapping[str, tuple[bytes, ...]]
-    outside: Mapping[bytes, Outside]
+    names_by_service: Mapping[str, tuple[bytes, ...]]
+    external_addresses: Mapping[bytes, Outside]
     findings: tuple[str, ...] = ()
     cname_services: frozenset[str] = frozenset()
-    external: frozenset[bytes] = frozenset()
-    unresolved: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict)
+    external_names: frozenset[bytes] = frozenset()
+    unresolved_targets: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class TableInputs:
-    """A table's inputs. Services are keyed by `namespace/name`; `stale` lists clusters with stale reports."""
+    """A table's inputs. Services are keyed by `namespace/name`; `stale_clusters` lists clusters with stale reports."""
 
     localities: tuple[str, ...]
-    edges: GatewayAddresses
+    gateway_addresses: GatewayAddresses
     plans: Mapping[str, ServicePlan]
     services: Mapping[str, ServiceDns]
-    steered: Mapping[str, ServiceSteeredSets]
-    stale: frozenset[str] = frozenset()
+    steered_sets: Mapping[str, ServiceSteeredSets]
+    stale_clusters: frozenset[str] = frozenset()
     layout: NameLayout | None = None
 
-    def has_same_claims(self, before: "TableInputs") -> bool:
+    def has_same_claims(self, previous: "TableInputs") -> bool:
         """Return whether every service claims the same names as before."""
-        if self.plans.keys() != before.plans.keys():
+        if self.plans.keys() != previous.plans.keys():
             return False
         if any(
-            self.plans[name].hosts != before.plans[name].hosts
-            for name in changed_keys(self.plans, before.plans)
+            self.plans[name].hosts != previous.plans[name].hosts
+            for name in changed_keys(self.plans, previous.plans)
         ):
             return False
         return all(
-            self.services.get(name, DEFAULT_SERVICE_DNS) == before.services.get(name, DEFAULT_SERVICE_DNS)
-            for name in changed_keys(self.services, before.services)
+            self.services.get(name, DEFAULT_SERVICE_DNS) == previous.services.get(name, DEFAULT_SERVICE_DNS)
+            for name in changed_keys(self.services, previous.services)
         )

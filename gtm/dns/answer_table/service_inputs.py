@@ -21,24 +21,24 @@ class HeadlessEndpoint(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceDns:
-    """A service's DNS inputs, read from `document`.
+    """A service's DNS inputs, read from `resource`.
 
-    `ports` holds names and numbers for SRV records, and `affinity` the IPv4 and IPv6 prefix lengths.
-    `partial_family` means that an address family is answered even if few of the clusters have it.
+    `ports` holds names and numbers for SRV records, and `affinity_prefixlens` the IPv4 and IPv6 prefix lengths.
+    `answers_partial_family` means that an address family is answered even if few of the clusters have it.
     `fails_open` means that `routing.allDown` is `failOpen`.
-    `created` is the resource's creation revision; the older service wins a name conflict. A `headless`
+    `create_revision` is the resource's creation revision; the older service wins a name conflict. A `headless`
     service's name in multicluster zones resolves to its sorted `endpoints`, with a TTL of `ttl` seconds.
     """
 
     ports: tuple[tuple[str, int], ...] = ()
-    affinity: tuple[int, int] | None = None
-    partial_family: bool = False
+    affinity_prefixlens: tuple[int, int] | None = None
+    answers_partial_family: bool = False
     fails_open: bool = True
-    created: int = 0
+    create_revision: int = 0
     headless: bool = False
     endpoints: tuple[HeadlessEndpoint, ...] = ()
     ttl: int = 0
-    document: GlobalService | None = field(default=None, compare=False, repr=False)
+    resource: GlobalService | None = field(default=None, compare=False, repr=False)
 
 
 DEFAULT_SERVICE_DNS = ServiceDns()
@@ -46,23 +46,23 @@ DEFAULT_SERVICE_DNS = ServiceDns()
 
 def service_dns(
     services: Iterable[GlobalService],
-    created: Mapping[str, int] | None = None,
-    reported: ReportedEndpoints | None = None,
-    before: Mapping[str, ServiceDns] | None = None,
+    create_revisions: Mapping[str, int] | None = None,
+    reported_endpoints: ReportedEndpoints | None = None,
+    previous: Mapping[str, ServiceDns] | None = None,
 ) -> dict[str, ServiceDns]:
-    """Return each service's DNS inputs by `namespace/name`, reusing unchanged entries from `before`.
+    """Return each service's DNS inputs by `namespace/name`, reusing unchanged entries from `previous`.
 
-    `created` holds creation revisions by the same key, and `reported` the ready endpoints from agents.
+    `create_revisions` holds creation revisions by the same key, and `reported_endpoints` the ready endpoints from agents.
     """
     dns_by_service = {}
     for service in services:
         key = str(service.service)
-        create_revision = created.get(key, 0) if created else 0
-        cached = before.get(key) if before else None
+        create_revision = create_revisions.get(key, 0) if create_revisions else 0
+        cached = previous.get(key) if previous else None
         if (
             cached
-            and cached.document is service
-            and cached.created == create_revision
+            and cached.resource is service
+            and cached.create_revision == create_revision
             and not cached.headless
         ):
             dns_by_service[key] = cached
@@ -72,16 +72,18 @@ def service_dns(
         dns_by_service[key] = ServiceDns(
             # A gateway may listen on another port, but clients reach headless endpoints directly.
             ports=tuple(
-                (port.name, port.port if headless else port.listens_at or port.port)
+                (port.name, port.port if headless else port.dedicated_gateway_port or port.port)
                 for port in service.spec.ports
             ),
-            affinity=(affinity.ipv4_prefix, affinity.ipv6_prefix) if affinity else None,
-            partial_family=service.spec.dns.partial_family == "answer",
+            affinity_prefixlens=(affinity.ipv4_prefix, affinity.ipv6_prefix) if affinity else None,
+            answers_partial_family=service.spec.dns.partial_family == "answer",
             fails_open=service.spec.routing.all_down == "failOpen",
-            created=create_revision,
+            create_revision=create_revision,
             headless=headless,
-            endpoints=_endpoints(reported.get(service.service)) if headless and reported else (),
-            document=service,
+            endpoints=_endpoints(reported_endpoints.get(service.service))
+            if headless and reported_endpoints
+            else (),
+            resource=service,
         )
     return dns_by_service
 

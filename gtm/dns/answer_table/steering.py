@@ -53,26 +53,26 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
     """The distinct reason names, which `reasons` refers to by index."""
     address_weights: tuple[tuple[int, ...], ...] = ()
 
-    def weights_of(self, cluster: int) -> tuple[int, ...]:
-        return self.address_weights[cluster] if self.address_weights else ()
+    def weights_of(self, cluster_index: int) -> tuple[int, ...]:
+        return self.address_weights[cluster_index] if self.address_weights else ()
 
-    def rotation_of(self, cluster: int) -> Sequence[int]:
+    def rotation_of(self, cluster_index: int) -> Sequence[int]:
         """Return the index of a cluster's first address in each turn of one cycle."""
-        weights = self.weights_of(cluster)
-        return _weighted_rotation(weights) if weights else range(max(1, len(self.addresses[cluster])))
+        weights = self.weights_of(cluster_index)
+        return _weighted_rotation(weights) if weights else range(max(1, len(self.addresses[cluster_index])))
 
-    def answer_of(self, cluster: int, turn: int) -> tuple[bytes, ...]:
+    def answer_of(self, cluster_index: int, rotation_index: int) -> tuple[bytes, ...]:
         """Return a cluster's addresses for one turn.
 
         Weights need answers with a single address, because resolvers and clients reorder the records.
         """
-        rotation = self.rotation_of(cluster)
-        limit = 1 if self.weights_of(cluster) else self.max_answers
-        return rotate(self.addresses[cluster], rotation[turn % len(rotation)], limit)
+        rotation = self.rotation_of(cluster_index)
+        limit = 1 if self.weights_of(cluster_index) else self.max_answers
+        return rotate(self.addresses[cluster_index], rotation[rotation_index % len(rotation)], limit)
 
-    def reasons_of(self, locality: int) -> dict[int, str]:
+    def reasons_of(self, locality_index: int) -> dict[int, str]:
         """Return the reason for steering a locality's clients to each cluster, by cluster index."""
-        index = self.by_locality[locality]
+        index = self.by_locality[locality_index]
         if index < 0 or not self.words:
             return {}
         if not self.reasons:
@@ -80,26 +80,28 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
         pairs = zip(self.shares[index], self.reasons[index], strict=True)
         return {cluster: self.words[reason_index] for (cluster, _), reason_index in pairs}
 
-    def caveat_of(self, locality: int) -> Caveat:
-        return Caveat(self.caveats[locality]) if self.caveats else Caveat.NONE
+    def caveat_of(self, locality_index: int) -> Caveat:
+        return Caveat(self.caveats[locality_index]) if self.caveats else Caveat.NONE
 
-    def shares_of(self, locality: int) -> Shares | None:
+    def shares_of(self, locality_index: int) -> Shares | None:
         """Return the shares of a locality, or None if it gets no addresses."""
-        index = self.by_locality[locality]
+        index = self.by_locality[locality_index]
         return self.shares[index] if index >= 0 else None
 
 
-def with_cnames(cnames: SteeredSet, family: SteeredSet | None, locality: int) -> tuple[SteeredSet, Shares]:
+def with_cnames(
+    cnames: SteeredSet, family_set: SteeredSet | None, locality_index: int
+) -> tuple[SteeredSet, Shares]:
     """Combine a name's CNAME set with its set for the queried type, for a locality that gets a CNAME.
 
     CNAME targets have the same share for every type, because a cached CNAME applies to all of them. The other
     clusters' share goes to those that answer the type. If none does, it stays with them and gets NODATA.
     """
-    shares = cnames.shares_of(locality) or ()
-    family_shares = family.shares_of(locality) if family is not None else None
-    if family is None or family_shares is None:
+    shares = cnames.shares_of(locality_index) or ()
+    family_shares = family_set.shares_of(locality_index) if family_set is not None else None
+    if family_set is None or family_shares is None:
         return cnames, shares
-    addresses = {family.clusters[index]: family.addresses[index] for index, _ in family_shares}
+    addresses = {family_set.clusters[index]: family_set.addresses[index] for index, _ in family_shares}
     rdatas = tuple(
         [
             targets or addresses.get(name, ())
@@ -116,7 +118,7 @@ def with_cnames(cnames: SteeredSet, family: SteeredSet | None, locality: int) ->
         for index, weight in shares
         if rdatas[index]
     ]
-    weights = {family.clusters[index]: family.weights_of(index) for index, _ in family_shares}
+    weights = {family_set.clusters[index]: family_set.weights_of(index) for index, _ in family_shares}
     address_weights = tuple(
         [cnames.weights_of(index) or weights.get(name, ()) for index, name in enumerate(cnames.clusters)]
     )
@@ -167,12 +169,12 @@ def _weighted_rotation(weights: tuple[int, ...]) -> tuple[int, ...]:
     return interleave(tuple(enumerate(weights)))
 
 
-def rotate(rdatas: tuple[bytes, ...], by: int, limit: int | None = None) -> tuple[bytes, ...]:
-    """Rotate the records left by `by` positions and return at most `limit` of them."""
+def rotate(rdatas: tuple[bytes, ...], positions: int, max_records: int | None = None) -> tuple[bytes, ...]:
+    """Rotate the records left by `positions` positions and return at most `max_records` of them."""
     if len(rdatas) > 1:
-        by %= len(rdatas)
-        rdatas = rdatas[by:] + rdatas[:by]
-    return rdatas if limit is None else rdatas[:limit]
+        positions %= len(rdatas)
+        rdatas = rdatas[positions:] + rdatas[:positions]
+    return rdatas if max_records is None else rdatas[:max_records]
 
 
 def draw_addresses(steered: SteeredSet, variants: Sequence[int], draw: int) -> tuple[int, tuple[bytes, ...]]:
@@ -181,7 +183,9 @@ def draw_addresses(steered: SteeredSet, variants: Sequence[int], draw: int) -> t
     return cluster, steered.answer_of(cluster, draw // len(variants))
 
 
-def draw_with_affinity(steered: SteeredSet, shares: Shares, prefix: bytes) -> tuple[int, tuple[bytes, ...]]:
+def draw_with_affinity(
+    steered: SteeredSet, shares: Shares, client_prefix: bytes
+) -> tuple[int, tuple[bytes, ...]]:
     """Return the cluster and addresses for all clients in a packed network prefix.
 
     This is weighted rendezvous hashing on cluster names. Across many prefixes the shares match the weights,
@@ -189,7 +193,7 @@ def draw_with_affinity(steered: SteeredSet, shares: Shares, prefix: bytes) -> tu
     """
 
     def score(key: bytes, weight: int) -> float:
-        hash_value = int.from_bytes(blake2b(prefix + b"/" + key, digest_size=6).digest(), "big")
+        hash_value = int.from_bytes(blake2b(client_prefix + b"/" + key, digest_size=6).digest(), "big")
         return -math.log((hash_value + 1) / (1 << 48)) / weight
 
     cluster, _ = min(
@@ -198,7 +202,7 @@ def draw_with_affinity(steered: SteeredSet, shares: Shares, prefix: bytes) -> tu
     if weights := steered.weights_of(cluster):
         address, _ = min(zip(steered.addresses[cluster], weights, strict=True), key=lambda pair: score(*pair))
         return cluster, (address,)
-    turn = int.from_bytes(blake2b(prefix, digest_size=4).digest(), "big")
+    turn = int.from_bytes(blake2b(client_prefix, digest_size=4).digest(), "big")
     return cluster, steered.answer_of(cluster, turn)
 
 
@@ -244,8 +248,8 @@ def steered_cycle(steered: SteeredSet, variants: Sequence[int], reasons: Mapping
     return VariantCycle(tuple(draws), tuple(labels), tuple(order))
 
 
-def static_cycle(count: int) -> VariantCycle:
-    """Return the rotations of an RRset of `count` records. Large RRsets skip some, to bound the cache."""
-    count = max(1, count)
-    draws = tuple(range(0, count, 1 + (count - 1) // _MAX_ROTATIONS))
+def static_cycle(record_count: int) -> VariantCycle:
+    """Return the rotations of an RRset of `record_count` records. Large RRsets skip some, to bound the cache."""
+    record_count = max(1, record_count)
+    draws = tuple(range(0, record_count, 1 + (record_count - 1) // _MAX_ROTATIONS))
     return VariantCycle(draws, ("",) * len(draws), tuple(range(len(draws))))

@@ -126,19 +126,19 @@ class AnswerTable:
         "_encoded",
         "_steered",
         "_variants",
-        "deaf",
         "digest",
         "encoded_zones",
         "findings",
+        "has_signed_zone",
+        "inputs",
         "localities",
-        "missing",
+        "missing_origins",
         "not_ready",
         "serial",
-        "signed",
         "soas",
-        "sources",
         "stale",
         "zones",
+        "zones_ignoring_ecs",
     )  # fmt: skip
 
     def __init__(
@@ -149,7 +149,7 @@ class AnswerTable:
         *,
         not_ready: bool,
         findings: tuple[str, ...] = (),
-        sources: "TableInputs | None" = None,
+        inputs: "TableInputs | None" = None,
         digest: str = "",
         localities: ClientLocalities | None = None,
         encoded_zones: Mapping[bytes, msgspec.Raw] | None = None,
@@ -160,17 +160,17 @@ class AnswerTable:
         self.not_ready = not_ready
         self.findings = findings
         self.zones: Mapping[bytes, ZoneTable] = body.zones
-        self.missing = frozenset(body.missing)
+        self.missing_origins = frozenset(body.missing)
         self.stale = body.stale
-        self.signed = any(zone.signing is not None for zone in body.zones.values())
-        self.deaf = frozenset(key for key, zone in body.zones.items() if not zone.client_subnet)
+        self.has_signed_zone = any(zone.signing is not None for zone in body.zones.values())
+        self.zones_ignoring_ecs = frozenset(key for key, zone in body.zones.items() if not zone.client_subnet)
         self.encoded_zones = encoded_zones or {}
         self.localities = localities or ClientLocalities(
             body.localities, unpack_intervals(32, body.v4), unpack_intervals(128, body.v6)
         )
         self.soas: Mapping[bytes, Rrset] = {key: _soa(zone, serial) for key, zone in body.zones.items()}
         self.digest = digest or hashlib.sha256(bytes((not_ready,)) + encoded).hexdigest()[:16]
-        self.sources = sources
+        self.inputs = inputs
         self._variants: dict[Shares, tuple[int, ...]] = {}
         self._steered: dict[bytes, SteeredSet] = {}
 
@@ -189,18 +189,18 @@ class AnswerTable:
         """Return whether `key` belongs to a zone below `zone` that failed to load. The parent zone must then
         neither answer for the name nor deny it.
         """
-        if not self.missing:
+        if not self.missing_origins:
             return False
         apex = zone.origin.lower() if zone is not None else b""
         while len(key) > len(apex):
-            if key in self.missing:
+            if key in self.missing_origins:
                 return True
             key = key[1 + key[0] :] if key[0] else b""
         return False
 
-    def hears(self, key: bytes) -> bool:
+    def uses_ecs(self, key: bytes) -> bool:
         """Return whether EDNS Client Subnet applies to lowercase `key`. Only its zone can turn that off."""
-        if not self.deaf:
+        if not self.zones_ignoring_ecs:
             return True
         zone = self.find_zone(key)
         return zone is None or zone.client_subnet
@@ -244,7 +244,7 @@ class AnswerTable:
         """Return a copy in which `zones` are replaced. Zones shared with `previous` are not encoded again."""
         body = msgspec.structs.replace(self._body, zones={**self.zones, **zones})
         return build_table(
-            body, self.serial, self.findings, self.sources, localities=self.localities, previous=previous
+            body, self.serial, self.findings, self.inputs, localities=self.localities, previous=previous
         )
 
     def _copy(self, serial: int, *, not_ready: bool) -> "AnswerTable":
@@ -254,7 +254,7 @@ class AnswerTable:
             serial,
             not_ready=not_ready,
             findings=self.findings,
-            sources=self.sources,
+            inputs=self.inputs,
             digest=self.digest if not_ready == self.not_ready else "",
             localities=self.localities,
             encoded_zones=self.encoded_zones,
@@ -263,24 +263,27 @@ class AnswerTable:
     @property
     def warnings(self) -> tuple[str, ...]:
         """A message for each address family that only some of a served name's clusters have."""
-        if self.sources is None or self.sources.layout is None:
+        if self.inputs is None or self.inputs.layout is None:
             return ()
-        steered = self.sources.steered
+        steered = self.inputs.steered_sets
         return tuple(
             sorted(
-                warning for name in self.sources.layout.names if name for warning in steered[name].warnings
+                warning
+                for name in self.inputs.layout.names_by_service
+                if name
+                for warning in steered[name].warnings
             )
         )
 
     @property
     def external_targets(self) -> frozenset[bytes]:
         """The external names whose addresses are needed to flatten CNAME targets."""
-        return self.sources.layout.external if self.sources and self.sources.layout else frozenset()
+        return self.inputs.layout.external_names if self.inputs and self.inputs.layout else frozenset()
 
     @property
     def unresolved_targets(self) -> Mapping[bytes, tuple[bytes, ...]]:
         """The CNAME targets that could not be flattened, by the name that needs their addresses."""
-        return self.sources.layout.unresolved if self.sources and self.sources.layout else {}
+        return self.inputs.layout.unresolved_targets if self.inputs and self.inputs.layout else {}
 
     @property
     def packed_localities(self) -> tuple[bytes, bytes]:
@@ -288,7 +291,7 @@ class AnswerTable:
         return self._body.v4, self._body.v6
 
     @property
-    def octets(self) -> bytes:
+    def encoded_body(self) -> bytes:
         """The encoded table body."""
         return self._encoded
 
@@ -348,7 +351,7 @@ def build_table(
     body: TableBody,
     serial: int,
     findings: tuple[str, ...] = (),
-    sources: "TableInputs | None" = None,
+    inputs: "TableInputs | None" = None,
     *,
     localities: ClientLocalities | None = None,
     previous: AnswerTable | None = None,
@@ -370,7 +373,7 @@ def build_table(
         serial,
         not_ready=False,
         findings=findings,
-        sources=sources,
+        inputs=inputs,
         localities=localities,
         encoded_zones=zones,
     )

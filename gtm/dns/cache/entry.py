@@ -16,8 +16,8 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.message import Rcode
 
-Tally = list[int]
-Variant = tuple[bytes, Tally]
+QueryCounter = list[int]
+Variant = tuple[bytes, QueryCounter]
 RotationKey = tuple[bytes, int, int]
 QueryLabels = tuple[int, int, str, str]
 """Metric labels: query type, RCODE, decision, and the cluster and reason joined by a space (or empty)."""
@@ -40,38 +40,38 @@ class AnswerDecision(StrEnum):
 class NativeCacheEntry:
     """One variant of a response, in the format of the compiled loop.
 
-    `name` is lowercase. `head` is the 12-byte header, whose counts exclude OPT. `body` holds the records
-    between the question and OPT, and `told` the last EDNS option. `sealed` restricts the entry to queries
+    `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `body` holds the records
+    between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok` restricts the entry to queries
     with the DO bit, in a table that has a signed zone.
     """
 
     name: bytes
     qtype: int
     locality: int
-    steered: bool
-    step: Callable[[], int]
-    count: int
-    index: int
-    head: bytes
+    is_steered: bool
+    next_index: Callable[[], int]
+    variant_count: int
+    variant_index: int
+    header: bytes
     body: bytes
-    told: bytes
-    kind: QueryLabels
-    sealed: bool
+    ede_option: bytes
+    labels: QueryLabels
+    requires_dnssec_ok: bool
 
 
 class FrontCache(Protocol):
     """A cache that answers queries before Python sees them and shares its counters (gtm.dns.native)."""
 
-    def take(self, table: AnswerTable, secrets: Secrets) -> bool:
+    def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
         """Switch to this table and clear the cache."""
 
-    def turn(self, order: Sequence[int]) -> Callable[[], int] | None:
+    def create_rotation(self, order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared counter over the cycle, or None if one cannot be allocated."""
 
-    def keep(self, kept: NativeCacheEntry) -> bool:
+    def add_entry(self, entry: NativeCacheEntry) -> bool:
         """Add an entry. Return False if the cache is full."""
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Clear the cache."""
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
@@ -80,11 +80,11 @@ class FrontCache(Protocol):
 
 @dataclass(slots=True)
 class CacheEntry:
-    """All response variants for one normalized query; unrendered ones are None. `step` returns the next
-    index. `told` holds the encodings of the extended error, if any, that ends an EDNS response.
+    """All response variants for one normalized query; unrendered ones are None. `next_index` returns the next
+    index. `ede_options` holds the encodings of the extended error, if any, that ends an EDNS response.
     """
 
-    step: Callable[[], int]
+    next_index: Callable[[], int]
     variants: list[Variant | None]
     cycle: VariantCycle
     query: bytes
@@ -93,9 +93,9 @@ class CacheEntry:
     rcode: int
     qtype: int
     decision: AnswerDecision
-    steered: bool
+    is_steered: bool
     locality: int
-    told: tuple[bytes, ...] = ()
+    ede_options: tuple[bytes, ...] = ()
 
 
 class CachePool:
@@ -127,19 +127,19 @@ def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster: str)
 
 
 def to_native_entry(
-    entry: CacheEntry, index: int, response: Response, kind: QueryLabels, *, has_signed: bool
+    entry: CacheEntry, variant_index: int, response: Response, labels: QueryLabels, *, has_signed_zone: bool
 ) -> NativeCacheEntry | None:
     """Convert a variant for the compiled loop. Return None if it is truncated or depends on more than the
-    name, type and locality. `has_signed` means that the table has a signed zone, so the DO bit matters too.
+    name, type and locality. `has_signed_zone` means that the table has a signed zone, so the DO bit matters too.
     """
-    result, wire = response.outcome, response.wire
-    if result is None or (result.authority and not result.sealed) or wire[2] & 0x02:
+    result, wire = response.lookup_result, response.wire
+    if result is None or (result.authority and not result.is_signed) or wire[2] & 0x02:
         return None
     qname_end = entry.query.find(b"\0", 12) + 1
-    edns_flags = entry.query[qname_end + 11] if has_signed and len(entry.query) > qname_end + 4 else 0
+    edns_flags = entry.query[qname_end + 11] if has_signed_zone and len(entry.query) > qname_end + 4 else 0
     if edns_flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
         return None
-    ede_option = entry.told[0] if entry.told else b""
+    ede_option = entry.ede_options[0] if entry.ede_options else b""
     opt_size = 11 + len(ede_option) if len(entry.query) > qname_end + 4 else 0
     expected_additionals = sum(len(rrset.rdatas) for rrset in (*result.glue, *result.additional))
     additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
@@ -149,26 +149,26 @@ def to_native_entry(
         name=entry.query[12:qname_end],
         qtype=entry.qtype,
         locality=entry.locality,
-        steered=entry.steered,
-        step=entry.step,
-        count=len(entry.variants),
-        index=index,
-        head=wire[:10] + additionals.to_bytes(2, "big"),
+        is_steered=entry.is_steered,
+        next_index=entry.next_index,
+        variant_count=len(entry.variants),
+        variant_index=variant_index,
+        header=wire[:10] + additionals.to_bytes(2, "big"),
         body=wire[qname_end + 4 : len(wire) - opt_size],
-        told=ede_option,
-        kind=kind,
-        sealed=edns_flags & 0x80 != 0,
+        ede_option=ede_option,
+        labels=labels,
+        requires_dnssec_ok=edns_flags & 0x80 != 0,
     )
 
 
 def decision_of(response: Response) -> AnswerDecision:
     """Classify a response for the query metrics."""
-    result = response.outcome
+    result = response.lookup_result
     if result is None:
         return AnswerDecision.REFUSED if response.rcode == Rcode.REFUSED else AnswerDecision.ERROR
     if result.rcode == Rcode.NXDOMAIN:
         return AnswerDecision.NXDOMAIN
-    if result.use is not None:
+    if result.selection is not None:
         return AnswerDecision.STEERED
     if not result.authoritative:
         return AnswerDecision.REFERRAL

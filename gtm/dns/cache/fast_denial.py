@@ -31,27 +31,34 @@ class SignedDenials:
         self._sections: dict[tuple[bytes, int], bytes] = {}
 
     def answer(
-        self, query: bytes, end: int, zone: ZoneTable, apex: int, now: float, *, over_tcp: bool
+        self,
+        query: bytes,
+        question_end: int,
+        zone: ZoneTable,
+        origin_offset: int,
+        now: float,
+        *,
+        over_tcp: bool,
     ) -> tuple[bytes, Rcode] | None:
         """Return the response and RCODE for a query with the DO bit, or None to use the slow path.
 
-        The question ends at `end`, and the zone's origin starts `apex` bytes into the QNAME. While the
+        The question ends at `question_end`, and the zone's origin starts `origin_offset` bytes into the QNAME. While the
         signing budget is exhausted, UDP clients get a truncated response and retry over TCP.
         """
         signer, signing = self._signer, zone.signing
         assert signing is not None
-        edns_flags = query[end + 7] & 0xC0
-        if not over_tcp and signer.allowances[0].is_spent(now):
-            return self._truncated_response(query, end)  # check first, to keep floods cheap
-        name = query[12 : end - 4].lower()
+        edns_flags = query[question_end + 7] & 0xC0
+        if not over_tcp and signer.budgets[0].is_spent(now):
+            return self._truncated_response(query, question_end)  # check first, to keep floods cheap
+        name = query[12 : question_end - 4].lower()
         rcode = Rcode.NXDOMAIN if edns_flags == 0xC0 else Rcode.NOERROR
         ttl = negative_soa(self._table, zone).ttl
         nsec = Rrset(name, NSEC, ttl, (nsec_rdata(name, _NXNAME_TYPES),))
         try:
             signatures = signer.sign(
-                nsec, zone.origin, signing, spend=lambda: signer.spend(now, over_tcp=over_tcp)
+                nsec, zone.origin, signing, charge_budget=lambda: signer.spend(now, over_tcp=over_tcp)
             )
-            section = self._sections.get((zone.origin, apex)) or self._section(zone, apex)
+            section = self._sections.get((zone.origin, origin_offset)) or self._section(zone, origin_offset)
         except (MissingPrivateKey, SigningBudgetExceeded):
             return None
         authority_count = 2 + 2 * len(signatures.rdatas)
@@ -62,7 +69,7 @@ class SignedDenials:
             for rdata in rrset.rdatas
         )
         opt = _OPT_PREFIX + bytes((edns_flags, 0, 0, 0))
-        return query[:2] + header + query[12:end] + section + proof + opt, rcode
+        return query[:2] + header + query[12:question_end] + section + proof + opt, rcode
 
     @staticmethod
     def _truncated_response(query: bytes, question_end: int) -> tuple[bytes, Rcode]:
@@ -75,7 +82,7 @@ class SignedDenials:
         assert zone.signing is not None
         soa = negative_soa(self._table, zone)
         original_ttl = self._table.soas[zone.origin.lower()].ttl
-        signatures = self._signer.sign(soa, zone.origin, zone.signing, ttl=original_ttl)
+        signatures = self._signer.sign(soa, zone.origin, zone.signing, original_ttl=original_ttl)
         section = self._sections[zone.origin, origin_offset] = render_section(
             zone.origin, origin_offset, (soa, signatures)
         )

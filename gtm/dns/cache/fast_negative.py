@@ -43,10 +43,10 @@ class NegativeResponder:
         "_table",
     )
 
-    def __init__(self, table: AnswerTable, most: int = UDP_SIZE, signer: Signer | None = None) -> None:
+    def __init__(self, table: AnswerTable, max_size: int = UDP_SIZE, signer: Signer | None = None) -> None:
         self._signed_denials = SignedDenials(table, signer) if signer is not None else None
         self._table = table
-        self._max_size = most
+        self._max_size = max_size
         self._soa_sections: dict[tuple[bytes, int, int | None], bytes] = {}
         self._redirects_by_origin: dict[bytes, bool] = {}
         self._has_no_nested_zones = not any(_is_nested_zone(key, table) for key in table.zones)
@@ -79,7 +79,7 @@ class NegativeResponder:
         """Strip labels until the closest encloser is found. A match also proves that suffix well-formed."""
         name = query[12 : question_end - 4].lower()
         zone = self._find_zone(name)
-        if zone is None or (self._table.missing and self._table.is_missing(name, zone)):
+        if zone is None or (self._table.missing_origins and self._table.is_missing(name, zone)):
             return None
         needs_signing = (
             zone.signing is not None and len(query) > question_end and query[question_end + 7] & 0x80
@@ -223,6 +223,6 @@ def _is_nested_zone(key: bytes, table: AnswerTable) -> bool:
     return False
 
 
-def soa_section(table: AnswerTable, zone: ZoneTable, apex: int, limit: int | None) -> bytes:
-    """Render the authority section for a QNAME that has the zone's origin at offset 12 + `apex`."""
-    return render_section(zone.origin, apex, (negative_soa(table, zone, limit),))
+def soa_section(table: AnswerTable, zone: ZoneTable, origin_offset: int, ttl_limit: int | None) -> bytes:
+    """Render the authority section for a QNAME that has the zone's origin at offset 12 + `origin_offset`."""
+    return render_section(zone.origin, origin_offset, (negative_soa(table, zone, ttl_limit),))

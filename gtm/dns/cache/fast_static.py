@@ -27,20 +27,20 @@ class StaticResponder:
 
     __slots__ = ("_max_size", "_table")
 
-    def __init__(self, table: AnswerTable, most: int = UDP_SIZE) -> None:
+    def __init__(self, table: AnswerTable, max_size: int = UDP_SIZE) -> None:
         self._table = table
-        self._max_size = most
+        self._max_size = max_size
 
-    def answer(self, query: bytes, end: int, transport: str) -> tuple[bytes, int] | None:
-        """Return the response and type for a lowercase query whose name ends at `end`, or None if
+    def answer(self, query: bytes, qname_end: int, transport: str) -> tuple[bytes, int] | None:
+        """Return the response and type for a lowercase query whose name ends at `qname_end`, or None if
         unsupported.
         """
-        if query[2] & 0xFE or self._table.not_ready or self._table.missing:
+        if query[2] & 0xFE or self._table.not_ready or self._table.missing_origins:
             return None
-        qtype = (query[end] << 8) | query[end + 1]
-        if qtype not in _PLAIN_TYPES or query[end + 2 : end + 4] != b"\0\1":
+        qtype = (query[qname_end] << 8) | query[qname_end + 1]
+        if qtype not in _PLAIN_TYPES or query[qname_end + 2 : qname_end + 4] != b"\0\1":
             return None
-        query_opt = query[end + 4 :]
+        query_opt = query[qname_end + 4 :]
         if query[4:12] != _QUERY_COUNTS[len(query_opt) > 0]:
             return None
         opt, max_size = b"", 512
@@ -55,19 +55,19 @@ class StaticResponder:
             opt = _OPT_PREFIX + UDP_SIZE.to_bytes(2, "big") + bytes((0, 0, query_opt[7] & 0x80, 0, 0, 0))
             max_size = min(max(512, (query_opt[3] << 8) | query_opt[4]), self._max_size)
         ttl_and_rdata = self._record(
-            query[12:end], qtype, signed=len(query_opt) > 0 and query_opt[7] & 0x80 != 0
+            query[12:qname_end], qtype, dnssec_ok=len(query_opt) > 0 and query_opt[7] & 0x80 != 0
         )
         if ttl_and_rdata is None:
             return None
         ttl, rdata = ttl_and_rdata
         header = bytes((0x84 | (query[2] & 1), query[3] & 0x10)) + _REPLY_COUNTS[len(query_opt) > 0]
         record = _RR_HEADER.pack(_QNAME_POINTER, qtype, CLASS_IN, ttl, len(rdata)) + rdata
-        wire = query[:2] + header + query[12 : end + 4] + record + opt
+        wire = query[:2] + header + query[12 : qname_end + 4] + record + opt
         return (wire, qtype) if len(wire) <= max_size or transport != "udp" else None
 
-    def _record(self, name: bytes, qtype: int, *, signed: bool) -> tuple[int, bytes] | None:
+    def _record(self, name: bytes, qtype: int, *, dnssec_ok: bool) -> tuple[int, bytes] | None:
         """Return the TTL and RDATA of a name's only record, unless a delegation, DNAME or CNAME applies.
-        `signed` means that the query has the DO bit.
+        `dnssec_ok` means that the query has the DO bit.
         """
         zones = self._table.zones
         label_offsets, offset = [], 0
@@ -80,7 +80,7 @@ class StaticResponder:
             if zone is not None:
                 break
             offset += 1 + length
-        if signed and zone.signing is not None:
+        if dnssec_ok and zone.signing is not None:
             return None
         nodes = zone.nodes
         for start in label_offsets:

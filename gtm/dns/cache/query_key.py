@@ -26,42 +26,47 @@ _NO_OPTIONS = b"\0\0"
 class QueryShape:
     """A parsed OPT record.
 
-    `core` is an equivalent OPT record without options, and `limit` the maximum response size. `location` is
-    the ECS address, or None to use the source address. `steered` and `plain` are the response's OPT RDLENGTH
+    `normalized_opt` is an equivalent OPT record without options, and `max_size` the maximum response size. `ecs_address` is
+    the ECS address, or None to use the source address. `options_with_scope` and `options_without_scope` are the response's OPT RDLENGTH
     and options, with and without an ECS scope; they replace the last two bytes of a cached response.
-    `trusted` means that a cookie proves the source address. `ages` means that there is a cookie, which
-    expires. A query is not `cacheable` if its cookie lifts the size limit that cached responses obey.
+    `has_valid_cookie` means that a cookie proves the source address. `has_cookie` means that there is a cookie, which
+    expires. A query is not `is_cacheable` if its cookie lifts the size limit that cached responses obey.
     """
 
-    core: bytes
-    limit: int
-    location: IPAddress | None
-    steered: bytes
-    plain: bytes
-    trusted: bool
-    ages: bool
-    cacheable: bool = True
+    normalized_opt: bytes
+    max_size: int
+    ecs_address: IPAddress | None
+    options_with_scope: bytes
+    options_without_scope: bytes
+    has_valid_cookie: bool
+    has_cookie: bool
+    is_cacheable: bool = True
 
 
 def parse_query_shape(
-    tail: bytes, host: IPAddress, transport: str, secrets: Secrets, localities: ClientLocalities, now: float
+    opt_wire: bytes,
+    client: IPAddress,
+    transport: str,
+    secrets: Secrets,
+    localities: ClientLocalities,
+    now: float,
 ) -> QueryShape | None:
-    """Parse the bytes after the question of a query from `host`.
+    """Parse the bytes after the question of a query from `client`.
 
     Return None, for the slow path, on extra records, other EDNS versions, errors and rejected cookies.
     """
-    if tail[:3] != _OPT_PREFIX or len(tail) < _EMPTY_OPT_SIZE or tail[6]:
+    if opt_wire[:3] != _OPT_PREFIX or len(opt_wire) < _EMPTY_OPT_SIZE or opt_wire[6]:
         return None
-    if int.from_bytes(tail[_RDLENGTH_OFFSET:_EMPTY_OPT_SIZE], "big") != len(tail) - _EMPTY_OPT_SIZE:
+    if int.from_bytes(opt_wire[_RDLENGTH_OFFSET:_EMPTY_OPT_SIZE], "big") != len(opt_wire) - _EMPTY_OPT_SIZE:
         return None
-    udp_size, ttl = int.from_bytes(tail[3:5], "big"), int.from_bytes(tail[5:9], "big")
+    udp_size, ttl = int.from_bytes(opt_wire[3:5], "big"), int.from_bytes(opt_wire[5:9], "big")
     try:
-        edns = read_edns([RawRecord(True, Type.OPT, udp_size, ttl, tail[_EMPTY_OPT_SIZE:])], transport)
+        edns = read_edns([RawRecord(True, Type.OPT, udp_size, ttl, opt_wire[_EMPTY_OPT_SIZE:])], transport)
     except MalformedMessageError:
         return None
-    if edns is None or edns.fault:
+    if edns is None or edns.error:
         return None
-    return _shape_from_edns(edns, host, transport, secrets, localities, now)
+    return _shape_from_edns(edns, client, transport, secrets, localities, now)
 
 
 def _shape_from_edns(
@@ -70,13 +75,13 @@ def _shape_from_edns(
     server_cookie, has_valid_cookie = b"", False
     if edns.cookie and secrets.cookies is not None:
         cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
-        server_cookie, has_valid_cookie = cookie.server, cookie.valid
-        if transport == "udp" and secrets.strict and not has_valid_cookie:
+        server_cookie, has_valid_cookie = cookie.server_cookie, cookie.is_valid
+        if transport == "udp" and secrets.require_cookie and not has_valid_cookie:
             return None
     max_size = min(max(edns.udp_size, 512), UDP_SIZE)
     if secrets.nocookie_size:
         max_size = min(max_size, max(secrets.nocookie_size, 512))
-    ecs_address = edns.subnet.client() if edns.subnet is not None and edns.subnet.source else None
+    ecs_address = edns.subnet.client() if edns.subnet is not None and edns.subnet.source_prefixlen else None
     scope = localities.scope(ecs_address) if ecs_address is not None else 0
     options_without_scope = write_opt(
         edns,
@@ -90,31 +95,31 @@ def _shape_from_edns(
         else options_without_scope
     )
     return QueryShape(
-        core=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
-        limit=max_size if transport == "udp" else 65535,
-        location=ecs_address,
-        steered=options_with_scope,
-        plain=options_without_scope,
-        trusted=has_valid_cookie,
-        ages=bool(server_cookie),
-        cacheable=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),
+        normalized_opt=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
+        max_size=max_size if transport == "udp" else 65535,
+        ecs_address=ecs_address,
+        options_with_scope=options_with_scope,
+        options_without_scope=options_without_scope,
+        has_valid_cookie=has_valid_cookie,
+        has_cookie=bool(server_cookie),
+        is_cacheable=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),
     )
 
 
-def bare_opt_record(limit: int, *, dnssec_ok: bool, compact_ok: bool) -> bytes:
+def bare_opt_record(udp_size: int, *, dnssec_ok: bool, compact_ok: bool) -> bytes:
     """Return an OPT record without options."""
     flags = bytes((0x80 * dnssec_ok | 0x40 * compact_ok, 0))
-    return _OPT_PREFIX + limit.to_bytes(2, "big") + b"\0\0" + flags + _NO_OPTIONS
+    return _OPT_PREFIX + udp_size.to_bytes(2, "big") + b"\0\0" + flags + _NO_OPTIONS
 
 
-def is_valid_qname(query: bytes, end: int) -> bool:
-    """Return whether the bytes from offset 12 to `end` are exactly one uncompressed name."""
+def is_valid_qname(query: bytes, qname_end: int) -> bool:
+    """Return whether the bytes from offset 12 to `qname_end` are exactly one uncompressed name."""
     offset = 12
-    while offset < end:
+    while offset < qname_end:
         length = query[offset]
         offset += 1 + length
         if not length:
-            return offset == end and end <= 12 + 255
+            return offset == qname_end and qname_end <= 12 + 255
         if length > 63:
             return False
     return False

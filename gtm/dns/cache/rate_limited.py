@@ -30,7 +30,7 @@ class RateLimitAccounts(Protocol):
     def counts(self) -> Mapping[tuple[ResponseKind, RateLimitAction], int]:
         """The number of limited responses."""
 
-    def judge(self, prefix: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
+    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
         """Charge a response, and return its action."""
 
 
@@ -38,11 +38,11 @@ class RateLimitedResponder:
     """Applies rate limits to the responses of one worker. The compiled loop supplies `limiter`."""
 
     def __init__(
-        self, hot: ResponseCache, limits: RateLimits, accounts: RateLimitAccounts | None = None
+        self, cache: ResponseCache, limits: RateLimits, limiter: RateLimitAccounts | None = None
     ) -> None:
-        self._cache = hot
+        self._cache = cache
         self._limits = limits
-        self._limiter = RateLimiter(limits) if accounts is None else accounts
+        self._limiter = RateLimiter(limits) if limiter is None else limiter
         self._prefixes: dict[str, bytes] = {}
 
     def answer(self, query: bytes, host: str, now: float) -> bytes | None:
@@ -50,14 +50,14 @@ class RateLimitedResponder:
         cache = self._cache
         entry = cache.cache_of(host).get(query[2:])
         if entry is not None:
-            reply = cache.draw(entry, query[:2])
+            reply = cache.next_response(entry, query[:2])
         else:
             reply = cache.answer(query, host)
-            if cache.trusted:
+            if cache.last_query_had_valid_cookie:
                 return reply
         if reply is None:
             return None
-        action = self._limiter.judge(self._prefix(host), *classify_response(reply), now)
+        action = self._limiter.charge(self._prefix(host), *classify_response(reply), now)
         if action is RateLimitAction.SEND:
             return reply
         return slip_response(reply, query) if action is RateLimitAction.SLIP else None

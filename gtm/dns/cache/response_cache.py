@@ -17,9 +17,9 @@ from gtm.dns.cache.entry import (
     CacheEntry,
     CachePool,
     FrontCache,
+    QueryCounter,
     QueryLabels,
     RotationKey,
-    Tally,
     Variant,
     decision_of,
     query_labels,
@@ -53,7 +53,7 @@ _ALWAYS_FIRST = cycle((0,)).__next__
 class ResponseCache:
     """One worker's response cache. `random_start` returns a random position in a cycle of a given length.
 
-    The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host. `trusted`
+    The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host. `last_query_had_valid_cookie`
     means that the last query answered proved its source address.
     """
 
@@ -61,40 +61,40 @@ class ResponseCache:
         self,
         table: AnswerTable,
         secrets: Secrets,
-        begin: Callable[[int], int],
-        front: FrontCache | None = None,
+        random_start: Callable[[int], int],
+        front_cache: FrontCache | None = None,
     ) -> None:
-        self._front_cache = front
+        self._front_cache = front_cache
         self._secrets = secrets
-        self._random_start = begin
-        self._counters: dict[QueryLabels, Tally] = {}
-        self._negative_counters: dict[tuple[int, int, AnswerDecision], Tally] = {}
+        self._random_start = random_start
+        self._counters: dict[QueryLabels, QueryCounter] = {}
+        self._negative_counters: dict[tuple[int, int, AnswerDecision], QueryCounter] = {}
         self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
         self.dropped = 0
         self.now = 0.0
-        self.trusted = False
-        self.removed: dict[bytes, int] = {}
+        self.last_query_had_valid_cookie = False
+        self.removed_name_queries: dict[bytes, int] = {}
         """The address queries that got no answer, for each lowercase name that the supervisor watches."""
-        self.swap(table)
+        self.set_table(table)
 
     @property
     def secrets(self) -> Secrets:
         """The server settings and keys that responses use."""
         return self._secrets
 
-    def use(self, secrets: Secrets, table: AnswerTable | None = None) -> None:
+    def set_secrets(self, secrets: Secrets, table: AnswerTable | None = None) -> None:
         """Switch to new secrets, and to `table` if one is given."""
         self._secrets = secrets
-        self.swap(table or self.table)
+        self.set_table(table or self.table)
 
-    def swap(self, table: AnswerTable) -> None:
+    def set_table(self, table: AnswerTable) -> None:
         """Switch to a new table and discard all cached responses.
 
         A name whose cycle is unchanged keeps its counter, so its shares stay exact.
         """
         self.table = table
         if self._front_cache is not None:
-            self._front_cache.take(
+            self._front_cache.set_table(
                 table, self._secrets
             )  # first, because it refers to the old table's counters
         self._previous_rotations = self._rotations
@@ -143,7 +143,7 @@ class ResponseCache:
         self._tcp_shapes: dict[tuple[str, bytes], QueryShape] = {}
         self._shapes_since = self.now
 
-    def alone(self) -> dict[bytes, CacheEntry] | None:
+    def single_locality_cache(self) -> dict[bytes, CacheEntry] | None:
         """Return the cache for plain UDP queries if there is only one locality, otherwise None."""
         return self._udp_pools[0].raw if len(self._udp_pools) == 1 else None
 
@@ -168,14 +168,14 @@ class ResponseCache:
         cache = self.caches[host] = self._udp_pools[self.locality(host)].raw
         return cache
 
-    def draw(self, entry: CacheEntry, ident: bytes) -> bytes | None:
+    def next_response(self, entry: CacheEntry, message_id: bytes) -> bytes | None:
         """Return the next variant of a cached response with this message ID."""
-        index = entry.step()
-        variant = entry.variants[index] or self.rendered(entry, index)
+        index = entry.next_index()
+        variant = entry.variants[index] or self.render_variant(entry, index)
         if variant is None:
             return None
         variant[1][0] += 1
-        return ident + variant[0]
+        return message_id + variant[0]
 
     def answer(self, query: bytes, host: str, transport: str = "udp") -> bytes | None:
         """Respond to a query that missed the caller's cache.
@@ -183,7 +183,7 @@ class ResponseCache:
         The first zero byte is taken as the end of the QNAME. That is safe because only well-formed names are
         cached, and a name that is well-formed up to that byte ends there.
         """
-        self.trusted = False
+        self.last_query_had_valid_cookie = False
         qname_end = query.find(b"\0", 12) + 1
         if not qname_end:
             return self._answer_uncached(query, host, transport)
@@ -192,8 +192,8 @@ class ResponseCache:
         if len(query) - qname_end in _BARE_SIZES:
             return self._answer_without_options(query, qname_end, name, lower_name, host, transport)
         shape = self._query_shape(host, query[qname_end + 4 :], transport)
-        self.trusted = shape is not None and shape.trusted
-        if shape is None or not shape.cacheable:
+        self.last_query_had_valid_cookie = shape is not None and shape.has_valid_cookie
+        if shape is None or not shape.is_cacheable:
             return self._answer_uncached(query, host, transport)
         return self._answer_with_options(query, qname_end, lower_name, shape, host, transport)
 
@@ -220,8 +220,8 @@ class ResponseCache:
         if name == lower_name:
             if transport == "udp":
                 self._index_raw(pool, key, entry)
-            return self.draw(entry, query[:2])
-        wire = self.draw(entry, query[:2])
+            return self.next_response(entry, query[:2])
+        wire = self.next_response(entry, query[:2])
         return None if wire is None else wire[:12] + name + wire[qname_end:]
 
     def _query_shape(self, host: str, opt_wire: bytes, transport: str) -> QueryShape | None:
@@ -229,7 +229,7 @@ class ResponseCache:
         if self.now - self._shapes_since > _SHAPE_AGE_S:
             self._shapes_since = self.now
             for shapes in (self._udp_shapes, self._tcp_shapes):
-                for key in [key for key, shape in shapes.items() if shape.ages]:
+                for key in [key for key, shape in shapes.items() if shape.has_cookie]:
                     del shapes[key]
         shapes = self._udp_shapes if transport == "udp" else self._tcp_shapes
         query_shape = shapes.get((host, opt_wire))
@@ -252,41 +252,47 @@ class ResponseCache:
         self, query: bytes, qname_end: int, lower_name: bytes, shape: QueryShape, host: str, transport: str
     ) -> bytes | None:
         """Answer from the normalized query's entry, with this query's QNAME case and EDNS options."""
-        ecs_address = shape.location
-        if ecs_address is not None and self.table.deaf and is_valid_qname(query, qname_end):
-            ecs_address = ecs_address if self.table.hears(lower_name) else None
+        ecs_address = shape.ecs_address
+        if ecs_address is not None and self.table.zones_ignoring_ecs and is_valid_qname(query, qname_end):
+            ecs_address = ecs_address if self.table.uses_ecs(lower_name) else None
         locality = self.locality(host) if ecs_address is None else self.table.localities.locate(ecs_address)
         pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[locality]
-        key = query[2:12] + lower_name + query[qname_end : qname_end + 4] + shape.core
+        key = query[2:12] + lower_name + query[qname_end : qname_end + 4] + shape.normalized_opt
         entry = self._find(pool, key)
         if entry is None:
             if not is_valid_qname(query, qname_end):
                 return self._answer_uncached(query, host, transport)
-            normalized_query = query[: qname_end + 4] + shape.core
-            wire = self._answer_negative(normalized_query, transport, len(shape.plain), shape.limit)
+            normalized_query = query[: qname_end + 4] + shape.normalized_opt
+            wire = self._answer_negative(
+                normalized_query, transport, len(shape.options_without_scope), shape.max_size
+            )
             if wire is not None:
-                return wire[:-2] + shape.plain
+                return wire[:-2] + shape.options_without_scope
             entry = self._create_entry(
                 b"\0\0" + key, qname_end, ecs_address or self._locate_host(host)[1], transport, locality
             )
             if entry is None:
                 return self._answer_uncached(query, host, transport)
             self._store(pool, key, entry)
-        index = entry.step()
-        variant = entry.variants[index] or self.rendered(entry, index)
+        index = entry.next_index()
+        variant = entry.variants[index] or self.render_variant(entry, index)
         if variant is None:
             return None
         body, counter = variant
         counter[0] += 1
-        options = shape.steered if entry.steered and ecs_address is shape.location else shape.plain
+        options = (
+            shape.options_with_scope
+            if entry.is_steered and ecs_address is shape.ecs_address
+            else shape.options_without_scope
+        )
         ede_size = 0
-        if entry.told:  # the extended error follows all other options
-            ede_option = next(ede_option for ede_option in entry.told if body.endswith(ede_option))
+        if entry.ede_options:  # the extended error follows all other options
+            ede_option = next(ede_option for ede_option in entry.ede_options if body.endswith(ede_option))
             ede_size = len(ede_option)
             options = (
                 (int.from_bytes(options[:2], "big") + ede_size).to_bytes(2, "big") + options[2:] + ede_option
             )
-        if len(body) - ede_size + len(options) > shape.limit:
+        if len(body) - ede_size + len(options) > shape.max_size:
             response = self._respond(query, self._locate_host(host)[1], transport, entry.cycle.draws[index])
             return response.wire if response else None
         return query[:2] + body[:10] + query[12:qname_end] + body[qname_end - 2 : -2 - ede_size] + options
@@ -304,14 +310,14 @@ class ResponseCache:
             counter = self._counter(qtype, rcode, decision, "")
             self._negative_counters[qtype, rcode, decision] = counter
         counter[0] += 1
-        if self.removed:
+        if self.removed_name_queries:
             self._count_removed(query, qtype)
         return wire
 
     def _count_removed(self, query: bytes, qtype: int) -> None:
         name = query[12 : query.find(b"\0", 12) + 1].lower()
-        if name in self.removed and qtype in (Type.A, Type.AAAA):
-            self.removed[name] += 1
+        if name in self.removed_name_queries and qtype in (Type.A, Type.AAAA):
+            self.removed_name_queries[name] += 1
 
     def _create_entry(
         self, query: bytes, qname_end: int, client: IPAddress, transport: str, locality: int
@@ -325,19 +331,19 @@ class ResponseCache:
         if static_answer is not None:
             return self._create_static_entry(query, client, transport, locality, *static_answer)
         response = self._respond(query, client, transport, 0)
-        if response is None or response.outcome is None or not response.repeatable:
+        if response is None or response.lookup_result is None or not response.is_repeatable:
             return None
-        result = response.outcome
-        if not result.exists or result.synthesised or not is_valid_qname(query, qname_end):
+        result = response.lookup_result
+        if not result.name_exists or result.is_synthesized or not is_valid_qname(query, qname_end):
             return None
         is_signed_or_steered = (
-            result.sealed or result.use is not None
+            result.is_signed or result.selection is not None
         )  # a name with CNAME targets has both variants
         if not result.answer and not (is_signed_or_steered and response.qtype in _CACHED_DENIAL_TYPES):
             return None
         variant_cycle, next_index = self._rotation(result, result.cycle(self.table))
         entry = CacheEntry(
-            step=next_index,
+            next_index=next_index,
             variants=[None] * len(variant_cycle.draws),
             cycle=variant_cycle,
             query=query,
@@ -346,9 +352,9 @@ class ResponseCache:
             rcode=response.rcode,
             qtype=response.qtype,
             decision=decision_of(response),
-            steered=result.use is not None,
+            is_steered=result.selection is not None,
             locality=locality,
-            told=caveat_options(result.caveat),
+            ede_options=caveat_options(result.caveat),
         )
         if variant_cycle.draws[0] == 0:
             self._render(entry, 0, response)
@@ -359,7 +365,7 @@ class ResponseCache:
     ) -> CacheEntry:
         """Create an entry with a single variant."""
         return CacheEntry(
-            step=_ALWAYS_FIRST,
+            next_index=_ALWAYS_FIRST,
             variants=[(wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerDecision.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
             query=query,
@@ -368,7 +374,7 @@ class ResponseCache:
             rcode=Rcode.NOERROR,
             qtype=qtype,
             decision=AnswerDecision.STATIC,
-            steered=False,
+            is_steered=False,
             locality=locality,
         )
 
@@ -378,19 +384,21 @@ class ResponseCache:
         """Return the shared cycle and counter for (name, type, locality). One variant needs no counter."""
         if len(variant_cycle.order) == 1:
             return variant_cycle, _ALWAYS_FIRST
-        rotation = self._rotations.get(result.turn) or self._previous_rotations.get(result.turn)
+        rotation = self._rotations.get(result.rotation_key) or self._previous_rotations.get(
+            result.rotation_key
+        )
         if rotation is None or rotation[0] != variant_cycle:
             rotation = (variant_cycle, self._start_rotation(variant_cycle.order))
-        self._rotations[result.turn] = rotation
+        self._rotations[result.rotation_key] = rotation
         return rotation
 
     def _start_rotation(self, order: tuple[int, ...]) -> Callable[[], int]:
         start = self._random_start(len(order))
         order = order[start:] + order[:start]
-        shared = self._front_cache.turn(order) if self._front_cache is not None else None
+        shared = self._front_cache.create_rotation(order) if self._front_cache is not None else None
         return cycle(order).__next__ if shared is None else shared
 
-    def rendered(self, entry: CacheEntry, index: int) -> Variant | None:
+    def render_variant(self, entry: CacheEntry, index: int) -> Variant | None:
         """Render and cache the variant at `index`."""
         response = self._respond(entry.query, entry.client, entry.transport, entry.cycle.draws[index])
         return None if response is None else self._render(entry, index, response)
@@ -402,16 +410,18 @@ class ResponseCache:
         entry.variants[index] = variant
         if self._front_cache is not None:
             labels = query_labels(entry.qtype, entry.rcode, decision, label)
-            native_entry = to_native_entry(entry, index, response, labels, has_signed=self.table.signed)
-            if native_entry is not None and not self._front_cache.keep(native_entry):
+            native_entry = to_native_entry(
+                entry, index, response, labels, has_signed_zone=self.table.has_signed_zone
+            )
+            if native_entry is not None and not self._front_cache.add_entry(native_entry):
                 self._clear_caches(entry, index)
-                self._front_cache.keep(native_entry)
+                self._front_cache.add_entry(native_entry)
         return variant
 
     def _clear_caches(self, entry: CacheEntry, index: int) -> None:
         """Clear both caches. Otherwise entries in Python would never reach the front cache again."""
         assert self._front_cache is not None
-        self._front_cache.forget()
+        self._front_cache.clear()
         for pool in (*self._udp_pools, *self._tcp_pools):
             pool.rotate()
             pool.old = {}
@@ -428,8 +438,8 @@ class ResponseCache:
             self.dropped += 1
             return None
         label = ""
-        result = response.outcome
-        if result is not None and (result.answer or result.use):
+        result = response.lookup_result
+        if result is not None and (result.answer or result.selection):
             variant_cycle = result.cycle(self.table)
             if len(variant_cycle.order) > 1:
                 variant_cycle, next_index = self._rotation(result, variant_cycle)
@@ -438,7 +448,7 @@ class ResponseCache:
                 response = self._respond(query, client, transport, variant_cycle.draws[index]) or response
             elif variant_cycle.labels:
                 label = variant_cycle.labels[0]
-        elif self.removed:
+        elif self.removed_name_queries:
             self._count_removed(query, response.qtype)
         self._count(
             response.qtype, response.rcode, with_fallback_decision(decision_of(response), label), label
@@ -450,7 +460,7 @@ class ResponseCache:
             query, client, self.table, transport=transport, now=self.now, draw=draw, secrets=self._secrets
         )
 
-    def _counter(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> Tally:
+    def _counter(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str) -> QueryCounter:
         return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster), [0])
 
     def _count(self, qtype: int, rcode: int, decision: AnswerDecision, cluster: str = "") -> None:

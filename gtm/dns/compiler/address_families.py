@@ -24,11 +24,11 @@ _RAMP_REASONS = (Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPAR
 
 
 def family_weights(
-    weights: Weights, records: ClusterRecords, route: Route | None, *, partial: bool
+    weights: Weights, records: ClusterRecords, route: Route | None, *, answers_partial_family: bool
 ) -> dict[int, Weights]:
     """Return the weights of the clusters that answer each family.
 
-    Unless `partial` is set, a family is withheld if its clusters hold at most half of the weight while the
+    Unless `answers_partial_family` is set, a family is withheld if its clusters hold at most half of the weight while the
     other family's clusters hold more. So at least one family always remains. IPv4 also remains while a
     cluster that has it is ramping, because many clients cannot use IPv6 instead.
     """
@@ -37,7 +37,7 @@ def family_weights(
         for rtype in FAMILIES
     }
     v4, v6 = by_family.values()
-    if partial or v4 == v6:
+    if answers_partial_family or v4 == v6:
         return by_family
     total = sum({**v4, **v6}.values())
     majority_types = [
@@ -56,17 +56,21 @@ def family_weights(
 
 
 def fail_over_families(
-    weights: Weights, records: ClusterRecords, failed: Mapping[str, int], route: Route, settings: ServiceDns
+    weights: Weights,
+    records: ClusterRecords,
+    failed_families: Mapping[str, int],
+    route: Route,
+    settings: ServiceDns,
 ) -> tuple[dict[int, Weights], Weights]:
     """Return the weights of each family, and the weights that decide the shares of CNAME targets.
 
-    `failed` holds the family that is down, by cluster, and `records` includes those addresses. A CNAME
+    `failed_families` holds the family that is down, by cluster, and `records` includes those addresses. A CNAME
     applies to every query type, so it follows IPv4, which more clients depend on.
     """
-    answered = family_weights(weights, records, route, partial=settings.partial_family)
+    answered = family_weights(weights, records, route, answers_partial_family=settings.answers_partial_family)
     cname_weights = weights
     for rtype in FAMILIES:
-        down = {name for name, family in failed.items() if family == rtype}
+        down = {name for name, family in failed_families.items() if family == rtype}
         if down.isdisjoint(answered[rtype]):
             continue
         types = (Type.A, Type.CNAME) if rtype == Type.A else (Type.AAAA,)
@@ -77,9 +81,9 @@ def fail_over_families(
             if settings.fails_open:
                 continue
             failover_weights = {FALLBACK: 1} if FALLBACK in usable else {}
-        answered[rtype] = family_weights(failover_weights, records, route, partial=settings.partial_family)[
-            rtype
-        ]
+        answered[rtype] = family_weights(
+            failover_weights, records, route, answers_partial_family=settings.answers_partial_family
+        )[rtype]
         if rtype == Type.A and failover_weights:
             cname_weights = failover_weights
     return answered, cname_weights
@@ -98,9 +102,11 @@ def _without_clusters(
 
 
 def partial_family_warnings(
-    routes: Sequence[Weights], answered: Sequence[Mapping[int, Weights]], records: ClusterRecords
+    route_weights: Sequence[Weights],
+    answered_weights: Sequence[Mapping[int, Weights]],
+    records: ClusterRecords,
 ) -> list[str]:
-    """Describe each family that only some clusters of a route have. `answered` holds each route's result of
+    """Describe each family that only some clusters of a route have. `answered_weights` holds each route's result of
     `family_weights`.
     """
     if (
@@ -111,7 +117,7 @@ def partial_family_warnings(
     warnings = []
     for rtype, family in FAMILIES.items():
         without_family, is_withheld = set[str](), False
-        for weights, result in zip(routes, answered, strict=True):
+        for weights, result in zip(route_weights, answered_weights, strict=True):
             with_address = {name for name in weights if any(map(records[name].get, FAMILIES))}
             with_family = {name for name in with_address if records[name].get(rtype)}
             if with_family and with_family != with_address:

@@ -20,15 +20,15 @@ MAX_TOTAL_WEIGHT = 256
 
 
 def with_address_weights(
-    sets: dict[int, SteeredSet], plan: ServicePlan, flattened: Mapping[bytes, Outside]
+    steered_sets: dict[int, SteeredSet], plan: ServicePlan, flattened_cnames: Mapping[bytes, Outside]
 ) -> dict[int, SteeredSet]:
-    """Return the sets with weights. `flattened` maps CNAME targets to the addresses that replace them."""
+    """Return the sets with weights. `flattened_cnames` maps CNAME targets to the addresses that replace them."""
     weighted = {name: cluster.weights for name, cluster in plan.clusters.items() if cluster.weights}
     if not weighted:
-        return sets
+        return steered_sets
     weighted_sets = {}
-    for rtype, steered in sets.items():
-        by_rdata = {name: _by_rdata(weights, rtype, flattened) for name, weights in weighted.items()}
+    for rtype, steered in steered_sets.items():
+        by_rdata = {name: _by_rdata(weights, rtype, flattened_cnames) for name, weights in weighted.items()}
         address_weights = tuple(
             integer_weights([by_rdata[name][rdata] for rdata in rdatas]) if name in by_rdata else ()
             for name, rdatas in zip(steered.clusters, steered.addresses, strict=True)

@@ -58,11 +58,11 @@ class ChainEnd(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AliasChains:
-    """Follows CNAME and ALIAS records through the served zones, up to a name that a service has `taken`."""
+    """Follows CNAME and ALIAS records through the served zones, up to a name that a service has `steered_names`."""
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
-    taken: Mapping[bytes, str]
+    steered_names: Mapping[bytes, str]
 
     def follow(self, target: bytes) -> ChainEnd | None:
         """Return the end of the chain that starts at `target`, or None if it loops or is too long."""
@@ -74,7 +74,7 @@ class AliasChains:
                 return ChainEnd(target, ttl)
             node = self.tables[apex].nodes[key]
             alias = node.sets.get(Type.CNAME) or self.zones[apex].records.get(key, {}).get(Type.ALIAS)
-            if alias is None or key in self.taken:
+            if alias is None or key in self.steered_names:
                 return ChainEnd(target, ttl, key, node)
             target, ttl = alias.rdatas[0].lower(), min(ttl, alias.ttl)
         return None
@@ -98,25 +98,25 @@ class AliasChains:
 
 @dataclass(slots=True)
 class AliasFlattener:
-    """Flattens the ALIAS records of all zones. `taken` maps claimed names to services, `localities` is the
-    number of client localities, and `outside` holds the addresses of external targets.
+    """Flattens the ALIAS records of all zones. `steered_names` maps claimed names to services, `locality_count` is the
+    number of client localities, and `external_addresses` holds the addresses of external targets.
 
-    `followers` maps each alias of a steered name to that name's service.
+    `alias_services` maps each alias of a steered name to that name's service.
     """
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
-    taken: Mapping[bytes, str]
-    localities: int
-    outside: Mapping[bytes, Outside]
-    followers: dict[bytes, str] = field(default_factory=dict)
+    steered_names: Mapping[bytes, str]
+    locality_count: int
+    external_addresses: Mapping[bytes, Outside]
+    alias_services: dict[bytes, str] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def settle(self) -> tuple[str, ...]:
+    def flatten(self) -> tuple[str, ...]:
         """Give every alias its target's current addresses, and return the findings."""
         for apex, owner, target, ttl in list(self._alias_records()):
-            if owner in self.taken:
-                self._add_finding(owner, f"{self.taken[owner]} claims the name; the ALIAS is ignored")
+            if owner in self.steered_names:
+                self._add_finding(owner, f"{self.steered_names[owner]} claims the name; the ALIAS is ignored")
                 continue
             nodes = self.tables[apex].nodes
             node = nodes.get(owner, Node())
@@ -144,7 +144,7 @@ class AliasFlattener:
             return Node(node.sets, dict.fromkeys(map(int, _FAMILIES), self._unresolved_set()), _RETRY_S)
         key, target_node, ttl = resolution
         if target_node.steered:
-            self.followers[owner] = self.taken.get(key, "")
+            self.alias_services[owner] = self.steered_names.get(key, "")
             return Node(node.sets, target_node.steered, target_node.steered_ttl)
         copied = {
             int(rtype): Records(min(ttl, target_node.sets[rtype].ttl), target_node.sets[rtype].rdatas)
@@ -155,21 +155,21 @@ class AliasFlattener:
 
     def _resolve(self, target: bytes, ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
-        end = AliasChains(self.tables, self.zones, self.taken).follow(target)
+        end = AliasChains(self.tables, self.zones, self.steered_names).follow(target)
         if end is None:
             return "the chain forms a loop or is too long"
         if end.node is not None:
             return end.key, end.node, min(ttl, end.ttl)
         if apex_of(self.tables, end.name) is not None:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
-        addresses = self.outside.get(end.name)
+        addresses = self.external_addresses.get(end.name)
         if addresses is None:
             return f"{name_to_text(end.name)} is not in any served zone"
         return addresses._replace(ttl=min(ttl, end.ttl, addresses.ttl))
 
     def _unresolved_set(self) -> bytes:
-        no_shares = (-1,) * self.localities
-        caveats = (int(Caveat.UNRESOLVED),) * self.localities
+        no_shares = (-1,) * self.locality_count
+        caveats = (int(Caveat.UNRESOLVED),) * self.locality_count
         return encode_steered(SteeredSet("", _RETRY_S, 1, (), (), (), no_shares, None, caveats))
 
     def _add_finding(self, owner: bytes, reason: str) -> None:

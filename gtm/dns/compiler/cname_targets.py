@@ -27,7 +27,7 @@ class _Resolution:
     ttls: list[int] = field(default_factory=list)
     addresses: dict[int, set[bytes]] = field(default_factory=lambda: {Type.A: set(), Type.AAAA: set()})
     external: set[bytes] = field(default_factory=set)
-    loops: bool = False
+    has_loop: bool = False
 
     def add(self, rtype: int, ttl: int, rdatas: tuple[bytes, ...]) -> None:
         self.ttls.append(ttl)
@@ -35,43 +35,43 @@ class _Resolution:
 
     def flattened(self) -> Outside:
         v4, v6 = (tuple(sorted(addresses)) for addresses in self.addresses.values())
-        return Outside(min(self.ttls), v4, v6) if (v4 or v6) and not self.loops else _UNUSABLE
+        return Outside(min(self.ttls), v4, v6) if (v4 or v6) and not self.has_loop else _UNUSABLE
 
 
 @dataclass(slots=True)
 class CnameTargets:
     """Rewrites the steered names of services that have CNAME targets.
 
-    It collects `involved`, the services whose plans the result depends on; `external`, the names to resolve;
-    and `unresolved`, the targets that could not be flattened at each name.
+    It collects `involved_services`, the services whose plans the result depends on; `external_names`, the names to resolve;
+    and `unresolved_targets`, the targets that could not be flattened at each name.
     """
 
     chains: AliasChains
-    sources: TableInputs
-    outside: Mapping[bytes, Outside]
-    involved: set[str] = field(default_factory=set)
-    external: set[bytes] = field(default_factory=set)
-    unresolved: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
+    inputs: TableInputs
+    external_addresses: Mapping[bytes, Outside]
+    involved_services: set[str] = field(default_factory=set)
+    external_names: set[bytes] = field(default_factory=set)
+    unresolved_targets: dict[bytes, tuple[bytes, ...]] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def fit(self, key: bytes, service: str, *, flatten: bool = False) -> None:
+    def rewrite(self, key: bytes, service: str, *, flatten: bool = False) -> None:
         """Rewrite one steered name. With `flatten`, it gets addresses even if it has no other data."""
-        cnames = self.sources.steered[service].cnames
+        cnames = self.inputs.steered_sets[service].cnames
         apex = apex_of(self.chains.tables, key)
         if not cnames or apex is None:
             return
-        self.involved.add(service)
+        self.involved_services.add(service)
         nodes = self.chains.tables[apex].nodes
         flatten = flatten or bool(nodes[key].sets)
         replaced: dict[bytes, Outside] = {}
         for cname in cnames:
             resolution = self._resolve(service, cname)
-            if flatten or resolution.loops:
+            if flatten or resolution.has_loop:
                 replaced[cname] = resolution.flattened()
                 self._report(key, service, cname, resolution)
-        sets, warnings = service_sets(service, self.sources, replaced)
+        sets, warnings = service_sets(service, self.inputs, replaced)
         self.findings += [
-            warning for warning in warnings if warning not in self.sources.steered[service].warnings
+            warning for warning in warnings if warning not in self.inputs.steered_sets[service].warnings
         ]
         if self.chains.zones[apex].transfer is not None and _is_split(sets.get(Type.CNAME)):
             self.findings.append(
@@ -82,12 +82,12 @@ class CnameTargets:
 
     def _report(self, key: bytes, service: str, cname: bytes, resolution: _Resolution) -> None:
         subject = f"{service}: host {_text(key)}: CNAME target {_text(cname)}"
-        if resolution.loops:
+        if resolution.has_loop:
             self.findings.append(f"{subject} forms a loop, so it is not answered")
             return
-        self.external |= resolution.external
+        self.external_names |= resolution.external
         if resolution.flattened() is _UNUSABLE:
-            self.unresolved[key] = (*self.unresolved.get(key, ()), cname)
+            self.unresolved_targets[key] = (*self.unresolved_targets.get(key, ()), cname)
             self.findings.append(
                 f"{subject} must be flattened at this name, but no address is known for it, so it is not "
                 "answered. Only DNS nodes resolve external names, through dns.resolvers"
@@ -99,9 +99,9 @@ class CnameTargets:
         while pending:
             target = pending.pop()
             end = self.chains.follow(target)
-            claiming_service = self.chains.taken.get(end.key) if end is not None and end.key else None
+            claiming_service = self.chains.steered_names.get(end.key) if end is not None and end.key else None
             if end is None or claiming_service == service:
-                resolution.loops |= end is not None or target == cname
+                resolution.has_loop |= end is not None or target == cname
                 continue
             resolution.ttls.append(end.ttl)
             if claiming_service is None:
@@ -113,7 +113,7 @@ class CnameTargets:
                         pending += rdatas
                     else:
                         resolution.add(rtype, ttl, rdatas)
-        self.involved |= seen
+        self.involved_services |= seen
         return resolution
 
     def _add_static(self, resolution: _Resolution, name: bytes, node: Node | None) -> None:
@@ -122,12 +122,12 @@ class CnameTargets:
                 resolution.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
             return
         resolution.external.add(name)
-        if addresses := self.outside.get(name):
+        if addresses := self.external_addresses.get(name):
             resolution.add(Type.A, addresses.ttl, addresses.v4)
             resolution.add(Type.AAAA, addresses.ttl, addresses.v6)
 
     def _current_targets(self, service: str) -> Iterator[tuple[int, int, tuple[bytes, ...]]]:
-        for rtype, steered in service_sets(service, self.sources)[0].items():
+        for rtype, steered in service_sets(service, self.inputs)[0].items():
             for cluster in {cluster for shares in steered.shares for cluster, _ in shares}:
                 yield rtype, steered.ttl, steered.addresses[cluster]
 

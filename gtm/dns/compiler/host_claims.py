@@ -33,25 +33,27 @@ _SRV_HEADER = struct.Struct("!HHH")
 
 @dataclass(slots=True)
 class HostClaims:
-    """The names assigned so far. `taken` holds steered names, and `direct` the names of headless services.
+    """The names assigned so far. `steered_names` holds steered names, and `headless_names` the names of headless services.
     `findings` explains each claim that failed.
     """
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
-    sources: TableInputs
+    inputs: TableInputs
     services: Mapping[str, ServiceDns]
-    taken: dict[bytes, str] = field(default_factory=dict)
-    direct: dict[bytes, str] = field(default_factory=dict)
+    steered_names: dict[bytes, str] = field(default_factory=dict)
+    headless_names: dict[bytes, str] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
-    def settle(self, plan: RoutingPlan) -> tuple[str, ...]:
+    def assign(self, plan: RoutingPlan) -> tuple[str, ...]:
         """Assign names to services, oldest first and then by name, and return the findings. Hosts that only
         clusters report are assigned last.
         """
         self._add_schema_versions()
         reported_claims = []
-        for service in sorted(plan.services, key=lambda name: (self._service_dns(name).created, name)):
+        for service in sorted(
+            plan.services, key=lambda name: (self._service_dns(name).create_revision, name)
+        ):
             service_plan = plan.services[service]
             for host, key in self._names(service, service_plan):
                 if self._is_reported(service, host):
@@ -59,7 +61,7 @@ class HostClaims:
                 else:
                     self._claim(service, service_plan, host, key)
         for claim in reported_claims:
-            self._claim(*claim, reported=True)
+            self._claim(*claim, is_cluster_reported=True)
         return tuple(self.findings)
 
     def _service_dns(self, service: str) -> ServiceDns:
@@ -84,32 +86,38 @@ class HostClaims:
                     yield f"{host}.{zone}", key
 
     def _claim(
-        self, service: str, service_plan: ServicePlan, host: str, key: bytes, *, reported: bool = False
+        self,
+        service: str,
+        service_plan: ServicePlan,
+        host: str,
+        key: bytes,
+        *,
+        is_cluster_reported: bool = False,
     ) -> None:
         apex = apex_of(self.tables, key)
         if apex is None:
             return
         zone = self.tables[apex]
         error = self._claim_error(zone, self.zones[apex].namespaces, key, service)
-        if error is None and reported:
+        if error is None and is_cluster_reported:
             error = _reported_host_error(self.zones[apex], zone, key)
         if error:
             self.findings.append(f"{service}: host {host}: {error}")
             return
-        self.taken[key] = service
+        self.steered_names[key] = service
         zone_sets = _sets(zone, key)
         sets = {rtype: records for rtype, records in zone_sets.items() if rtype not in (Type.A, Type.AAAA)}
         if len(sets) < len(zone_sets):
             self.findings.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
-        families = self.sources.steered[service].sets
+        families = self.inputs.steered_sets[service].encoded_sets
         zone.nodes[key] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
         if Type.DNAME not in sets and not key.startswith(WILDCARD):
             self._add_ports(zone, key, self._service_dns(service))
 
     def _is_reported(self, service: str, host: str) -> bool:
         """Return whether the host comes only from clusters' ingress controllers and not from a resource."""
-        resource = self._service_dns(service).document
-        return resource is not None and not resource.spec.hosts and host in self.sources.plans[service].hosts
+        resource = self._service_dns(service).resource
+        return resource is not None and not resource.spec.hosts and host in self.inputs.plans[service].hosts
 
     def _claim_headless(self, zone: Zone, service: str, host: str, key: bytes) -> None:
         """Claim a headless service's name, and add the records of its endpoints."""
@@ -118,7 +126,7 @@ class HostClaims:
         if error:
             self.findings.append(f"{service}: host {host}.{zone}: {error}")
             return
-        self.direct[key] = service
+        self.headless_names[key] = service
         table.nodes.setdefault(key, Node())
         for owner, rtype, records in endpoint_records(key, self._service_dns(service)):
             _add_if_free(table, owner, rtype, records)
@@ -126,7 +134,7 @@ class HostClaims:
     def _claim_error(
         self, zone: ZoneTable, namespaces: tuple[str, ...], key: bytes, service: str
     ) -> str | None:
-        owner = self.taken.get(key) or self.direct.get(key)
+        owner = self.steered_names.get(key) or self.headless_names.get(key)
         if owner:
             return f"already belongs to {owner}"
         if namespaces and service.partition("/")[0] not in namespaces:

@@ -47,14 +47,14 @@ _steering_settings = attrgetter("affinity", "partial_family", "fails_open")
 
 
 class _RouteReasons(NamedTuple):
-    """The reason for steering to each cluster, per route. `words` lists the distinct reasons, usually one."""
+    """The reason for steering to each cluster, per route. `distinct` lists the distinct reasons, usually one."""
 
     by_route: tuple[Mapping[str, str], ...]
-    words: tuple[str, ...]
+    distinct: tuple[str, ...]
 
     @property
-    def several(self) -> bool:
-        return len(self.words) > 1
+    def has_several(self) -> bool:
+        return len(self.distinct) > 1
 
 
 def _route_reasons(routes: Sequence[Route | None]) -> _RouteReasons:
@@ -79,7 +79,7 @@ def compile_steered_sets(
     plan: RoutingPlan,
     localities: ClientLocalities,
     services: Mapping[str, ServiceDns],
-    before: TableInputs | None,
+    previous: TableInputs | None,
 ) -> TableInputs:
     """Compile every service's steered sets, reusing those with the same plan, gateways and localities."""
     gateway_addresses = {cluster: _gateway_addresses(verdict) for cluster, verdict in plan.clusters.items()}
@@ -88,9 +88,9 @@ def compile_steered_sets(
     )
     steered: dict[str, ServiceSteeredSets] = {}
     to_compile: Iterable[str] = plan.services
-    if before is not None and before.localities == localities.names:
-        steered = dict(before.steered)
-        to_compile = _changed_services(plan, services, gateway_addresses, stale_clusters, before)
+    if previous is not None and previous.localities == localities.names:
+        steered = dict(previous.steered_sets)
+        to_compile = _changed_services(plan, services, gateway_addresses, stale_clusters, previous)
     inputs = TableInputs(
         localities.names, gateway_addresses, plan.services, services, steered, stale_clusters
     )
@@ -121,14 +121,14 @@ def _changed_services(
         if _steering_settings(services.get(name, DEFAULT_SERVICE_DNS))
         != _steering_settings(previous.services.get(name, DEFAULT_SERVICE_DNS))
     }
-    clusters = gateway_addresses.keys() | previous.edges.keys()
+    clusters = gateway_addresses.keys() | previous.gateway_addresses.keys()
     changed_clusters = {
-        name for name in clusters if gateway_addresses.get(name) != previous.edges.get(name)
-    } | (stale_clusters ^ previous.stale)
+        name for name in clusters if gateway_addresses.get(name) != previous.gateway_addresses.get(name)
+    } | (stale_clusters ^ previous.stale_clusters)
     if changed_clusters:
         changed_services |= {
             name
-            for name, service_sets in previous.steered.items()
+            for name, service_sets in previous.steered_sets.items()
             if not service_sets.clusters.isdisjoint(changed_clusters)
         }
     return changed_services
@@ -163,27 +163,27 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
 
 
 def service_sets(
-    service: str, sources: TableInputs, replaced: Mapping[bytes, Outside] | None = None
+    service: str, inputs: TableInputs, replaced_cnames: Mapping[bytes, Outside] | None = None
 ) -> tuple[dict[int, SteeredSet], tuple[str, ...]]:
-    """Return a service's steered sets by type, and warnings. `replaced` maps CNAME targets to the addresses
+    """Return a service's steered sets by type, and warnings. `replaced_cnames` maps CNAME targets to the addresses
     to answer instead; without addresses, the target is not answered.
 
     There is always an A and an AAAA set, so that a family without addresses answers NODATA. There is a CNAME
     set if a CNAME target has a share. It lists the other clusters too, without records.
     """
-    service_plan, settings = sources.plans[service], sources.services.get(service, DEFAULT_SERVICE_DNS)
-    routes = _client_routes(service_plan, sources.localities)
+    service_plan, settings = inputs.plans[service], inputs.services.get(service, DEFAULT_SERVICE_DNS)
+    routes = _client_routes(service_plan, inputs.localities)
     failed = _failed_families(service_plan)
-    clusters = service_plan.clusters.keys() if replaced or failed else set[str]()
+    clusters = service_plan.clusters.keys() if replaced_cnames or failed else set[str]()
     records = {
-        name: _cluster_records(name, service_plan, sources.edges)
+        name: _cluster_records(name, service_plan, inputs.gateway_addresses)
         for name in {FALLBACK, *clusters, *_target_clusters(routes)}
     }
     weights = [_weights(route) for route in routes]
-    caveats = [_caveat(route, sources.stale) for route in routes]
+    caveats = [_caveat(route, inputs.stale_clusters) for route in routes]
     ttls = {}
-    if replaced:
-        ttls = _replace_cnames(records, replaced)
+    if replaced_cnames:
+        ttls = _replace_cnames(records, replaced_cnames)
         for locality, route in enumerate(routes):
             if (
                 route
@@ -194,7 +194,7 @@ def service_sets(
                 if not weights[locality]:
                     caveats[locality] = Caveat.UNRESOLVED
     answered = [
-        family_weights(route_weights, records, route, partial=settings.partial_family)
+        family_weights(route_weights, records, route, answers_partial_family=settings.answers_partial_family)
         for route_weights, route in zip(weights, routes, strict=True)
     ]
     warnings = tuple(
@@ -220,13 +220,13 @@ def service_sets(
         addresses=(),
         shares=(),
         by_locality=(),
-        affinity=settings.affinity,
+        affinity=settings.affinity_prefixlens,
         caveats=tuple(map(int, caveats)) if any(caveats) else (),
     )
     sets = _family_sets(base_set, routes, answered, records)
     if any(Type.CNAME in rdatas for rdatas in records.values()):
         sets |= _cname_set(base_set, routes, weights, records)
-    return with_address_weights(sets, service_plan, replaced or {}), warnings
+    return with_address_weights(sets, service_plan, replaced_cnames or {}), warnings
 
 
 def _last_resort_settings(settings: ServiceDns, service_plan: ServicePlan, route: Route) -> ServiceDns:
@@ -389,7 +389,7 @@ def _with_shares(
     """Add each locality's shares, in cluster name order."""
     route_reasons = _route_reasons(routes)
     index = {name: position for position, name in enumerate(clusters)}
-    reason_indices: dict[str, int] = {"": 0} if route_reasons.several else {}
+    reason_indices: dict[str, int] = {"": 0} if route_reasons.has_several else {}
     shares: dict[tuple[Shares, bytes], int] = {}
     by_locality = []
     for locality, route_weights in enumerate(weights):
@@ -400,7 +400,7 @@ def _with_shares(
             by_locality.append(-1)
             continue
         reasons = b""
-        if route_reasons.several:
+        if route_reasons.has_several:
             cluster_reasons = route_reasons.by_route[locality]
             reasons = bytes(
                 [
@@ -416,8 +416,8 @@ def _with_shares(
         clusters=clusters,
         shares=tuple([route_shares for route_shares, _ in shares]),
         by_locality=tuple(by_locality),
-        reasons=tuple([reasons for _, reasons in shares]) if route_reasons.several else (),
-        words=tuple(reason_indices) if route_reasons.several else route_reasons.words,
+        reasons=tuple([reasons for _, reasons in shares]) if route_reasons.has_several else (),
+        words=tuple(reason_indices) if route_reasons.has_several else route_reasons.distinct,
     )
 
 

@@ -16,15 +16,15 @@ from gtm.dns.dnssec.keyfile import KeyPair
 from gtm.dns.dnssec.signer import Sign
 
 
-def signing_functions(pairs: Iterable[KeyPair]) -> Mapping[bytes, Sign]:
+def signing_functions(key_pairs: Iterable[KeyPair]) -> Mapping[bytes, Sign]:
     """Return a signing function for each key, indexed by DNSKEY RDATA."""
     scheme = _scheme()
     functions: dict[bytes, Sign] = {}
-    for pair in pairs:
-        if isinstance(pair.private, Ed25519PrivateKey):
-            functions[pair.key.dnskey] = pair.private.sign
+    for pair in key_pairs:
+        if isinstance(pair.private_key, Ed25519PrivateKey):
+            functions[pair.key.dnskey] = pair.private_key.sign
         else:
-            functions[pair.key.dnskey] = _ecdsa(pair.private, scheme)
+            functions[pair.key.dnskey] = _ecdsa(pair.private_key, scheme)
     return functions
 
 

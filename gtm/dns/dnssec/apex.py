@@ -44,8 +44,8 @@ def _increase_serial(soa: RecordSet, days: int) -> RecordSet:
     return RecordSet(soa.ttl, (rdata[:-20] + serial.to_bytes(4, "big") + rdata[-16:],))
 
 
-def with_keys(zone: Zone, sets: KeySets, validity_s: int = VALIDITY_S, days: int = 0) -> Zone:
-    """Return the zone with these keys and its serial increased by `days`. Existing DNSSEC records are dropped
+def with_keys(zone: Zone, key_sets: KeySets, validity_s: int = VALIDITY_S, serial_increase: int = 0) -> Zone:
+    """Return the zone with these keys and its serial increased by `serial_increase`. Existing DNSSEC records are dropped
     with a warning.
     """
     has_dnssec_records = any(not _GENERATED_TYPES.isdisjoint(types) for types in zone.records.values())
@@ -53,26 +53,26 @@ def with_keys(zone: Zone, sets: KeySets, validity_s: int = VALIDITY_S, days: int
         owner: {rtype: rrset for rtype, rrset in types.items() if rtype not in _GENERATED_TYPES}
         for owner, types in zone.records.items()
     }
-    records[zone.key][Type.SOA] = _increase_serial(records[zone.key][Type.SOA], days)
+    records[zone.key][Type.SOA] = _increase_serial(records[zone.key][Type.SOA], serial_increase)
     ttl = key_ttl_s(zone)
-    for rtype, rdatas in ((DNSKEY, sets.dnskey), (CDS, sets.cds), (CDNSKEY, sets.cdnskey)):
+    for rtype, rdatas in ((DNSKEY, key_sets.dnskey), (CDS, key_sets.cds), (CDNSKEY, key_sets.cdnskey)):
         if rdatas:
             records[zone.key][rtype] = RecordSet(ttl, rdatas)
     warning = f"{zone} contains DNSSEC records; they are ignored because gtm signs the zone"
     return replace(
         zone,
         records={owner: types for owner, types in records.items() if types},
-        signing=Signing(sets.signing, validity_s),
+        signing=Signing(key_sets.signing_keys, validity_s),
         warnings=(*zone.warnings, warning) if has_dnssec_records else zone.warnings,
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _CachedZone:
-    before: Zone
-    sets: KeySets
-    days: int
-    zone: Zone
+    unsigned_zone: Zone
+    key_sets: KeySets
+    serial_increase: int
+    signed_zone: Zone
 
 
 class SignedZones:
@@ -88,11 +88,15 @@ class SignedZones:
             by_zone.setdefault(key.zone, []).append(key)
         to_sign = [zone for zone in zones if zone.validity_s > 0 and zone.key in by_zone]
         cache = self._cache = {zone.key: self._signed(zone, by_zone, now) for zone in to_sign}
-        return [cache[zone.key].zone if zone.key in cache else zone for zone in zones]
+        return [cache[zone.key].signed_zone if zone.key in cache else zone for zone in zones]
 
     def _signed(self, zone: Zone, keys: Mapping[bytes, Sequence[ZoneKey]], now: float) -> _CachedZone:
         sets, days = key_sets(keys[zone.key], now), serial_days(zone, now)
         cached = self._cache.get(zone.key)
-        if cached is not None and cached.before is zone and (cached.sets, cached.days) == (sets, days):
+        if (
+            cached is not None
+            and cached.unsigned_zone is zone
+            and (cached.key_sets, cached.serial_increase) == (sets, days)
+        ):
             return cached
         return _CachedZone(zone, sets, days, with_keys(zone, sets, zone.validity_s, days))

@@ -20,9 +20,9 @@ PRIVATE, PUBLIC = ".private", ".key"
 class LoadedKeys:
     """The loaded keys, the read errors, and the loaded keys whose files have disappeared."""
 
-    pairs: tuple[KeyPair, ...] = ()
-    faults: tuple[str, ...] = ()
-    lost: tuple[ZoneKey, ...] = ()
+    key_pairs: tuple[KeyPair, ...] = ()
+    errors: tuple[str, ...] = ()
+    missing_keys: tuple[ZoneKey, ...] = ()
 
 
 class KeyDirectory:
@@ -64,14 +64,14 @@ class KeyDirectory:
             self._errors[stem] = f"{file}: {error.strerror}; check the path and its permissions"
 
 
-def write_keys(folder: Path, pairs: Iterable[KeyPair], ttl: int) -> None:
+def write_keys(directory: Path, key_pairs: Iterable[KeyPair], ttl: int) -> None:
     """Write the key files, either all or none. Raises ConfigError."""
     files = []
-    for pair in pairs:
-        files.append((folder / (pair.stem + PUBLIC), write_public(pair, ttl).encode(), 0o644))
-        files.append((folder / (pair.stem + PRIVATE), write_private(pair).encode(), 0o600))
+    for pair in key_pairs:
+        files.append((directory / (pair.stem + PUBLIC), write_public(pair, ttl).encode(), 0o644))
+        files.append((directory / (pair.stem + PRIVATE), write_private(pair).encode(), 0o600))
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_files(files)
     except OSError as error:
-        raise ConfigError([f"{folder}: {error.strerror}; check the path and its permissions"]) from error
+        raise ConfigError([f"{directory}: {error.strerror}; check the path and its permissions"]) from error

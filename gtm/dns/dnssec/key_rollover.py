@@ -17,15 +17,15 @@ from gtm.model.errors import ConfigError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RolloverDelays:
-    """Rollover delays in seconds. `lead` is the time to distribute key files. The TTLs are those of the
-    DNSKEY RRset, any record in the zone and the parent's DS. `margin` covers secondary lag and clock skew.
+    """Rollover delays in seconds. `distribution_s` is the time to distribute key files. The TTLs are those of the
+    DNSKEY RRset, any record in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
     """
 
-    lead: int = 3600
-    key_ttl: int = 3600
+    distribution_s: int = 3600
+    dnskey_ttl: int = 3600
     longest_ttl: int = 86400
     ds_ttl: int = 86400
-    margin: int = 3600
+    margin_s: int = 3600
 
 
 class RolloverStage(StrEnum):
@@ -40,8 +40,8 @@ class RolloverTransition:
     """A stage's exit condition, its effect and the next stage."""
 
     waits_for: str
-    then: str
-    after: RolloverStage
+    effect: str
+    next_stage: RolloverStage
 
 
 STAGES: Mapping[tuple[bool, RolloverStage], RolloverTransition] = {
@@ -70,93 +70,97 @@ STAGES: Mapping[tuple[bool, RolloverStage], RolloverTransition] = {
 
 @dataclass(frozen=True, slots=True)
 class RolloverState:
-    """The state of a rollover. `until` is the end of the stage, or None if it needs outside action."""
+    """The state of a rollover. `ends_at` is the end of the stage, or None if it needs outside action."""
 
-    entry: bool
+    is_ksk: bool
     stage: RolloverStage
-    until: int | None = None
+    ends_at: int | None = None
 
     @property
-    def row(self) -> RolloverTransition | None:
+    def transition(self) -> RolloverTransition | None:
         """The current stage's transition, or None if no rollover is in progress."""
-        return STAGES.get((self.entry, self.stage))
+        return STAGES.get((self.is_ksk, self.stage))
 
 
-def rollover_state(keys: Iterable[ZoneKey], now: float, *, entry: bool) -> RolloverState:
-    """Return the rollover state of the KSK (`entry`) or the ZSK."""
-    outgoing, incoming = _outgoing_and_incoming(keys, now, entry=entry)
+def rollover_state(keys: Iterable[ZoneKey], now: float, *, is_ksk: bool) -> RolloverState:
+    """Return the rollover state of the KSK (`is_ksk`) or the ZSK."""
+    outgoing, incoming = _outgoing_and_incoming(keys, now, is_ksk=is_ksk)
     if not outgoing or incoming is None:
-        return RolloverState(entry, RolloverStage.NONE)
-    propagated_at = incoming.times.offer if entry else incoming.times.activate
+        return RolloverState(is_ksk, RolloverStage.NONE)
+    propagated_at = incoming.times.sync_publish if is_ksk else incoming.times.activate
     if propagated_at is not None and propagated_at > now:
-        return RolloverState(entry, RolloverStage.SPREADING, propagated_at)
+        return RolloverState(is_ksk, RolloverStage.SPREADING, propagated_at)
     delete_times = [key.times.delete for key in outgoing]
     if None in delete_times:
-        return RolloverState(entry, RolloverStage.OFFERED if entry else RolloverStage.SETTLING)
-    return RolloverState(entry, RolloverStage.SETTLING, max(end for end in delete_times if end is not None))
+        return RolloverState(is_ksk, RolloverStage.OFFERED if is_ksk else RolloverStage.SETTLING)
+    return RolloverState(is_ksk, RolloverStage.SETTLING, max(end for end in delete_times if end is not None))
 
 
 def _outgoing_and_incoming(
-    keys: Iterable[ZoneKey], now: float, *, entry: bool
+    keys: Iterable[ZoneKey], now: float, *, is_ksk: bool
 ) -> tuple[list[ZoneKey], ZoneKey | None]:
     """Return the outgoing keys that are not yet deleted, and the newest key that stays."""
-    present_keys = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
+    present_keys = [key for key in keys if key.is_ksk == is_ksk and phase_of(key, now) is not KeyPhase.GONE]
     staying = [key for key in present_keys if key.times.inactive is None]
     incoming = max(staying, key=lambda key: (key.times.publish or 0, key.times.created), default=None)
     return [key for key in present_keys if key.times.inactive is not None], incoming
 
 
-def initial_key_times(now: int, waits: RolloverDelays, *, entry: bool) -> KeyTimes:
+def initial_key_times(now: int, delays: RolloverDelays, *, is_ksk: bool) -> KeyTimes:
     """Schedule a zone's first key. It signs at once, and its CDS appears after unsigned answers have expired
     from caches.
     """
-    sync_publish = now + waits.longest_ttl + waits.margin if entry else None
-    return KeyTimes(created=now, publish=now, activate=now, offer=sync_publish)
+    sync_publish = now + delays.longest_ttl + delays.margin_s if is_ksk else None
+    return KeyTimes(created=now, publish=now, activate=now, sync_publish=sync_publish)
 
 
 def start_rollover(
-    keys: Sequence[ZoneKey], now: int, waits: RolloverDelays, *, entry: bool
+    keys: Sequence[ZoneKey], now: int, delays: RolloverDelays, *, is_ksk: bool
 ) -> tuple[KeyTimes, Mapping[ZoneKey, KeyTimes]]:
     """Start a rollover. Return the schedule of the new key and of the keys that it replaces.
 
     Expired keys that still sign are replaced too. A zone without a ZSK gets its first one. Raises ConfigError
     if this role is already rolling over or the zone has no key.
     """
-    state = rollover_state(keys, now, entry=entry)
-    if state.row is not None:
-        raise ConfigError([f"a rollover is under way and waits for {state.row.waits_for}"])
-    ksks = [key for key in keys if key.entry]
+    state = rollover_state(keys, now, is_ksk=is_ksk)
+    if state.transition is not None:
+        raise ConfigError([f"a rollover is under way and waits for {state.transition.waits_for}"])
+    ksks = [key for key in keys if key.is_ksk]
     if not ksks:
         raise ConfigError(["there is no key to replace; make one: gtm dns keys generate ZONE --keys DIR"])
-    old_keys = [key for key in keys if key.entry == entry and phase_of(key, now) is not KeyPhase.GONE]
-    if entry and not old_keys:
+    old_keys = [key for key in keys if key.is_ksk == is_ksk and phase_of(key, now) is not KeyPhase.GONE]
+    if is_ksk and not old_keys:
         old_keys = [max(ksks, key=lambda key: key.times.delete or 0)]
-    publish = now + waits.lead
-    ready_at = publish + waits.key_ttl + waits.margin
-    if entry:
-        new_times = KeyTimes(created=now, publish=publish, activate=publish, offer=ready_at)
+    publish = now + delays.distribution_s
+    ready_at = publish + delays.dnskey_ttl + delays.margin_s
+    if is_ksk:
+        new_times = KeyTimes(created=now, publish=publish, activate=publish, sync_publish=ready_at)
         return new_times, {
-            key: replace(key.times, inactive=ready_at, withdraw=ready_at, delete=None) for key in old_keys
+            key: replace(key.times, inactive=ready_at, sync_delete=ready_at, delete=None) for key in old_keys
         }
-    delete_at = ready_at + waits.longest_ttl + waits.margin
+    delete_at = ready_at + delays.longest_ttl + delays.margin_s
     new_times = KeyTimes(created=now, publish=publish, activate=ready_at)
     return new_times, {key: replace(key.times, inactive=ready_at, delete=delete_at) for key in old_keys}
 
 
 def confirm_parent_ds(
-    keys: Sequence[ZoneKey], now: int, waits: RolloverDelays, at_parent: Collection[frozenset[bytes]]
+    keys: Sequence[ZoneKey], now: int, delays: RolloverDelays, parent_ds_sets: Collection[frozenset[bytes]]
 ) -> Mapping[ZoneKey, KeyTimes]:
     """Schedule removal of the old KSKs if every parent server has the new DS. Otherwise return {}.
 
-    `at_parent` holds the DS RDATA from each server.
+    `parent_ds_sets` holds the DS RDATA from each server.
     """
-    if rollover_state(keys, now, entry=True).stage is not RolloverStage.OFFERED:
+    if rollover_state(keys, now, is_ksk=True).stage is not RolloverStage.OFFERED:
         return {}
-    outgoing, incoming = _outgoing_and_incoming(keys, now, entry=True)
-    if incoming is None or not at_parent or not all(has_ds(incoming, ds_rdatas) for ds_rdatas in at_parent):
+    outgoing, incoming = _outgoing_and_incoming(keys, now, is_ksk=True)
+    if (
+        incoming is None
+        or not parent_ds_sets
+        or not all(has_ds(incoming, ds_rdatas) for ds_rdatas in parent_ds_sets)
+    ):
         return {}
     return {
-        key: replace(key.times, delete=_last_use(key, now, waits))
+        key: replace(key.times, delete=_last_use(key, now, delays))
         for key in outgoing
         if key.times.delete is None
     }
@@ -164,9 +168,9 @@ def confirm_parent_ds(
 
 def _last_use(key: ZoneKey, now: int, delays: RolloverDelays) -> int:
     """Return the time when the old DS and the key's signatures have expired from all caches."""
-    return max(now + delays.ds_ttl, (key.times.inactive or now) + delays.longest_ttl) + delays.margin
+    return max(now + delays.ds_ttl, (key.times.inactive or now) + delays.longest_ttl) + delays.margin_s
 
 
-def has_ds(key: ZoneKey, found: Iterable[bytes]) -> bool:
+def has_ds(key: ZoneKey, ds_rdatas: Iterable[bytes]) -> bool:
     """Return whether one of the DS records matches the key, with any digest type."""
-    return any(len(ds) > 4 and ds_rdata(key.zone, key.dnskey, ds[3]) == ds for ds in found)
+    return any(len(ds) > 4 and ds_rdata(key.zone, key.dnskey, ds[3]) == ds for ds in ds_rdatas)

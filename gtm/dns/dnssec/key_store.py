@@ -26,11 +26,11 @@ class ZoneKeyStore:
     Raises ConfigError if the directory is missing, because a node must not start without its keys.
     """
 
-    def __init__(self, folder: Path | None, registry: CollectorRegistry) -> None:
-        if folder is not None and not folder.is_dir():
-            raise ConfigError([f"dnssec keys {folder}: no such directory; mount or create it"])
-        self._directory = KeyDirectory(folder) if folder is not None else None
-        self.validity_s = VALIDITY_S if folder is not None else 0
+    def __init__(self, directory: Path | None, registry: CollectorRegistry) -> None:
+        if directory is not None and not directory.is_dir():
+            raise ConfigError([f"dnssec keys {directory}: no such directory; mount or create it"])
+        self._directory = KeyDirectory(directory) if directory is not None else None
+        self.validity_s = VALIDITY_S if directory is not None else 0
         self._loaded_keys = LoadedKeys()
         self._signed_zones = SignedZones()
         self._next_change_at: float | None = None
@@ -64,7 +64,7 @@ class ZoneKeyStore:
             self._loaded_keys = self._directory.read()
         signed_zones = [zone for zone in zones if zone.validity_s]
         origins = {zone.key for zone in signed_zones}
-        keys = [pair.key for pair in self._loaded_keys.pairs if pair.key.zone in origins]
+        keys = [pair.key for pair in self._loaded_keys.key_pairs if pair.key.zone in origins]
         changes = [next_change(keys, now)]
         changes += [next_day(now) for zone in signed_zones if serial_days(zone, now)]
         self._next_change_at = min(
@@ -79,7 +79,7 @@ class ZoneKeyStore:
         warnings = [
             f"the file of key {name_to_text(key.zone)} {key.tag} is missing while the key is in use; "
             "restore it"
-            for key in self._loaded_keys.lost
+            for key in self._loaded_keys.missing_keys
             if phase_of(key, now) is not KeyPhase.GONE
         ]
         for zone in zones:
@@ -91,10 +91,10 @@ class ZoneKeyStore:
                 self._expiry_gauge.labels(name).set(expires_at)
             for key in zone_keys:
                 if phase_of(key, now) in (KeyPhase.PUBLISHED, KeyPhase.ACTIVE, KeyPhase.RETIRED):
-                    role = "entry" if key.entry else "data"
+                    role = "entry" if key.is_ksk else "data"
                     self._created_gauge.labels(name, str(key.tag), role).set(key.times.created)
         findings = tuple(
-            f"DNSSEC: {finding}" for finding in (*self._loaded_keys.faults, *filter(None, warnings))
+            f"DNSSEC: {finding}" for finding in (*self._loaded_keys.errors, *filter(None, warnings))
         )
         for finding in findings:
             if finding not in self.findings:

@@ -16,7 +16,7 @@ from gtm.dns.protocol.key_set import SigningKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyTimes:
-    """Key timing metadata in Unix seconds; None means never. `offer` and `withdraw` are BIND's SyncPublish
+    """Key timing metadata in Unix seconds; None means never. `sync_publish` and `sync_delete` are BIND's SyncPublish
     and SyncDelete, which control CDS and CDNSKEY. The other fields have BIND's names.
     """
 
@@ -25,27 +25,27 @@ class KeyTimes:
     activate: int | None = None
     inactive: int | None = None
     delete: int | None = None
-    offer: int | None = None
-    withdraw: int | None = None
+    sync_publish: int | None = None
+    sync_delete: int | None = None
 
     def all(self) -> tuple[int, ...]:
-        times = (self.publish, self.activate, self.inactive, self.delete, self.offer, self.withdraw)
+        times = (self.publish, self.activate, self.inactive, self.delete, self.sync_publish, self.sync_delete)
         return tuple(timestamp for timestamp in times if timestamp is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ZoneKey:
-    """A public zone key. `entry` is the SEP flag, which marks a KSK or CSK."""
+    """A public zone key. `is_ksk` is the SEP flag, which marks a KSK or CSK."""
 
     zone: bytes
     algorithm: int
-    public: bytes
-    entry: bool
+    public_key: bytes
+    is_ksk: bool
     times: KeyTimes
 
     @property
     def dnskey(self) -> bytes:
-        return dnskey_rdata(self.algorithm, self.public, entry=self.entry)
+        return dnskey_rdata(self.algorithm, self.public_key, is_ksk=self.is_ksk)
 
     @property
     def tag(self) -> int:
@@ -84,7 +84,7 @@ def _has_passed(timestamp: int | None, now: float) -> bool:
 class KeySets:
     """A zone's signing keys and the RDATA of its DNSKEY, CDS and CDNSKEY RRsets."""
 
-    signing: tuple[SigningKey, ...]
+    signing_keys: tuple[SigningKey, ...]
     dnskey: tuple[bytes, ...]
     cds: tuple[bytes, ...]
     cdnskey: tuple[bytes, ...]
@@ -97,10 +97,10 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
     key per algorithm signs all other RRsets: the oldest active ZSK, or else the oldest active KSK.
     """
     unique_keys = {key.dnskey: key for key in keys}.values()  # two files may contain the same key
-    ordered = sorted(unique_keys, key=lambda key: (not key.entry, key.tag, key.public))
+    ordered = sorted(unique_keys, key=lambda key: (not key.is_ksk, key.tag, key.public_key))
     published = _published_keys(ordered, now)
-    ksks = [key for key in published if key.entry and phase_of(key, now) is not KeyPhase.PUBLISHED]
-    ksks = ksks or [key for key in published if key.entry]
+    ksks = [key for key in published if key.is_ksk and phase_of(key, now) is not KeyPhase.PUBLISHED]
+    ksks = ksks or [key for key in published if key.is_ksk]
     data_signers = [
         _signer_of(published, algorithm, now) for algorithm in sorted({key.algorithm for key in published})
     ]
@@ -110,7 +110,9 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
         if key in ksks or key in data_signers
     )
     offered = [
-        key for key in ksks if _has_passed(key.times.offer, now) and not _has_passed(key.times.withdraw, now)
+        key
+        for key in ksks
+        if _has_passed(key.times.sync_publish, now) and not _has_passed(key.times.sync_delete, now)
     ]
     return KeySets(
         signing,
@@ -123,8 +125,8 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> KeySets:
 def _published_keys(keys: Sequence[ZoneKey], now: float) -> list[ZoneKey]:
     """Return the published keys. If all KSKs are deleted, keep the last one."""
     published = [key for key in keys if phase_of(key, now) not in (KeyPhase.WAITING, KeyPhase.GONE)]
-    if not any(key.entry for key in published):
-        deleted_ksks = [key for key in keys if key.entry and phase_of(key, now) is KeyPhase.GONE]
+    if not any(key.is_ksk for key in published):
+        deleted_ksks = [key for key in keys if key.is_ksk and phase_of(key, now) is KeyPhase.GONE]
         if deleted_ksks:
             published.append(max(deleted_ksks, key=lambda key: key.times.delete or 0))
     return published
@@ -133,10 +135,10 @@ def _published_keys(keys: Sequence[ZoneKey], now: float) -> list[ZoneKey]:
 def _signer_of(published: Sequence[ZoneKey], algorithm: int, now: float) -> ZoneKey:
     same_algorithm = [key for key in published if key.algorithm == algorithm]
     active = [key for key in same_algorithm if phase_of(key, now) is KeyPhase.ACTIVE]
-    candidates = [key for key in active if not key.entry] or active
+    candidates = [key for key in active if not key.is_ksk] or active
     if candidates:
         return min(candidates, key=lambda key: (key.times.activate or 0, key.tag))
-    return max(same_algorithm, key=lambda key: (key.times.inactive or 0, key.entry, key.tag))
+    return max(same_algorithm, key=lambda key: (key.times.inactive or 0, key.is_ksk, key.tag))
 
 
 def next_change(keys: Iterable[ZoneKey], now: float) -> int | None:
@@ -160,7 +162,7 @@ def ends_at(keys: Iterable[ZoneKey], now: float) -> int | None:
 
 
 def _has_active_keys(keys: Sequence[ZoneKey], timestamp: float) -> bool:
-    phases = [(key.entry, phase_of(key, timestamp)) for key in keys]
+    phases = [(key.is_ksk, phase_of(key, timestamp)) for key in keys]
     has_active_key = any(phase is KeyPhase.ACTIVE for _, phase in phases)
     return has_active_key and any(
         is_ksk and phase in (KeyPhase.ACTIVE, KeyPhase.RETIRED) for is_ksk, phase in phases

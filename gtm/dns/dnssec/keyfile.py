@@ -36,7 +36,7 @@ class KeyPair:
     """A zone key and its private key, which is excluded from repr."""
 
     key: ZoneKey
-    private: PrivateKey = field(repr=False, compare=False)
+    private_key: PrivateKey = field(repr=False, compare=False)
 
     @property
     def stem(self) -> str:
@@ -44,23 +44,23 @@ class KeyPair:
         return f"K{name_to_text(self.key.zone)}+{self.key.algorithm:03d}+{self.key.tag:05d}"
 
 
-def generate_key_pair(zone: str, algorithm: Algorithm, times: KeyTimes, *, entry: bool) -> KeyPair:
-    """Generate a key pair. `entry` sets the SEP flag."""
+def generate_key_pair(zone: str, algorithm: Algorithm, times: KeyTimes, *, is_ksk: bool) -> KeyPair:
+    """Generate a key pair. `is_ksk` sets the SEP flag."""
     is_ecdsa = algorithm is Algorithm.ECDSAP256SHA256
     private_key: PrivateKey = generate_private_key(SECP256R1()) if is_ecdsa else Ed25519PrivateKey.generate()
     owner = name_from_text(zone.rstrip(".") + ".").lower()
-    return KeyPair(_zone_key(owner, algorithm, private_key, times, entry=entry), private_key)
+    return KeyPair(_zone_key(owner, algorithm, private_key, times, is_ksk=is_ksk), private_key)
 
 
 def _zone_key(
-    zone: bytes, algorithm: int, private_key: PrivateKey, times: KeyTimes, *, entry: bool
+    zone: bytes, algorithm: int, private_key: PrivateKey, times: KeyTimes, *, is_ksk: bool
 ) -> ZoneKey:
     """Return the public key in DNSKEY format (RFC 6605 section 4, RFC 8080 section 3)."""
     if isinstance(private_key, Ed25519PrivateKey):
         key_bytes = private_key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
     else:
         key_bytes = private_key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)[1:]
-    return ZoneKey(zone=zone, algorithm=algorithm, public=key_bytes, entry=entry, times=times)
+    return ZoneKey(zone=zone, algorithm=algorithm, public_key=key_bytes, is_ksk=is_ksk, times=times)
 
 
 def read_pair(stem: str, text: str) -> KeyPair:
@@ -77,7 +77,7 @@ def read_pair(stem: str, text: str) -> KeyPair:
     except (binascii.Error, ValueError):
         raise ConfigError([f"{stem}.private: invalid private key or timestamp"]) from None
     for is_ksk in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
-        key = _zone_key(zone, algorithm, private_key, times, entry=is_ksk)
+        key = _zone_key(zone, algorithm, private_key, times, is_ksk=is_ksk)
         if key.tag == tag:
             return KeyPair(key, private_key)
     raise ConfigError([f"{stem}.private: the key tag does not match the file name"])
@@ -108,8 +108,8 @@ def _read_times(fields: Mapping[str, str]) -> KeyTimes:
         activate=parsed.get("Activate"),
         inactive=parsed.get("Inactive"),
         delete=parsed.get("Delete"),
-        offer=parsed.get("SyncPublish"),
-        withdraw=parsed.get("SyncDelete"),
+        sync_publish=parsed.get("SyncPublish"),
+        sync_delete=parsed.get("SyncDelete"),
     )
     return times if times.all() else replace(times, publish=times.created, activate=times.created)
 
@@ -120,10 +120,10 @@ def _parse_time(text: str) -> int:
 
 def write_private(pair: KeyPair) -> str:
     """Return the text of the `.private` file."""
-    if isinstance(pair.private, Ed25519PrivateKey):
-        key_bytes = pair.private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
+    if isinstance(pair.private_key, Ed25519PrivateKey):
+        key_bytes = pair.private_key.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
     else:
-        key_bytes = pair.private.private_numbers().private_value.to_bytes(_PRIVATE_KEY_BYTES, "big")
+        key_bytes = pair.private_key.private_numbers().private_value.to_bytes(_PRIVATE_KEY_BYTES, "big")
     algorithm = Algorithm(pair.key.algorithm)
     lines = [
         "Private-key-format: v1.3",
@@ -137,11 +137,11 @@ def write_private(pair: KeyPair) -> str:
 def write_public(pair: KeyPair, ttl: int) -> str:
     """Return the text of the `.key` file: the DNSKEY record, with timing metadata as comments."""
     key = pair.key
-    kind = "key-signing" if key.entry else "zone-signing"
+    kind = "key-signing" if key.is_ksk else "zone-signing"
     comments = [f"; This is a {kind} key, keyid {key.tag}, for {name_to_text(key.zone)}"]
     comments += [f"; {name}: {_format_time(timestamp)}" for name, timestamp in _set_times(key.times)]
     flags = int.from_bytes(key.dnskey[:2], "big")
-    public = base64.b64encode(key.public).decode()
+    public = base64.b64encode(key.public_key).decode()
     return "\n".join(
         (*comments, f"{name_to_text(key.zone)} {ttl} IN DNSKEY {flags} 3 {key.algorithm} {public}\n")
     )
@@ -154,8 +154,8 @@ def _set_times(times: KeyTimes) -> list[tuple[str, int]]:
         "Activate": times.activate,
         "Inactive": times.inactive,
         "Delete": times.delete,
-        "SyncPublish": times.offer,
-        "SyncDelete": times.withdraw,
+        "SyncPublish": times.sync_publish,
+        "SyncDelete": times.sync_delete,
     }
     return [(name, timestamp) for name, timestamp in timestamps.items() if timestamp is not None]
 
@@ -165,4 +165,4 @@ def _format_time(timestamp: int) -> str:
 
 
 def with_times(pair: KeyPair, times: KeyTimes) -> KeyPair:
-    return KeyPair(replace(pair.key, times=times), pair.private)
+    return KeyPair(replace(pair.key, times=times), pair.private_key)

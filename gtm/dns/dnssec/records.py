@@ -27,9 +27,9 @@ class Algorithm(IntEnum):
     ED25519 = 15
 
 
-def dnskey_rdata(algorithm: int, public: bytes, *, entry: bool) -> bytes:
-    """Return DNSKEY RDATA. `entry` sets the SEP flag (RFC 4034 section 2.1.1)."""
-    return struct.pack("!HBB", ZONE_FLAG | (SEP_FLAG if entry else 0), 3, algorithm) + public
+def dnskey_rdata(algorithm: int, public_key: bytes, *, is_ksk: bool) -> bytes:
+    """Return DNSKEY RDATA. `is_ksk` sets the SEP flag (RFC 4034 section 2.1.1)."""
+    return struct.pack("!HBB", ZONE_FLAG | (SEP_FLAG if is_ksk else 0), 3, algorithm) + public_key
 
 
 def key_tag(dnskey: bytes) -> int:
@@ -38,24 +38,24 @@ def key_tag(dnskey: bytes) -> int:
     return (total + (total >> 16)) & 0xFFFF
 
 
-def ds_rdata(owner: bytes, dnskey: bytes, digest: int = SHA256) -> bytes:
+def ds_rdata(owner: bytes, dnskey: bytes, digest_type: int = SHA256) -> bytes:
     """Return the DS or CDS RDATA of a key at the apex `owner` (RFC 4034 section 5.1.4)."""
-    digest_value = (sha384 if digest == SHA384 else sha256)(owner.lower() + dnskey).digest()
-    return struct.pack("!HBB", key_tag(dnskey), dnskey[3], digest) + digest_value
+    digest_value = (sha384 if digest_type == SHA384 else sha256)(owner.lower() + dnskey).digest()
+    return struct.pack("!HBB", key_tag(dnskey), dnskey[3], digest_type) + digest_value
 
 
 NXNAME_BITMAP = type_bitmap(frozenset((RRSIG, NSEC, NXNAME)))
 """The NSEC type bitmap of a nonexistent name (RFC 9824 section 3.1)."""
 
 
-def nsec_rdata(owner: bytes, types: frozenset[int], *, cut: bool = False) -> bytes:
+def nsec_rdata(owner: bytes, types: frozenset[int], *, is_zone_cut: bool = False) -> bytes:
     """Return RDATA for an NSEC record that covers only `owner` (RFC 9824 section 3).
 
     The next name is the owner's immediate successor. At a zone cut that name belongs to the child zone, so
     the first name after the subtree is used instead (section 3.4).
     """
     name = owner.lower()
-    if cut or len(name) + 2 > MAX_NAME:
+    if is_zone_cut or len(name) + 2 > MAX_NAME:
         return _name_after_subtree(name) + type_bitmap(types)
     return b"\1\0" + name + type_bitmap(types)
 
@@ -71,11 +71,20 @@ def _name_after_subtree(name: bytes) -> bytes:
 
 
 def rrsig_head(
-    rrset: Rrset, ttl: int, signer: bytes, algorithm: int, tag: int, begins: int, ends: int
+    rrset: Rrset,
+    original_ttl: int,
+    signer_name: bytes,
+    algorithm: int,
+    tag: int,
+    inception: int,
+    expiration: int,
 ) -> bytes:
-    """Return RRSIG RDATA without the signature (RFC 4034 section 3.1). `ttl` is the original TTL."""
+    """Return RRSIG RDATA without the signature (RFC 4034 section 3.1). `original_ttl` is the original TTL."""
     labels = count_labels(rrset.owner)
-    return _RRSIG_HEAD.pack(rrset.rtype, algorithm, labels, ttl, ends, begins, tag) + signer.lower()
+    return (
+        _RRSIG_HEAD.pack(rrset.rtype, algorithm, labels, original_ttl, expiration, inception, tag)
+        + signer_name.lower()
+    )
 
 
 def canonical_rrset(rrset: Rrset, ttl: int) -> bytes:

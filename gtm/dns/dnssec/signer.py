@@ -30,10 +30,10 @@ Sign = Callable[[bytes], bytes]
 
 
 class SignerProvider(Protocol):
-    """Provides a worker's signer. `fault` lists missing keys, and `seconds` is the time spent signing."""
+    """Provides a worker's signer. `error` lists missing keys, and `signing_s` is the time spent signing."""
 
-    fault: str
-    seconds: float
+    error: str
+    signing_s: float
 
     def signer(self, table: AnswerTable, now: float) -> "Signer | None":
         """Return the current signer, which is the same object until the keys or the hour change."""
@@ -48,21 +48,21 @@ class SigningBudgetExceeded(Exception):
 
 
 class SigningBudget:
-    """A token bucket of `rate_per_s` signatures (0 is unlimited). `refused` counts rejections."""
+    """A token bucket of `rate_per_s` signatures (0 is unlimited). `rejections` counts rejections."""
 
-    __slots__ = ("_capacity", "_rate", "_tokens", "_updated_at", "refused")
+    __slots__ = ("_capacity", "_rate", "_tokens", "_updated_at", "rejections")
 
-    def __init__(self, rate: float) -> None:
-        self._rate = rate
-        self._capacity = max(rate, _MIN_BURST)
+    def __init__(self, rate_per_s: float) -> None:
+        self._rate = rate_per_s
+        self._capacity = max(rate_per_s, _MIN_BURST)
         self._tokens = self._capacity
         self._updated_at = 0.0
-        self.refused = 0
+        self.rejections = 0
 
     def is_spent(self, now: float) -> bool:
         """Return whether the bucket is empty, and count a rejection if it is."""
         spent = self._rate > 0 and self._tokens + max(0.0, now - self._updated_at) * self._rate < 1
-        self.refused += spent
+        self.rejections += spent
         return spent
 
     def take(self, now: float, cost: int = 1) -> None:
@@ -73,7 +73,7 @@ class SigningBudget:
         self._updated_at = now
         self._tokens = min(self._capacity, self._tokens + elapsed_s * self._rate)
         if self._tokens < cost:
-            self.refused += 1
+            self.rejections += 1
             raise SigningBudgetExceeded
         self._tokens -= cost
 
@@ -90,10 +90,10 @@ class _Pool:
     def get(self, key: bytes) -> bytes | None:
         signature = self._young.get(key)
         if signature is None and (signature := self._old.pop(key, None)) is not None:
-            self.keep(key, signature)
+            self.put(key, signature)
         return signature
 
-    def keep(self, key: bytes, signature: bytes) -> None:
+    def put(self, key: bytes, signature: bytes) -> None:
         if len(self._young) >= _MAX_CACHED // 2:
             self._old, self._young = self._young, {}
         self._young[key] = signature
@@ -101,75 +101,78 @@ class _Pool:
 
 class SignatureCache:
     """A server's signature cache. Nonexistent names are unbounded, so they use a separate pool.
-    `made` counts new signatures and `used` counts cache hits.
+    `created_count` counts new signatures and `hit_count` counts cache hits.
     """
 
-    __slots__ = ("_existing_names", "_nonexistent_names", "made", "used")
+    __slots__ = ("_existing_names", "_nonexistent_names", "created_count", "hit_count")
 
     def __init__(self) -> None:
         self._existing_names, self._nonexistent_names = _Pool(), _Pool()
-        self.made = self.used = 0
+        self.created_count = self.hit_count = 0
 
-    def get(self, key: bytes, *, passing: bool) -> bytes | None:
-        signature = (self._nonexistent_names if passing else self._existing_names).get(key)
-        self.used += signature is not None
+    def get(self, key: bytes, *, is_nonexistent: bool) -> bytes | None:
+        signature = (self._nonexistent_names if is_nonexistent else self._existing_names).get(key)
+        self.hit_count += signature is not None
         return signature
 
-    def keep(self, key: bytes, signature: bytes, *, passing: bool) -> None:
-        self.made += 1
-        (self._nonexistent_names if passing else self._existing_names).keep(key, signature)
+    def put(self, key: bytes, signature: bytes, *, is_nonexistent: bool) -> None:
+        self.created_count += 1
+        (self._nonexistent_names if is_nonexistent else self._existing_names).put(key, signature)
 
 
 class Signer:
     """Signs RRsets during one time step. `keys` maps DNSKEY RDATA to signing functions.
 
-    `at` is wall time. The cache `kept` is shared between steps. `allowances` are the UDP and TCP rate limits
+    `step_start` is wall time. The cache `cache` is shared between steps. `budgets` are the UDP and TCP rate limits
     for nonexistent names.
     """
 
     def __init__(
         self,
         keys: Mapping[bytes, Sign],
-        at: float,
-        kept: SignatureCache | None = None,
-        allowances: tuple[SigningBudget, SigningBudget] | None = None,
+        now: float,
+        cache: SignatureCache | None = None,
+        budgets: tuple[SigningBudget, SigningBudget] | None = None,
     ) -> None:
         self.keys = keys
-        self.at = int(at) // STEP_S * STEP_S
-        self.kept = kept or SignatureCache()
-        self.allowances = allowances or (SigningBudget(0), SigningBudget(0))
+        self.step_start = int(now) // STEP_S * STEP_S
+        self.cache = cache or SignatureCache()
+        self.budgets = budgets or (SigningBudget(0), SigningBudget(0))
 
     def renewed(self, now: float, keys: Mapping[bytes, Sign] | None = None) -> "Signer":
         """Return a signer for a new time step or new keys, or self if neither changed."""
-        if keys is None and int(now) // STEP_S * STEP_S == self.at:
+        if keys is None and int(now) // STEP_S * STEP_S == self.step_start:
             return self
-        return Signer(self.keys if keys is None else keys, now, self.kept, self.allowances)
+        return Signer(self.keys if keys is None else keys, now, self.cache, self.budgets)
 
     def spend(self, now: float, *, over_tcp: bool, cost: int = 1) -> None:
         """Charge the rate limit for a nonexistent name. Raises SigningBudgetExceeded."""
-        self.allowances[over_tcp].take(now, cost)
+        self.budgets[over_tcp].take(now, cost)
 
     def sign(
         self,
         rrset: Rrset,
-        zone: bytes,
+        origin: bytes,
         signing: Signing,
         *,
-        ttl: int | None = None,
-        spend: Callable[[], None] | None = None,
+        original_ttl: int | None = None,
+        charge_budget: Callable[[], None] | None = None,
     ) -> Rrset:
-        """Return the RRSIG records of `rrset`. `ttl` is the original TTL, if a lower one is served.
+        """Return the RRSIG records of `rrset`. `original_ttl` is the original TTL, if a lower one is served.
 
-        Pass `spend` for a nonexistent name. It is called on each cache miss and may raise.
+        Pass `charge_budget` for a nonexistent name. It is called on each cache miss and may raise.
         Raises MissingPrivateKey.
         """
-        signed_ttl = rrset.ttl if ttl is None else ttl
+        signed_ttl = rrset.ttl if original_ttl is None else original_ttl
         is_key_rrset = rrset.rtype in KEY_TYPES
         window = self._validity_window(rrset, signing.validity_s)
         rrset_wire = canonical_rrset(rrset, signed_ttl)
         rdatas = tuple(
             self._rrsig_rdata(
-                key, rrsig_head(rrset, signed_ttl, zone, key.algorithm, key.tag, *window), rrset_wire, spend
+                key,
+                rrsig_head(rrset, signed_ttl, origin, key.algorithm, key.tag, *window),
+                rrset_wire,
+                charge_budget,
             )
             for key in signing.keys
             if (key.entry if is_key_rrset else key.data)
@@ -181,7 +184,7 @@ class Signer:
     ) -> bytes:
         cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=key.dnskey[-32:]).digest()
         is_nonexistent = spend is not None
-        signature = self.kept.get(cache_key, passing=is_nonexistent)
+        signature = self.cache.get(cache_key, is_nonexistent=is_nonexistent)
         if signature is None:
             sign = self.keys.get(key.dnskey)
             if sign is None:
@@ -189,12 +192,12 @@ class Signer:
             if spend is not None:
                 spend()
             signature = sign(rrsig_header + rrset_wire)
-            self.kept.keep(cache_key, signature, passing=is_nonexistent)
+            self.cache.put(cache_key, signature, is_nonexistent=is_nonexistent)
         return rrsig_header + signature
 
     def _validity_window(self, rrset: Rrset, validity_s: int) -> tuple[int, int]:
         """Return inception and expiration, staggered by RRset so that signatures do not expire together."""
         renewal_s = max(STEP_S, validity_s // _RENEWALS // STEP_S * STEP_S)
         offset = crc32(rrset.owner.lower(), rrset.rtype) % (renewal_s // STEP_S) * STEP_S
-        inception = (self.at + offset) // renewal_s * renewal_s - offset
+        inception = (self.step_start + offset) // renewal_s * renewal_s - offset
         return inception - _SKEW_S, inception + validity_s

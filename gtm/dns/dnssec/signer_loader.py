@@ -16,21 +16,21 @@ from gtm.dns.protocol.name import name_to_text
 
 
 class SignerLoader:
-    """Provides a worker's signer. `fault` lists missing keys, and `seconds` is the time spent signing."""
+    """Provides a worker's signer. `error` lists missing keys, and `signing_s` is the time spent signing."""
 
-    def __init__(self, folder: Path, denials_per_s: float) -> None:
-        self._directory = KeyDirectory(folder)
+    def __init__(self, directory: Path, denials_per_s: float) -> None:
+        self._directory = KeyDirectory(directory)
         self._budgets = (SigningBudget(denials_per_s), SigningBudget(denials_per_s))
         self._loaded_pairs: object = None
-        self.seconds = 0.0
+        self.signing_s = 0.0
         self._signer: Signer | None = None
-        self.fault = ""
+        self.error = ""
 
     def signer(self, table: AnswerTable, now: float) -> Signer | None:
         """Return the current signer, reusing it if nothing changed. None until a zone is signed."""
-        if not table.signed:
+        if not table.has_signed_zone:
             return self._signer
-        pairs = self._directory.read().pairs
+        pairs = self._directory.read().key_pairs
         keys = None
         if pairs != self._loaded_pairs:
             keys = {dnskey: self._timed(sign) for dnskey, sign in signing_functions(pairs).items()}
@@ -39,14 +39,14 @@ class SignerLoader:
             self._signer = Signer(keys or {}, now, None, self._budgets)
         else:
             self._signer = self._signer.renewed(now, keys)
-        self.fault = _missing_keys_error(table, self._signer)
+        self.error = _missing_keys_error(table, self._signer)
         return self._signer
 
     def _timed(self, sign: Sign) -> Sign:
         def timed(data: bytes) -> bytes:
             started_at = perf_counter()
             signature = sign(data)
-            self.seconds += perf_counter() - started_at
+            self.signing_s += perf_counter() - started_at
             return signature
 
         return timed

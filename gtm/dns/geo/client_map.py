@@ -15,7 +15,7 @@ from gtm.model.document import ClientMapSpec
 from gtm.model.syntax.ip_prefix import parse_prefix
 
 Network = IPv4Network | IPv6Network
-NOWHERE = -1
+NO_LOCALITY = -1
 """The locality index of addresses that no prefix or place matches."""
 
 
@@ -25,8 +25,8 @@ class Geography:
     lists the location fields that the database lacks.
     """
 
-    v4: Intervals = Intervals(32, (0,), (NOWHERE,))
-    v6: Intervals = Intervals(128, (0,), (NOWHERE,))
+    v4: Intervals = Intervals(32, (0,), (NO_LOCALITY,))
+    v6: Intervals = Intervals(128, (0,), (NO_LOCALITY,))
     warnings: tuple[str, ...] = ()
 
 
@@ -44,7 +44,7 @@ class Places:
             if (locality := self.subdivisions.get(f"{country}-{subdivision}")) is not None:
                 return locality
         locality = self.countries.get(country)
-        return self.continents.get(continent, NOWHERE) if locality is None else locality
+        return self.continents.get(continent, NO_LOCALITY) if locality is None else locality
 
 
 def places_of(spec: ClientMapSpec) -> Places:
@@ -94,7 +94,7 @@ def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: P
     if not location:
         return f"no prefix covers it, {spec.maxmind} has no location for it, and {otherwise}"
     located = f"no prefix covers it, and {spec.maxmind} locates it in {location}"
-    is_listed = places_of(spec).find(*place) != NOWHERE
+    is_listed = places_of(spec).find(*place) != NO_LOCALITY
     return located if is_listed else f"{located}, which no locality lists; {otherwise}"
 
 
@@ -134,14 +134,14 @@ def _flatten_prefixes(bits: int, networks: Sequence[tuple[int, int, int]]) -> li
     """Flatten nested prefixes into (start, owner) points. The innermost prefix owns each address."""
     # One integer per prefix sorts several times faster than tuples, and the sort blocks all other threads.
     ordered = sorted(networks, key=lambda network: network[0] << 8 | network[1])
-    points: list[tuple[int, int]] = [(0, NOWHERE)]
+    points: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     open_until: list[tuple[int, int]] = []
 
     def close(limit: int) -> None:
         while open_until and open_until[-1][0] <= limit:
             end, _ = open_until.pop()
             if end < 1 << bits:
-                points.append((end, open_until[-1][1] if open_until else NOWHERE))
+                points.append((end, open_until[-1][1] if open_until else NO_LOCALITY))
 
     for start, length, owner in ordered:
         close(start)
@@ -156,25 +156,25 @@ def _overlay_intervals(
 ) -> Intervals:
     """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality`."""
     return merge_intervals(
-        base.bits, _overlay_points(base, merge_intervals(base.bits, points), default_locality)
+        base.address_bits, _overlay_points(base, merge_intervals(base.address_bits, points), default_locality)
     )
 
 
 def _overlay_points(base: Intervals, overlay: Intervals, default_locality: int) -> Iterator[tuple[int, int]]:
     position = 0
-    for index, (start, owner) in enumerate(zip(overlay.starts, overlay.owners, strict=True)):
-        end = overlay.starts[index + 1] if index + 1 < len(overlay.starts) else 1 << base.bits
-        if owner != NOWHERE:
+    for index, (start, owner) in enumerate(zip(overlay.starts, overlay.locality_indices, strict=True)):
+        end = overlay.starts[index + 1] if index + 1 < len(overlay.starts) else 1 << base.address_bits
+        if owner != NO_LOCALITY:
             yield start, owner
             continue
         while position + 1 < len(base.starts) and base.starts[position + 1] <= start:
             position += 1
         base_index = position
         while base_index < len(base.starts) and base.starts[base_index] < end:
-            base_owner = base.owners[base_index]
+            base_owner = base.locality_indices[base_index]
             yield (
                 max(start, base.starts[base_index]),
-                default_locality if base_owner == NOWHERE else base_owner,
+                default_locality if base_owner == NO_LOCALITY else base_owner,
             )
             base_index += 1
 

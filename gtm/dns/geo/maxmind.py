@@ -13,7 +13,7 @@ from threading import Lock
 
 import maxminddb
 
-from gtm.dns.geo.client_map import NOWHERE, Geography, Places, merge_intervals, places_of
+from gtm.dns.geo.client_map import NO_LOCALITY, Geography, Places, merge_intervals, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import Place, place_of
 from gtm.model.document import ClientMapSpec
@@ -62,8 +62,8 @@ def read_place(path: Path, client: IPAddress) -> Place:
 
 def read_geography(path: Path, places: Places) -> Geography:
     """Map every network in the file to the locality of its place."""
-    v4: list[tuple[int, int]] = [(0, NOWHERE)]
-    v6: list[tuple[int, int]] = [(0, NOWHERE)]
+    v4: list[tuple[int, int]] = [(0, NO_LOCALITY)]
+    v6: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     owners: dict[Place, int] = {}
     with maxminddb.open_database(str(path)) as reader:
         for network, record in reader:
@@ -105,7 +105,7 @@ def _append(points: list[tuple[int, int]], network: IPv4Network | IPv6Network, o
         points.pop()
     if not points or points[-1][1] != owner:
         points.append((start, owner))
-    points.append((start + network.num_addresses, NOWHERE))
+    points.append((start + network.num_addresses, NO_LOCALITY))
 
 
 def _within_address_space(points: list[tuple[int, int]], bits: int) -> Iterator[tuple[int, int]]:

@@ -18,15 +18,15 @@ _MAPPED = 0xFFFF << 32
 
 @dataclass(frozen=True, slots=True)
 class Intervals:
-    """Maximal address intervals. `starts` ascends from 0, and `owners` holds each interval's locality."""
+    """Maximal address intervals. `starts` ascends from 0, and `locality_indices` holds each interval's locality."""
 
-    bits: int
+    address_bits: int
     starts: tuple[int, ...] = (0,)
-    owners: tuple[int, ...] = (0,)
+    locality_indices: tuple[int, ...] = (0,)
 
     def find(self, address: int) -> int:
         """Return the locality index of an address."""
-        return self.owners[bisect_right(self.starts, address) - 1]
+        return self.locality_indices[bisect_right(self.starts, address) - 1]
 
     def scope(self, address: int) -> int:
         """Return the length of the widest prefix around the address within one interval (RFC 7871 section
@@ -36,13 +36,13 @@ class Intervals:
         """
         index = bisect_right(self.starts, address) - 1
         low = self.starts[index]
-        high = self.starts[index + 1] if index + 1 < len(self.starts) else 1 << self.bits
-        for length in range(self.bits + 1):
-            size = 1 << (self.bits - length)
+        high = self.starts[index + 1] if index + 1 < len(self.starts) else 1 << self.address_bits
+        for length in range(self.address_bits + 1):
+            size = 1 << (self.address_bits - length)
             base = address & ~(size - 1)
             if low <= base and base + size <= high:
                 return length
-        return self.bits
+        return self.address_bits
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +80,11 @@ def unmapped(client: IPAddress) -> IPAddress:
 
 def pack_intervals(intervals: Intervals) -> bytes:
     """Encode intervals as big-endian starts followed by 16-bit owners."""
-    if intervals.bits == 32:
+    if intervals.address_bits == 32:
         body = struct.pack(f"!{len(intervals.starts)}I", *intervals.starts)
     else:
-        body = b"".join([start.to_bytes(intervals.bits // 8, "big") for start in intervals.starts])
-    return body + struct.pack(f"!{len(intervals.owners)}H", *intervals.owners)
+        body = b"".join([start.to_bytes(intervals.address_bits // 8, "big") for start in intervals.starts])
+    return body + struct.pack(f"!{len(intervals.locality_indices)}H", *intervals.locality_indices)
 
 
 def unpack_intervals(bits: int, data: bytes) -> Intervals:

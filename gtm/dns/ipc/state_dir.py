@@ -51,9 +51,9 @@ def table_in_memory(table: AnswerTable) -> int:
         return os.dup(stream.fileno())
 
 
-def read_table(file: int) -> AnswerTable:
+def read_table(table_fd: int) -> AnswerTable:
     """Read a table from `table_in_memory`, regardless of the file offset. Raises AnswerTableError."""
-    return AnswerTable.from_bytes(os.pread(file, os.fstat(file).st_size, 0))
+    return AnswerTable.from_bytes(os.pread(table_fd, os.fstat(table_fd).st_size, 0))
 
 
 def flush_table(state_dir: Path) -> None:
@@ -145,17 +145,17 @@ def load_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
     return keys_by_name(keys)
 
 
-def socket_path(state_dir: Path, slot: int) -> Path:
-    return state_dir / f"worker-{slot}.sock"
+def socket_path(state_dir: Path, worker_index: int) -> Path:
+    return state_dir / f"worker-{worker_index}.sock"
 
 
-def pid_path(state_dir: Path, slot: int) -> Path:
-    return state_dir / f"worker-{slot}.pid"
+def pid_path(state_dir: Path, worker_index: int) -> Path:
+    return state_dir / f"worker-{worker_index}.pid"
 
 
-def bind_control(state_dir: Path, slot: int) -> socket.socket:
+def bind_control(state_dir: Path, worker_index: int) -> socket.socket:
     """Listen on a slot's control socket, replacing an existing one. Raises OSError."""
-    path = socket_path(state_dir, slot)
+    path = socket_path(state_dir, worker_index)
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with _short_socket_path(path) as name:
@@ -165,20 +165,20 @@ def bind_control(state_dir: Path, slot: int) -> socket.socket:
     return listener
 
 
-def read_worker_pid(state_dir: Path, slot: int) -> int:
+def read_worker_pid(state_dir: Path, worker_index: int) -> int:
     """Return the PID in a worker's PID file, or 0."""
     try:
-        return int(pid_path(state_dir, slot).read_text())
+        return int(pid_path(state_dir, worker_index).read_text())
     except (OSError, ValueError):
         return 0
 
 
-def connect_control(state_dir: Path, slot: int) -> socket.socket:
+def connect_control(state_dir: Path, worker_index: int) -> socket.socket:
     """Open a non-blocking connection to a worker. Raises OSError if it is not listening."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
         sock.setblocking(False)
-        with _short_socket_path(socket_path(state_dir, slot)) as name:
+        with _short_socket_path(socket_path(state_dir, worker_index)) as name:
             sock.connect(name)
     except OSError:
         sock.close()

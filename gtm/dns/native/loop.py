@@ -46,13 +46,13 @@ _DROPPED = ctypes.c_size_t(-1).value
 class SharedRotation:
     """A position in a rotation of answer variants, shared between Python and C."""
 
-    __slots__ = ("_order", "_position", "octets")
+    __slots__ = ("_order", "_position", "buffer")
 
     def __init__(self, order: Sequence[int]) -> None:
-        self.octets = ctypes.create_string_buffer(
+        self.buffer = ctypes.create_string_buffer(
             _ROTATION_HEADER.pack(0, len(order)) + bytes(order), 8 + len(order)
         )
-        self._position = memoryview(self.octets).cast("B")[:4].cast("I")
+        self._position = memoryview(self.buffer).cast("B")[:4].cast("I")
         self._order = bytes(order)
 
     def __call__(self) -> int:
@@ -133,18 +133,18 @@ def _declare_signatures(library: ctypes.CDLL) -> ctypes.CDLL:
 
 
 class CompiledLoop:
-    """One server's state in C. `seed` is a random hash seed. `refused` means that C rejected the table's
+    """One server's state in C. `seed` is a random hash seed. `table_rejected` means that C rejected the table's
     format, so Python answers all queries.
     """
 
-    def __init__(self, found: ctypes.CDLL, seed: int, *, entry_octets: int = CACHE_BYTES) -> None:
-        self._lib = found
-        self._seed = seed
-        self._server = found.gtm_new(entry_octets)
+    def __init__(self, library: ctypes.CDLL, hash_seed: int, *, cache_bytes: int = CACHE_BYTES) -> None:
+        self._lib = library
+        self._seed = hash_seed
+        self._server = library.gtm_new(cache_bytes)
         if not self._server:
             raise NotBuilt("the compiled loop is out of memory")
         self._table_bytes = b""
-        self.refused = False
+        self.table_rejected = False
         self._rotations: dict[int, SharedRotation] = {}
         self._counter_indices: dict[QueryLabels, int] = {}
         self._hosts: dict[bytes, str] = {}
@@ -152,8 +152,8 @@ class CompiledLoop:
         self._drained, self._source_fd = ctypes.c_int(), ctypes.c_int()
         self._udp_fds = (ctypes.c_int * 0)()
         self._reply = ctypes.create_string_buffer(1232)
-        self._counters = found.gtm_tallies(self._server)
-        self._dropped = found.gtm_dropped(self._server)
+        self._counters = library.gtm_tallies(self._server)
+        self._dropped = library.gtm_dropped(self._server)
 
     def __del__(self) -> None:
         if getattr(self, "_server", None):
@@ -168,27 +168,27 @@ class CompiledLoop:
         """Responses that could not be sent."""
         return int(self._dropped[0])
 
-    def turn(self, order: Sequence[int]) -> Callable[[], int] | None:
+    def create_rotation(self, order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared rotation counter, or None if there are too many variants."""
         return SharedRotation(order) if max(order) < _MAX_VARIANTS else None
 
-    def take(self, table: AnswerTable, secrets: Secrets) -> bool:
+    def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
         """Switch to `table`. Return False if C cannot use it, so that Python must answer all queries."""
-        table_bytes = b"" if table.not_ready else table.octets
-        self.refused = bool(table_bytes)
+        table_bytes = b"" if table.not_ready else table.encoded_body
+        self.table_rejected = bool(table_bytes)
         is_accepted = self._lib.gtm_take(self._server, table_bytes or None, len(table_bytes), self._seed)
         self._table_bytes = table_bytes
         self._rotations.clear()
         cookies = secrets.cookies.secrets if secrets.cookies else ()
         if not is_accepted or not self._lib.gtm_secrets(
             self._server, secrets.nsid, len(secrets.nsid), b"".join(cookies), len(cookies),
-            secrets.strict, max(secrets.nocookie_size, 512) if secrets.nocookie_size else 0,
+            secrets.require_cookie, max(secrets.nocookie_size, 512) if secrets.nocookie_size else 0,
         ):  # fmt: skip
             self._lib.gtm_take(self._server, None, 0, 0)
             return False
         for key, zone in table.zones.items():
             self._add_soa(table, key, zone)
-        self.refused = False
+        self.table_rejected = False
         return True
 
     def _add_soa(self, table: AnswerTable, key: bytes, zone: ZoneTable) -> None:
@@ -201,31 +201,35 @@ class CompiledLoop:
             ttl_offset, int.from_bytes(soa_wire[ttl_offset : ttl_offset + 4], "big"),
         )  # fmt: skip
 
-    def keep(self, kept: NativeCacheEntry) -> bool:
+    def add_entry(self, entry: NativeCacheEntry) -> bool:
         """Cache an answer. Return False if the cache is full and must be cleared first."""
-        rotation = kept.step if isinstance(kept.step, SharedRotation) else None
-        counter_index = self._counter_index(kept.kind)
-        if counter_index is None or kept.count > _MAX_VARIANTS or (rotation is None and kept.count > 1):
+        rotation = entry.next_index if isinstance(entry.next_index, SharedRotation) else None
+        counter_index = self._counter_index(entry.labels)
+        if (
+            counter_index is None
+            or entry.variant_count > _MAX_VARIANTS
+            or (rotation is None and entry.variant_count > 1)
+        ):
             return True
-        address = ctypes.addressof(rotation.octets) if rotation is not None else None
-        rcode = kept.head[3] & 0xF
-        counts = struct.unpack("!HHH", kept.head[6:12])
+        address = ctypes.addressof(rotation.buffer) if rotation is not None else None
+        rcode = entry.header[3] & 0xF
+        counts = struct.unpack("!HHH", entry.header[6:12])
         c_entry = _CacheEntry(
-            kept.name, kept.body, kept.told, address,
-            len(kept.name), len(kept.body), len(kept.told), counter_index,
-            kept.qtype, kept.locality, kept.count, kept.index,
-            *counts, kept.head[2] & 0x7E, rcode, kept.steered, kept.sealed,
+            entry.name, entry.body, entry.ede_option, address,
+            len(entry.name), len(entry.body), len(entry.ede_option), counter_index,
+            entry.qtype, entry.locality, entry.variant_count, entry.variant_index,
+            *counts, entry.header[2] & 0x7E, rcode, entry.is_steered, entry.requires_dnssec_ok,
         )  # fmt: skip
         if rotation is not None and address is not None:
             self._rotations[address] = rotation
         return bool(self._lib.gtm_keep(self._server, ctypes.byref(c_entry)))
 
-    def pass_on(self, removed_names: Sequence[bytes]) -> None:
+    def set_removed_names(self, removed_names: Sequence[bytes]) -> None:
         """Leave the negative answers to address queries for these names to Python."""
         names = b"".join(removed_names)
         self._lib.gtm_removed(self._server, names, len(names), self._seed)
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Clear the answer cache."""
         self._lib.gtm_forget(self._server)
         self._rotations.clear()
@@ -249,13 +253,13 @@ class CompiledLoop:
             yield labels, self._counters[index]
 
     def answer(
-        self, query: bytes, address: bytes, now: int, monotonic: int = 0, *, tcp: bool = False
+        self, query: bytes, address: bytes, now: int, monotonic_s: int = 0, *, over_tcp: bool = False
     ) -> bytes | None:
         """Answer one query from a packed address. Return None if Python must handle it, and empty bytes if a
         rate limit drops the response.
         """
         size = self._lib.gtm_answer(
-            self._server, query, len(query), address, len(address), now & 0xFFFFFFFF, monotonic, tcp,
+            self._server, query, len(query), address, len(address), now & 0xFFFFFFFF, monotonic_s, over_tcp,
             self._reply,
         )  # fmt: skip
         if size == _DROPPED:
@@ -277,16 +281,16 @@ class CompiledLoop:
         unhandled = [self._read_unhandled(self._unhandled[index]) for index in range(count)] if count else []
         return unhandled, bool(self._drained.value)
 
-    def watch(self, sockets: Sequence[int]) -> None:
+    def watch(self, udp_fds: Sequence[int]) -> None:
         """Set the UDP sockets that `wait` serves."""
-        self._udp_fds = (ctypes.c_int * len(sockets))(*sockets)
+        self._udp_fds = (ctypes.c_int * len(udp_fds))(*udp_fds)
 
-    def wait(self, epoll: int) -> tuple[list[tuple[bytes, Peer]], int]:
-        """Serve until a query or another descriptor of `epoll` needs Python. Return the unhandled queries and
+    def wait(self, epoll_fd: int) -> tuple[list[tuple[bytes, Peer]], int]:
+        """Serve until a query or another descriptor of `epoll_fd` needs Python. Return the unhandled queries and
         their socket. Returns within about 1 s when idle and 100 ms when busy.
         """
         count = self._lib.gtm_serve(
-            self._server, epoll, self._udp_fds, len(self._udp_fds), _BUSY_S, MAX_QUERIES_PER_CALL,
+            self._server, epoll_fd, self._udp_fds, len(self._udp_fds), _BUSY_S, MAX_QUERIES_PER_CALL,
             self._unhandled, ctypes.byref(self._source_fd),
         )  # fmt: skip
         return [self._read_unhandled(self._unhandled[index]) for index in range(count)], self._source_fd.value
@@ -329,9 +333,11 @@ class CompiledRateLimiter:
         if not self._counts:
             raise NotBuilt("the compiled loop supports rate limit settings only up to 2,147,483,647")
 
-    def judge(self, prefix: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `prefix`. `now` is monotonic."""
-        action: int = self._charge(prefix, len(prefix), _KINDS.index(kind), name, len(name), int(now))
+    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
+        """Decide whether to send, slip or drop a response about `name` to `client_network`. `now` is monotonic."""
+        action: int = self._charge(
+            client_network, len(client_network), _KINDS.index(kind), name, len(name), int(now)
+        )
         return _ACTIONS[action]
 
     @property

@@ -28,13 +28,13 @@ class CookieSecrets:
 
 @dataclass(frozen=True, slots=True)
 class CookieCheck:
-    """`server` is the cookie for the response. `valid` means that the query's cookie proves its address."""
+    """`server_cookie` is the cookie for the response. `is_valid` means that the query's cookie proves its address."""
 
-    server: bytes
-    valid: bool
+    server_cookie: bytes
+    is_valid: bool
 
 
-def parse_secrets(text: str, name: str) -> tuple[bytes, ...]:
+def parse_secrets(text: str, source_name: str) -> tuple[bytes, ...]:
     """Parse a secrets file: 32 hexadecimal digits per line, with `#` comments.
 
     Raises ConfigError with the line number, but never the line's content.
@@ -49,44 +49,46 @@ def parse_secrets(text: str, name: str) -> tuple[bytes, ...]:
         except ValueError:
             secret = b""
         if len(secret) != SECRET_SIZE:
-            raise ConfigError([f"{name}: line {number}: a cookie secret must be 32 hexadecimal digits"])
+            raise ConfigError(
+                [f"{source_name}: line {number}: a cookie secret must be 32 hexadecimal digits"]
+            )
         secrets.append(secret)
     if not secrets:
-        raise ConfigError([f"{name}: has no cookie secret; write 32 hexadecimal digits into it"])
+        raise ConfigError([f"{source_name}: has no cookie secret; write 32 hexadecimal digits into it"])
     return tuple(secrets)
 
 
-def is_valid_cookie_length(data: bytes) -> bool:
+def is_valid_cookie_length(option_data: bytes) -> bool:
     """Return whether a query's COOKIE option has a valid length (RFC 7873 section 5.2.2)."""
-    return len(data) == CLIENT_SIZE or 16 <= len(data) <= 40
+    return len(option_data) == CLIENT_SIZE or 16 <= len(option_data) <= 40
 
 
-def check_cookie(data: bytes, address: bytes, now: float, known: CookieSecrets) -> CookieCheck:
+def check_cookie(option_data: bytes, address: bytes, now: float, secrets: CookieSecrets) -> CookieCheck:
     """Verify a COOKIE option of valid length from the packed `address` at wall-clock time `now`.
 
     A valid cookie is echoed unless it is over 30 minutes old, is dated in the future or uses an older secret.
     In all other cases the response gets a new cookie (RFC 9018 section 4.3).
     """
-    client_cookie, server_cookie = data[:CLIENT_SIZE], data[CLIENT_SIZE:]
+    client_cookie, server_cookie = option_data[:CLIENT_SIZE], option_data[CLIENT_SIZE:]
     seconds = int(now) & 0xFFFFFFFF
     is_valid = needs_renewal = False
     if len(server_cookie) == _SERVER_SIZE and server_cookie[0] == 1:
         age = _age(seconds, int.from_bytes(server_cookie[4:8], "big"))
         if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
-            for index, secret in enumerate(known.secrets):
+            for index, secret in enumerate(secrets.secrets):
                 if siphash24(secret, client_cookie + server_cookie[:8] + address) == server_cookie[8:]:
                     is_valid = True
                     needs_renewal = bool(index) or age > _RENEW_S or age < 0
                     break
     if is_valid and not needs_renewal:
         return CookieCheck(server_cookie, True)
-    return CookieCheck(make_cookie(client_cookie, address, now, known), is_valid)
+    return CookieCheck(make_cookie(client_cookie, address, now, secrets), is_valid)
 
 
-def make_cookie(client: bytes, address: bytes, now: float, known: CookieSecrets) -> bytes:
+def make_cookie(client_cookie: bytes, address: bytes, now: float, secrets: CookieSecrets) -> bytes:
     """Create a server cookie for this client cookie and address (RFC 9018 section 4)."""
     header = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
-    return header + siphash24(known.secrets[0], client + header + address)
+    return header + siphash24(secrets.secrets[0], client_cookie + header + address)
 
 
 def _age(now: int, timestamp: int) -> int:

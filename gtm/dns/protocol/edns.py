@@ -81,10 +81,10 @@ CAVEATS = {
 
 @dataclass(frozen=True, slots=True)
 class ClientSubnet:
-    """A query's EDNS Client Subnet. `source` is the prefix length, and `address` the bytes as received."""
+    """A query's EDNS Client Subnet. `source_prefixlen` is the prefix length, and `address` the bytes as received."""
 
     family: int
-    source: int
+    source_prefixlen: int
     address: bytes
 
     def client(self) -> IPv4Address | IPv6Address:
@@ -93,15 +93,17 @@ class ClientSubnet:
             return IPv4Address(self.address.ljust(4, b"\0"))
         return IPv6Address(self.address.ljust(16, b"\0"))
 
-    def encode(self, scope: int) -> bytes:
+    def to_wire(self, scope_prefixlen: int) -> bytes:
         """Encode the response option: the query's fields plus the scope (RFC 7871 section 7.2.1)."""
-        return option(ECS, struct.pack("!HBB", self.family, self.source, scope) + self.address)
+        return option(
+            ECS, struct.pack("!HBB", self.family, self.source_prefixlen, scope_prefixlen) + self.address
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Edns:
-    """A query's OPT record. `fault` describes a malformed option. `cookie` is the first COOKIE option (RFC
-    7873 section 5.2). `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `repeatable`
+    """A query's OPT record. `error` describes a malformed option. `cookie` is the first COOKIE option (RFC
+    7873 section 5.2). `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `is_repeatable`
     means that there is no option except Client Subnet, so an identical query is likely to follow.
     """
 
@@ -109,11 +111,11 @@ class Edns:
     version: int
     dnssec_ok: bool
     subnet: ClientSubnet | None = None
-    nsid: bool = False
-    keepalive: bool = False
+    wants_nsid: bool = False
+    wants_keepalive: bool = False
     cookie: bytes = b""
-    fault: str | None = None
-    repeatable: bool = True
+    error: str | None = None
+    is_repeatable: bool = True
     compact_ok: bool = False
 
 
@@ -128,7 +130,7 @@ def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
     if len(opt_records) > 1:
         raise MalformedMessageError("more than one OPT record (RFC 6891 section 6.1.1)")
     record = opt_records[0]
-    if not record.root:
+    if not record.has_root_owner:
         raise MalformedMessageError("the OPT record's owner isn't the root (RFC 6891 section 6.1.2)")
     base = Edns(
         udp_size=max(512, record.rclass),
@@ -142,28 +144,28 @@ def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
     return _with_options(base, options, transport)
 
 
-def split_options(data: bytes) -> list[tuple[int, bytes]]:
+def split_options(rdata: bytes) -> list[tuple[int, bytes]]:
     """Split OPT RDATA into (code, data) pairs. Raises MalformedMessageError if an option is truncated."""
     options = []
     offset = 0
-    while offset < len(data):
-        if offset + 4 > len(data):
+    while offset < len(rdata):
+        if offset + 4 > len(rdata):
             raise MalformedMessageError("an EDNS option is truncated")
-        code, length = _OPTION.unpack_from(data, offset)
+        code, length = _OPTION.unpack_from(rdata, offset)
         offset += 4
-        if offset + length > len(data):
+        if offset + length > len(rdata):
             raise MalformedMessageError("an EDNS option's data is truncated")
-        options.append((code, data[offset : offset + length]))
+        options.append((code, rdata[offset : offset + length]))
         offset += length
     return options
 
 
-def has_option(query: bytes, wanted: int) -> bool:
+def has_option(query: bytes, option_code: int) -> bool:
     """Return whether the query has an option with this code. A malformed query has none."""
     try:
         records, _ = read_records(query, read_question(query).end, sum(HEADER.unpack_from(query)[3:]))
         opt_rdatas = [record.rdata for record in records if record.rtype == Type.OPT]
-        return any(code == wanted for rdata in opt_rdatas for code, _ in split_options(rdata))
+        return any(code == option_code for rdata in opt_rdatas for code, _ in split_options(rdata))
     except MalformedMessageError:
         return False
 
@@ -197,11 +199,11 @@ def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: s
         version=base.version,
         dnssec_ok=base.dnssec_ok,
         subnet=None if error else subnet,
-        nsid=nsid and not error,
-        keepalive=keepalive and not error,
+        wants_nsid=nsid and not error,
+        wants_keepalive=keepalive and not error,
         cookie=b"" if error else cookie,
-        fault=error,
-        repeatable=all(code == ECS for code, _ in options),
+        error=error,
+        is_repeatable=all(code == ECS for code, _ in options),
         compact_ok=base.compact_ok,
     )
 
@@ -227,30 +229,30 @@ def read_subnet(data: bytes) -> ClientSubnet | str:
 
 
 def write_opt(
-    query: Edns,
+    query_edns: Edns,
     *,
     extended_rcode: int = 0,
-    scope: int = 0,
+    scope_prefixlen: int = 0,
     ede: int | None = None,
     ede_text: str = "",
     nsid: bytes = b"",
     keepalive_s: float | None = None,
     server_cookie: bytes = b"",
-    sealed: bool = False,
+    is_signed: bool = False,
 ) -> bytes:
     """Build the response's OPT record, with version 0. It copies DO, and also CO for a signed zone. Other
     flags are 0, and unknown options are not echoed.
     """
-    options = b"" if query.subnet is None else query.subnet.encode(scope)
-    if query.cookie and server_cookie:
-        options += option(COOKIE, query.cookie[:CLIENT_SIZE] + server_cookie)
-    if query.nsid and nsid:
+    options = b"" if query_edns.subnet is None else query_edns.subnet.to_wire(scope_prefixlen)
+    if query_edns.cookie and server_cookie:
+        options += option(COOKIE, query_edns.cookie[:CLIENT_SIZE] + server_cookie)
+    if query_edns.wants_nsid and nsid:
         options += option(NSID, nsid)
-    if query.keepalive and keepalive_s is not None:
+    if query_edns.wants_keepalive and keepalive_s is not None:
         options += option(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
     if ede is not None:
         options += option(EDE, ede.to_bytes(2, "big") + ede_text.encode())
-    flags = (_DO if query.dnssec_ok else 0) | (_CO if sealed and query.compact_ok else 0)
+    flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if is_signed and query_edns.compact_ok else 0)
     ttl = (extended_rcode << 24) | flags
     return b"\0" + struct.pack("!HHIH", Type.OPT, UDP_SIZE, ttl, len(options)) + options
 

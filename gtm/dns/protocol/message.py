@@ -83,12 +83,12 @@ class Rrset:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """The question. `name` keeps its case, `raw` is the whole section, and `end` is the offset after it."""
+    """The question. `name` keeps its case, `wire` is the whole section, and `end` is the offset after it."""
 
     name: bytes
     qtype: int
     qclass: int
-    raw: bytes
+    wire: bytes
     end: int
 
 
@@ -115,9 +115,9 @@ def read_question(message: bytes) -> Question:
 
 @dataclass(frozen=True, slots=True)
 class RawRecord:
-    """A record that follows a query's question. `root` means that its owner is the uncompressed root."""
+    """A record that follows a query's question. `has_root_owner` means that its owner is the uncompressed root."""
 
-    root: bool
+    has_root_owner: bool
     rtype: int
     rclass: int
     ttl: int
@@ -168,7 +168,7 @@ class MessageWriter:
         self._name_offsets: dict[bytes, int] = {}
         if question is not None:
             self.name(question.name)
-            self.buffer += question.raw[-4:]
+            self.buffer += question.wire[-4:]
 
     def name(self, wire: bytes, *, compress: bool = True) -> None:
         """Write a name, using a compression pointer if one of its suffixes was already written."""
@@ -224,13 +224,13 @@ def name_end(rdata: bytes, offset: int) -> int:
     return offset + 1
 
 
-def render_section(origin: bytes, apex: int, rrsets: Iterable[Rrset]) -> bytes:
-    """Render records to follow any question whose name has `origin` at offset 12 + `apex`.
+def render_section(origin: bytes, origin_offset: int, rrsets: Iterable[Rrset]) -> bytes:
+    """Render records to follow any question whose name has `origin` at offset 12 + `origin_offset`.
 
     The placeholder labels match no real name, so the compression pointers are valid for every such question.
     """
     prefix = b""
-    remaining = apex
+    remaining = origin_offset
     while remaining:
         size = min(remaining, 62) if remaining != 63 else 61
         prefix += bytes((size - 1,)) + b"\xff" * (size - 1)

@@ -41,9 +41,9 @@ def type_number(text: str) -> int:
     return number
 
 
-def type_name(number: int) -> str:
+def type_name(rtype: int) -> str:
     """Return the type's mnemonic, or `TYPEnnn` if it has none."""
-    return "ALIAS" if number == _ALIAS else TYPE_NAMES.get(number, f"TYPE{number}")
+    return "ALIAS" if rtype == _ALIAS else TYPE_NAMES.get(rtype, f"TYPE{rtype}")
 
 
 @lru_cache(maxsize=4096)

@@ -54,16 +54,16 @@ class TsigKey:
 TsigKeys = Mapping[bytes, TsigKey]
 
 
-def parse_keys(text: str, where: str) -> tuple[TsigKey, ...]:
+def parse_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
     """Parse keys in the format of `tsig-keygen` and named.conf: `key "name" { algorithm …; secret "…"; };`.
 
-    Raises ConfigError, which names `where` and the key but never the secret.
+    Raises ConfigError, which names `source_name` and the key but never the secret.
     """
     keys, errors = [], []
     for name, body in _BLOCK.findall(_COMMENT.sub("", text)):
         algorithm, secret = _ALGORITHM.search(body), _SECRET.search(body)
         algorithm_name = algorithm[1].lower() if algorithm else ""
-        error_prefix = f"{where}: key {name}"
+        error_prefix = f"{source_name}: key {name}"
         try:
             secret_bytes = b64decode(secret[1], validate=True) if secret else b""
             name_wire = name_from_text(name.rstrip(".") + ".").lower()
@@ -81,7 +81,9 @@ def parse_keys(text: str, where: str) -> tuple[TsigKey, ...]:
         else:
             keys.append(TsigKey(name_wire, algorithm_name, secret_bytes))
     if not keys and not errors:
-        errors.append(f'{where}: contains no key; add the output of `tsig-keygen NAME`: key "NAME" {{ … }};')
+        errors.append(
+            f'{source_name}: contains no key; add the output of `tsig-keygen NAME`: key "NAME" {{ … }};'
+        )
     if errors:
         raise ConfigError(errors)
     return tuple(keys)
@@ -92,17 +94,19 @@ class SignedQuery:
     """A query's TSIG record. `message` is the query as signed: without that record, with its original ID."""
 
     message: bytes
-    key: bytes
+    key_name: bytes
     algorithm: bytes
-    time: int
+    time_signed: int
     fudge: int
     mac: bytes
     error: int
-    other: bytes
+    other_data: bytes
 
     def variables(self) -> bytes:
         """Return the TSIG variables, which are signed with the message (RFC 8945 section 4.3.3)."""
-        return _variables(self.key, self.algorithm, self.time, self.fudge, self.error, self.other)
+        return _variables(
+            self.key_name, self.algorithm, self.time_signed, self.fudge, self.error, self.other_data
+        )
 
 
 def read_tsig(query: bytes) -> SignedQuery | None:
@@ -155,7 +159,7 @@ def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
 
     Raises MalformedMessageError for an invalid MAC length (section 5.2.2.1).
     """
-    key = keys.get(query.key)
+    key = keys.get(query.key_name)
     if key is None or ALGORITHMS.get(query.algorithm) != key.algorithm:
         return TsigError.BADKEY
     full_mac_size = _MAC_SIZES[key.algorithm]
@@ -163,7 +167,7 @@ def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
         raise MalformedMessageError("invalid MAC length (RFC 8945 section 5.2.2.1)")
     if not hmac.compare_digest(key.digest(query.message + query.variables())[: len(query.mac)], query.mac):
         return TsigError.BADSIG
-    if abs(int(now) - query.time) > query.fudge:
+    if abs(int(now) - query.time_signed) > query.fudge:
         return TsigError.BADTIME
     return TsigError.BADTRUNC if len(query.mac) < full_mac_size else TsigError.NOERROR
 
@@ -173,14 +177,16 @@ def append_tsig_error(
 ) -> bytes:
     """Append a TSIG error to the response. It is signed unless the key or MAC was wrong (section 5.3.2)."""
     other_data = int(now).to_bytes(6, "big") if error is TsigError.BADTIME else b""
-    key = keys.get(query.key)
+    key = keys.get(query.key_name)
     if key is None or error in (TsigError.BADKEY, TsigError.BADSIG):
         return _append_tsig(
-            response, query.key, query.algorithm, query.time, query.fudge, b"", error, other_data
+            response, query.key_name, query.algorithm, query.time_signed, query.fudge, b"", error, other_data
         )
-    variables = _variables(query.key, query.algorithm, query.time, query.fudge, error, other_data)
+    variables = _variables(query.key_name, query.algorithm, query.time_signed, query.fudge, error, other_data)
     mac = key.digest(_length_prefixed(query.mac) + response + variables)
-    return _append_tsig(response, query.key, query.algorithm, query.time, query.fudge, mac, error, other_data)
+    return _append_tsig(
+        response, query.key_name, query.algorithm, query.time_signed, query.fudge, mac, error, other_data
+    )
 
 
 class TsigSigner:
@@ -193,7 +199,7 @@ class TsigSigner:
         self._is_first_message = True
 
     @property
-    def room(self) -> int:
+    def signature_size(self) -> int:
         """The number of bytes that a signature adds to a message."""
         return len(self._key.name) + 10 + len(self._algorithm) + 16 + _MAC_SIZES[self._key.algorithm]
 

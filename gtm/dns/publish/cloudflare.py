@@ -61,9 +61,9 @@ class _Failure(msgspec.Struct):
 class Cloudflare(Provider):
     title, extra, sdk_module = "Cloudflare", "cloudflare", "cloudflare"
 
-    def __init__(self, spec: DnsPublicationSpec, part: CloudflarePart) -> None:
-        super().__init__(part.timeout)
-        self._spec, self._settings = spec, part
+    def __init__(self, spec: DnsPublicationSpec, settings: CloudflarePart) -> None:
+        super().__init__(settings.timeout)
+        self._spec, self._settings = spec, settings
         self._zone_id = self._token = ""
         self._client: object = None
         self._lease_name = lease_name(spec.zone, spec.owner)

@@ -65,14 +65,14 @@ class Batch:
             self.posts.append(body | {"comment": comment} if comment else body)
 
     def add(self, change: NameChange, zone: Zone) -> None:
-        proxied = _is_proxied(change.name, change.registry, zone)
+        proxied = _is_proxied(change.name, change.registry_name, zone)
         for rtype in sorted(change.before.keys() | change.after.keys()):
             records = change.after.get(rtype, Records(0, ()))
             existing = zone.get((change.name, rtype), ())
             self._replace_set(change.name, rtype, existing, records, proxied=proxied and rtype in _PROXIABLE)
         claim = render_claim(change.claim) if change.claim else None
-        owner_records = zone.get((change.registry, Type.TXT), ())
-        self.replace_txt(change.registry, owner_records, claim, _PROXIED_COMMENT if proxied else "")
+        owner_records = zone.get((change.registry_name, Type.TXT), ())
+        self.replace_txt(change.registry_name, owner_records, claim, _PROXIED_COMMENT if proxied else "")
 
     def _replace_set(
         self, name: bytes, rtype: int, existing: Sequence[Record], records: Records, *, proxied: bool
@@ -103,18 +103,18 @@ def parse_records(rtype: int, records: Sequence[Record]) -> Records:
 
 
 def with_valid_ttls(
-    name: bytes, desired: DesiredName, zone: Zone, label: str, ttl: float | None
+    name: bytes, desired: DesiredName, zone: Zone, registry_label: str, ttl: float | None
 ) -> DesiredName:
     """Limit TTLs to Cloudflare's range. An explicit `ttl` may be lower, as Enterprise zones allow."""
-    proxied = _is_proxied(name, registry_name(name, label) or b"", zone)
+    proxied = _is_proxied(name, registry_name(name, registry_label) or b"", zone)
     minimum = min(CLOUDFLARE_MIN_TTL_S, int(ttl or CLOUDFLARE_MIN_TTL_S))
     rrsets = {}
-    for rtype, records in desired.sets.items():
+    for rtype, records in desired.rrsets.items():
         valid_ttl = min(max(records.ttl, minimum), _MAX_TTL_S)
         rrsets[rtype] = Records(
             _AUTOMATIC_TTL if proxied and rtype in _PROXIABLE else valid_ttl, records.rdatas
         )
-    return replace(desired, sets=rrsets)
+    return replace(desired, rrsets=rrsets)
 
 
 def _is_proxied(name: bytes, registry: bytes, zone: Zone) -> bool:

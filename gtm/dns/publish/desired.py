@@ -60,14 +60,14 @@ class WeightedRecords(Records, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredName:
-    """The desired RRsets of one name. `types` lists the owned types, including empty ones. `unknown`
+    """The desired RRsets of one name. `types` lists the owned types, including empty ones. `is_unresolved`
     means that the name's addresses could not be determined, so the published ones stay.
     """
 
-    sets: Mapping[int, Records]
+    rrsets: Mapping[int, Records]
     types: tuple[int, ...]
     service: str = ""
-    unknown: bool = False
+    is_unresolved: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +119,10 @@ def desired_records(
             findings += (f"{name_to_text(name)}: {reason}",)
             continue
         names[name] = DesiredName(
-            sets=rrsets, types=tuple(sorted(types)), service=service, unknown=is_unresolved(table, node)
+            rrsets=rrsets,
+            types=tuple(sorted(types)),
+            service=service,
+            is_unresolved=is_unresolved(table, node),
         )
     return DesiredRecords(names=names, findings=findings)
 
@@ -194,16 +197,18 @@ def steered_shares(
     return shares_by_type
 
 
-def choose_addresses(shares: Collection[PublishedShare], least_share: float, limit: int) -> tuple[bytes, ...]:
-    """Pick up to `limit` addresses round-robin, by descending weight and then name. Return them sorted."""
+def choose_addresses(
+    shares: Collection[PublishedShare], min_share: float, max_answers: int
+) -> tuple[bytes, ...]:
+    """Pick up to `max_answers` addresses round-robin, by descending weight and then name. Return them sorted."""
     heaviest = max((share.weight for share in shares), default=0)
     eligible = sorted(
-        (share for share in shares if share.weight >= least_share * heaviest),
+        (share for share in shares if share.weight >= min_share * heaviest),
         key=lambda share: (-share.weight, share.cluster),
     )
     rounds = zip_longest(*(share.addresses for share in eligible))
     picked = dict.fromkeys(address for address in chain.from_iterable(rounds) if address is not None)
-    return tuple(sorted(list(picked)[:limit]))
+    return tuple(sorted(list(picked)[:max_answers]))
 
 
 def _weighted_records(ttl: int, shares: Collection[PublishedShare], limit: int) -> WeightedRecords:

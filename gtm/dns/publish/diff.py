@@ -26,7 +26,7 @@ from gtm.dns.publish.txt_registry import (
 )
 from gtm.dns.rdata.parser import type_name
 
-HELD_FRACTION, HELD_COUNT = 0.3, 3
+MASS_DELETION_FRACTION, MASS_DELETION_COUNT = 0.3, 3
 _BESIDE_CNAME = frozenset((int(Type.CNAME), 46, 47))
 """CNAME, RRSIG and NSEC (RFC 4035 section 2.5)."""
 
@@ -41,26 +41,26 @@ class NameChangeKind(StrEnum):
 class NameChange:
     """An atomic change to one name.
 
-    The prerequisites are that the registry records equal `registered` and that the `absent` types do not
+    The prerequisites are that the registry records equal `registry_rdatas` and that the `absent_types` types do not
     exist. `claim` is the new registry record, or None to delete it. `before` and `after` hold only owned
     types.
     """
 
     kind: NameChangeKind
     name: bytes
-    registry: bytes
-    registered: tuple[bytes, ...]
+    registry_name: bytes
+    registry_rdatas: tuple[bytes, ...]
     claim: OwnerClaim | None
     before: Mapping[int, Records]
     after: Mapping[int, Records]
-    absent: tuple[int, ...] = ()
+    absent_types: tuple[int, ...] = ()
 
     @property
     def name_text(self) -> str:
         return name_to_text(self.name)
 
     @property
-    def takes_away(self) -> bool:
+    def removes_all_records(self) -> bool:
         """Whether the change removes all owned records of the name."""
         return bool(self.before) and not self.after
 
@@ -79,25 +79,25 @@ class ForeignName:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublicationDiff:
-    """The result of a comparison. `owned` is the number of currently owned names."""
+    """The result of a comparison. `owned_count` is the number of currently owned names."""
 
     changes: tuple[NameChange, ...] = ()
-    held: tuple[NameChange, ...] = ()
-    foreign: tuple[ForeignName, ...] = ()
-    owned: int = 0
+    pending_deletions: tuple[NameChange, ...] = ()
+    foreign_names: tuple[ForeignName, ...] = ()
+    owned_count: int = 0
 
 
 def compare(
-    wanted: Mapping[bytes, DesiredName],
+    desired: Mapping[bytes, DesiredName],
     contents: Contents,
     *,
     owner: str,
-    label: str,
+    registry_label: str,
     adopt: bool = False,
     force: bool = False,
 ) -> PublicationDiff:
-    """Return the changes from `contents` to `wanted`, sorted by name. `force` allows mass deletion."""
-    registered = registrations(contents, label)
+    """Return the changes from `contents` to `desired`, sorted by name. `force` allows mass deletion."""
+    registered = registrations(contents, registry_label)
     owned_names = {
         name
         for name, registration in registered.items()
@@ -105,28 +105,28 @@ def compare(
     }
     changes: list[NameChange] = []
     foreign: list[ForeignName] = []
-    for name in sorted(wanted.keys() | owned_names):
+    for name in sorted(desired.keys() | owned_names):
         difference = _diff_name(
-            name, wanted.get(name), contents, registered.get(name), owner, label, adopt=adopt
+            name, desired.get(name), contents, registered.get(name), owner, registry_label, adopt=adopt
         )
         if isinstance(difference, NameChange):
             changes.append(difference)
         elif difference is not None:
             foreign.append(difference)
-    pending_deletions = [change for change in changes if change.takes_away]
+    pending_deletions = [change for change in changes if change.removes_all_records]
     if force or not is_mass_deletion(len(pending_deletions), len(owned_names)):
         pending_deletions = []
     return PublicationDiff(
         changes=tuple(change for change in changes if change not in pending_deletions),
-        held=tuple(pending_deletions),
-        foreign=tuple(foreign),
-        owned=len(owned_names),
+        pending_deletions=tuple(pending_deletions),
+        foreign_names=tuple(foreign),
+        owned_count=len(owned_names),
     )
 
 
-def is_mass_deletion(removed: int, of: int) -> bool:
+def is_mass_deletion(removed_count: int, owned_count: int) -> bool:
     """Return whether deleting this many names needs confirmation."""
-    return removed > HELD_COUNT and removed > HELD_FRACTION * of
+    return removed_count > MASS_DELETION_COUNT and removed_count > MASS_DELETION_FRACTION * owned_count
 
 
 def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
@@ -137,9 +137,9 @@ def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
         for rtype in change.before.keys() | change.after.keys():
             sets.pop(rtype, None)
         sets.update(change.after)
-        result.pop(change.registry, None)
+        result.pop(change.registry_name, None)
         if change.claim is not None:
-            result[change.registry] = {int(Type.TXT): Records(0, (render_claim(change.claim),))}
+            result[change.registry_name] = {int(Type.TXT): Records(0, (render_claim(change.claim),))}
         if not sets:
             del result[change.name]
     return result
@@ -167,23 +167,23 @@ def _diff_name(
     owned_types = claim.types if claim else ()
     before = {rtype: present[rtype] for rtype in owned_types if rtype in present}
     if desired is None:
-        return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry=registry,
-                          registered=registered, claim=None,
+        return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry_name=registry,
+                          registry_rdatas=registered, claim=None,
                       before=before, after={})  # fmt: skip
-    if desired.unknown:
+    if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
         return ForeignName(name=name, reason=reason, is_stale=True) if before else None
     conflict = _conflict_reason(desired, present, owned_types, adopt=adopt)
     if conflict:
         return ForeignName(name=name, reason=conflict, is_stale=bool(before))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
-    if claim and claim.types == desired.types and _same_rrsets(existing, desired.sets):
+    if claim and claim.types == desired.types and _same_rrsets(existing, desired.rrsets):
         return None
     return NameChange(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
         name=name,
-        registry=registry,
-        registered=registered,
+        registry_name=registry,
+        registry_rdatas=registered,
         claim=OwnerClaim(
             owner=owner,
             types=desired.types,
@@ -191,8 +191,8 @@ def _diff_name(
             service=desired.service,
         ),
         before={**before, **existing},
-        after=desired.sets,
-        absent=()
+        after=desired.rrsets,
+        absent_types=()
         if adopt
         else tuple(rtype for rtype in _exclusive_types(desired) if rtype not in owned_types),
     )
@@ -205,18 +205,24 @@ def _exclusive_types(desired: DesiredName) -> Iterator[int]:
 
 
 def _conflict_reason(
-    desired: DesiredName, present: Mapping[int, Records], held: tuple[int, ...], *, adopt: bool
+    desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...], *, adopt: bool
 ) -> str | None:
     """Return the reason why existing records prevent writing the name, or None."""
-    if Type.CNAME in present and Type.CNAME not in held and not (adopt and Type.CNAME in desired.types):
+    if (
+        Type.CNAME in present
+        and Type.CNAME not in owned_types
+        and not (adopt and Type.CNAME in desired.types)
+    ):
         return "is an alias (CNAME) that gtm does not own; remove it on the server"
-    other_types = sorted(present.keys() - _BESIDE_CNAME - {*held} - ({Type.A, Type.AAAA} if adopt else set()))
+    other_types = sorted(
+        present.keys() - _BESIDE_CNAME - {*owned_types} - ({Type.A, Type.AAAA} if adopt else set())
+    )
     if (
         Type.CNAME in desired.types and other_types
     ):  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
         types = ", ".join(type_name(rtype) for rtype in other_types)
         return f"needs a CNAME, but has {types} records that gtm does not own, so it is left as it is"
-    unowned = [rtype for rtype in desired.types if rtype in present and rtype not in held]
+    unowned = [rtype for rtype in desired.types if rtype in present and rtype not in owned_types]
     if unowned and not adopt:
         types = ", ".join(type_name(rtype) for rtype in unowned)
         return f"has {types} records without an owner; remove them there, or set adopt"

@@ -78,7 +78,7 @@ class Endpoint:
     cluster: str = ""
     weight: int | None = None
 
-    def body(self, host: str) -> dict[str, object]:
+    def to_dict(self, host: str) -> dict[str, object]:
         """Return the endpoint in external-dns's format."""
         body: dict[str, object] = {
             "dnsName": host,
@@ -112,7 +112,7 @@ class _StoredEndpoint(msgspec.Struct, rename="camel"):
 def endpoint_objects(
     name: str,
     spec: DnsPublicationSpec,
-    part: DnsEndpointPart,
+    settings: DnsEndpointPart,
     inputs: PublicationInputs,
     published: Mapping[str, Body] | None = None,
 ) -> tuple[dict[str, EndpointObject], tuple[str, ...]]:
@@ -130,9 +130,9 @@ def endpoint_objects(
             previous = (published or {}).get(object_name(name, host), {})
             history = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
             history = [
-                endpoint for endpoint in history if (endpoint.weight is None) == (part.weights == "none")
+                endpoint for endpoint in history if (endpoint.weight is None) == (settings.weights == "none")
             ]
-            service, endpoints = _endpoints(spec, part, inputs.plan, table, node, history)
+            service, endpoints = _endpoints(spec, settings, inputs.plan, table, node, history)
             if is_unresolved(table, node):
                 endpoints = endpoints_of(previous)
             elif partial_table is not table:
@@ -140,14 +140,19 @@ def endpoint_objects(
                     endpoint.rtype for endpoint in endpoints
                 }
                 _, all_endpoints = _endpoints(
-                    spec, part, inputs.plan, partial_table, partial_table.zones[origin].nodes[key], history
+                    spec,
+                    settings,
+                    inputs.plan,
+                    partial_table,
+                    partial_table.zones[origin].nodes[key],
+                    history,
                 )
                 retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
                 endpoints += retained
                 findings += tuple(
                     _kept_family(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
                 )
-            endpoint_object = _endpoint_object(name, host, spec, part, service, endpoints, history)
+            endpoint_object = _endpoint_object(name, host, spec, settings, service, endpoints, history)
             objects[endpoint_object.name] = endpoint_object
     return objects, findings
 
@@ -156,9 +161,9 @@ def _with_partial_families(
     spec: DnsPublicationSpec, inputs: PublicationInputs, table: AnswerTable
 ) -> AnswerTable:
     """Return the table as it would be if no address family were withheld."""
-    steered = table.sources.steered if table.sources else {}
+    steered = table.inputs.steered_sets if table.inputs else {}
     changed = {
-        name: replace(inputs.services.get(name, DEFAULT_SERVICE_DNS), partial_family=True)
+        name: replace(inputs.services.get(name, DEFAULT_SERVICE_DNS), answers_partial_family=True)
         for name, sets in steered.items()
         if sets.warnings
     }
@@ -270,7 +275,7 @@ def _endpoint_object(
     withdrawn = [endpoint for endpoint in previous_endpoints if endpoint.rtype not in served]
     if withdrawn:
         annotations[WITHDRAWN] = json.dumps(
-            [endpoint.body(host) for endpoint in withdrawn], separators=(",", ":")
+            [endpoint.to_dict(host) for endpoint in withdrawn], separators=(",", ":")
         )
     body = {
         "apiVersion": API_VERSION,
@@ -281,7 +286,7 @@ def _endpoint_object(
             "labels": {**settings.labels, "app.kubernetes.io/managed-by": "gtm"},
             "annotations": annotations,
         },
-        "spec": {"endpoints": [endpoint.body(host) for endpoint in endpoints]},
+        "spec": {"endpoints": [endpoint.to_dict(host) for endpoint in endpoints]},
     }
     return EndpointObject(
         host=host,

@@ -19,12 +19,12 @@ from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 
 
 class DirectoryPublication:
-    def __init__(self, name: str, spec: DnsPublicationSpec, part: DnsEndpointPart) -> None:
-        assert part.folder is not None
-        self._name, self._spec, self._settings = name, spec, part
-        self._directory = Path(part.folder)
+    def __init__(self, name: str, spec: DnsPublicationSpec, settings: DnsEndpointPart) -> None:
+        assert settings.folder is not None
+        self._name, self._spec, self._settings = name, spec, settings
+        self._directory = Path(settings.folder)
 
-    def doubt(self) -> None:
+    def clear_cache(self) -> None:
         """Do nothing, because nothing is cached."""
 
     async def publish(
@@ -34,14 +34,14 @@ class DirectoryPublication:
         recheck: bool = False,
         dry_run: bool = False,
         force: bool = False,
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the files with `inputs`, or with `dry_run` only return the changes. Raises PublishFault.
 
         `recheck` has no effect, because every call reads the directory.
         """
         del recheck
-        return await asyncio.to_thread(self._publish, inputs, dry_run, force, allowed)
+        return await asyncio.to_thread(self._publish, inputs, dry_run, force, may_write)
 
     def _publish(
         self, inputs: PublicationInputs, dry_run: bool, force: bool, may_write: Callable[[], bool]

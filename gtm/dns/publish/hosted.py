@@ -26,20 +26,20 @@ class HostedPublication:
     """A PublicationTarget. Call `publish` at least every `renewal_interval_s` to keep or watch the lease."""
 
     def __init__(self, spec: DnsPublicationSpec, provider: Provider, leases: LeaseState) -> None:
-        assert spec.hosted is not None
+        assert spec.hosted_provider is not None
         self._spec = spec
         self._provider = provider
         self._node = leases.node
         self._observations = leases.observations
         self._lease_key = (provider.title, spec.zone, spec.owner)
-        self._lease_s = math.ceil(spec.hosted.takeover_after)
-        self._lease_due_s = 0.8 * spec.hosted.renewal_interval_s
+        self._lease_s = math.ceil(spec.hosted_provider.takeover_after)
+        self._lease_due_s = 0.8 * spec.hosted_provider.renewal_interval_s
         self._peer: str | None = None
         self._contents: Contents | None = None
         self._lease_due_at = self._recheck_at = self._read_at = -math.inf
         self._read_has_failed = False
 
-    def doubt(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cached zone, because another process may have changed it."""
         self._contents = None
 
@@ -50,7 +50,7 @@ class HostedPublication:
         recheck: bool = False,
         dry_run: bool = False,
         force: bool = False,
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         weighted = self._provider.has_weights
@@ -59,13 +59,13 @@ class HostedPublication:
             diff = self._compare(desired, await self._provider.read_zone(), force=force)
             return proposal_of(diff, desired.findings, written=False)
         if recheck or _now() >= self._recheck_at:
-            self.doubt()
+            self.clear_cache()
         try:
-            return await self._sync(desired, allowed, force=force, one_by_one=False)
+            return await self._sync(desired, may_write, force=force, one_by_one=False)
         except ChangeRejected:
             # Another writer came first, or the provider rejects a name, which must not block the others.
-            self.doubt()
-            return await self._sync(desired, allowed, force=force, one_by_one=True)
+            self.clear_cache()
+            return await self._sync(desired, may_write, force=force, one_by_one=True)
 
     async def _sync(
         self, desired: DesiredRecords, may_write: Callable[[], bool], *, force: bool, one_by_one: bool
@@ -124,7 +124,12 @@ class HostedPublication:
     def _compare(self, desired: DesiredRecords, contents: Contents, *, force: bool) -> PublicationDiff:
         spec, names = self._spec, self._provider.adapt(desired.names)
         return compare(
-            names, contents, owner=spec.owner, label=spec.registry_label, adopt=spec.adopt, force=force
+            names,
+            contents,
+            owner=spec.owner,
+            registry_label=spec.registry_label,
+            adopt=spec.adopt,
+            force=force,
         )
 
     def _batches(self, changes: Sequence[NameChange]) -> Iterator[list[NameChange]]:

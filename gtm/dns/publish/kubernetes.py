@@ -34,14 +34,14 @@ _ACTION_ORDER = ("change", "claim", "withdraw")
 class KubernetesPublication:
     """One publication in one namespace. All state is in the objects, so any manager can take over."""
 
-    def __init__(self, name: str, spec: DnsPublicationSpec, part: DnsEndpointPart) -> None:
-        assert part.kubernetes is not None
-        self._name, self._spec, self._settings = name, spec, part
-        kubeconfig = part.kubernetes.kubeconfig
-        self._api = KubernetesApi(Path(kubeconfig) if kubeconfig else None, part.kubernetes.context)
-        self._collection = f"/apis/{API_VERSION}/namespaces/{part.namespace}/dnsendpoints"
+    def __init__(self, name: str, spec: DnsPublicationSpec, settings: DnsEndpointPart) -> None:
+        assert settings.kubernetes is not None
+        self._name, self._spec, self._settings = name, spec, settings
+        kubeconfig = settings.kubernetes.kubeconfig
+        self._api = KubernetesApi(Path(kubeconfig) if kubeconfig else None, settings.kubernetes.context)
+        self._collection = f"/apis/{API_VERSION}/namespaces/{settings.namespace}/dnsendpoints"
 
-    def doubt(self) -> None:
+    def clear_cache(self) -> None:
         """Do nothing, because nothing is cached."""
 
     async def publish(
@@ -51,14 +51,14 @@ class KubernetesPublication:
         recheck: bool = False,
         dry_run: bool = False,
         force: bool = False,
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the objects with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         del recheck
         await asyncio.to_thread(import_module, "kubernetes.aio")  # too slow for the event loop
         try:
             async with self._api:  # reads the credentials again
-                return await self._sync(inputs, dry_run, force, allowed)
+                return await self._sync(inputs, dry_run, force, may_write)
         except ConfigError as error:
             fix = "set dnsEndpoint.kubernetes.kubeconfig, or mount a service account token"
             raise PublishFault(f"no usable Kubernetes credentials ({error}); {fix}") from error

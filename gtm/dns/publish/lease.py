@@ -17,10 +17,10 @@ _FORMAT = re.compile(r"heritage=gtm,node=([\w.-]+),process=(\w+),seconds=(\d{1,6
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodeIdentity:
-    """A writer. `name` survives a restart and `process` does not."""
+    """A writer. `name` survives a restart and `process_id` does not."""
 
     name: str
-    process: str
+    process_id: str
 
 
 FLEET = NodeIdentity("fleet", "elected")
@@ -31,7 +31,7 @@ FLEET = NodeIdentity("fleet", "elected")
 class Lease:
     holder: NodeIdentity
     duration_s: int
-    renewal: int
+    renewal_count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +58,8 @@ def lease_name(zone: str, owner: str) -> bytes:
 
 def render_lease(lease: Lease) -> bytes:
     """Encode a lease as TXT RDATA."""
-    holder = f"node={lease.holder.name},process={lease.holder.process}"
-    text = f"heritage=gtm,{holder},seconds={lease.duration_s},renewal={lease.renewal}".encode()
+    holder = f"node={lease.holder.name},process={lease.holder.process_id}"
+    text = f"heritage=gtm,{holder},seconds={lease.duration_s},renewal={lease.renewal_count}".encode()
     return bytes((len(text),)) + text
 
 
@@ -93,4 +93,4 @@ def active_peer(observation: Observation, node: NodeIdentity, now: float) -> str
 
 
 def next_lease(current: Lease | None, node: NodeIdentity, duration_s: int) -> Lease:
-    return Lease(node, duration_s, current.renewal + 1 if current else 1)
+    return Lease(node, duration_s, current.renewal_count + 1 if current else 1)

@@ -11,7 +11,7 @@ LOST_LEADERSHIP = "another manager has taken over publishing"
 
 
 def propose_changes(
-    wanted: Mapping[str, EndpointObject],
+    desired: Mapping[str, EndpointObject],
     owned: Mapping[str, Body],
     *,
     unchanged: Collection[str],
@@ -27,11 +27,11 @@ def propose_changes(
     changes = [
         Line(
             name=name,
-            action=_action(is_owned=name in owned, is_desired=name in wanted),
+            action=_action(is_owned=name in owned, is_desired=name in desired),
             before=tuple(map(str, endpoints_of(owned.get(name, {})))),
-            after=wanted[name].lines if name in wanted else (),
+            after=desired[name].lines if name in desired else (),
         )
-        for name in sorted(wanted.keys() | owned.keys())
+        for name in sorted(desired.keys() | owned.keys())
         if name not in foreign and name not in unchanged
     ]
     pending_deletions = {line.name: line for line in changes if line.before and not line.after}
@@ -46,7 +46,7 @@ def propose_changes(
             *_withdrawn_finding(
                 [
                     endpoint_object
-                    for endpoint_object in wanted.values()
+                    for endpoint_object in desired.values()
                     if endpoint_object.name not in pending_deletions
                 ]
             ),

@@ -60,15 +60,15 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Names in `foreign` whose earlier records stay published and no longer follow the plan."""
 
 
-def proposal_of(difference: PublicationDiff, findings: tuple[str, ...], *, written: bool) -> Proposal:
+def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, written: bool) -> Proposal:
     return Proposal(
-        changes=tuple(map(_line, difference.changes)),
-        held=tuple(map(_line, difference.held)),
-        foreign=tuple(map(str, difference.foreign)),
-        stale=tuple(name_to_text(foreign.name) for foreign in difference.foreign if foreign.is_stale),
+        changes=tuple(map(_line, diff.changes)),
+        held=tuple(map(_line, diff.pending_deletions)),
+        foreign=tuple(map(str, diff.foreign_names)),
+        stale=tuple(name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.is_stale),
         findings=findings,
         written=written,
-        owned=difference.owned,
+        owned=diff.owned_count,
     )
 
 

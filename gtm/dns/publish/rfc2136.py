@@ -20,13 +20,13 @@ _ATTEMPTS = 3
 
 
 class ServerPublication:
-    def __init__(self, spec: DnsPublicationSpec, part: Rfc2136Part) -> None:
+    def __init__(self, spec: DnsPublicationSpec, settings: Rfc2136Part) -> None:
         self._spec = spec
-        self._server = ZoneServer(name_from_text(spec.zone + ".").lower(), part)
+        self._server = ZoneServer(name_from_text(spec.zone + ".").lower(), settings)
         self._cached_contents: Contents | None = None
         self._serial: int | None = None
 
-    def doubt(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cached zone, because another process may have changed it."""
         self._cached_contents = None
 
@@ -37,7 +37,7 @@ class ServerPublication:
         recheck: bool = False,
         dry_run: bool = False,
         force: bool = False,
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """Sync the zone with `inputs`, or with `dry_run` only return the changes. Raises PublishFault."""
         desired = await asyncio.to_thread(desired_records, self._spec, inputs)
@@ -47,14 +47,14 @@ class ServerPublication:
                 desired.names,
                 contents,
                 owner=self._spec.owner,
-                label=self._spec.registry_label,
+                registry_label=self._spec.registry_label,
                 adopt=self._spec.adopt,
                 force=force,
             )
             if dry_run:
                 return proposal_of(diff, desired.findings, written=False)
             self._cached_contents = None  # until the outcome is known
-            applied, conflicting = await self._server.write(diff.changes, allowed=allowed)
+            applied, conflicting = await self._server.write(diff.changes, may_write=may_write)
             if not conflicting:
                 self._cached_contents = apply(contents, tuple(applied))
                 return proposal_of(diff, desired.findings, written=True)

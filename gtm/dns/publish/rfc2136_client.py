@@ -50,10 +50,10 @@ _KEY_FILE = re.compile(r'\bsecret\s+"?([A-Za-z0-9+/=]+)"?\s*;')
 class ZoneServer:
     """One zone on its primary server. All methods raise PublishFault."""
 
-    def __init__(self, origin: bytes, part: Rfc2136Part) -> None:
+    def __init__(self, origin: bytes, settings: Rfc2136Part) -> None:
         self._origin = dns.name.from_wire(origin, 0)[0]
         self._origin_wire = origin
-        self._settings = part
+        self._settings = settings
 
     async def serial(self) -> int:
         query = dns.message.make_query(self._origin, dns.rdatatype.SOA, flags=0)
@@ -87,20 +87,20 @@ class ZoneServer:
         return int(soa[0].serial), await asyncio.to_thread(_contents, zone)
 
     async def write(
-        self, changes: Sequence[NameChange], *, allowed: Callable[[], bool]
+        self, changes: Sequence[NameChange], *, may_write: Callable[[], bool]
     ) -> tuple[list[NameChange], list[NameChange]]:
         """Apply each change atomically. Return the applied changes and the conflicting ones.
 
-        `allowed` is checked before every message, so a manager stops when it loses leadership.
+        `may_write` is checked before every message, so a manager stops when it loses leadership.
         """
         applied: list[NameChange] = []
         conflicting: list[NameChange] = []
         for batch in batches(changes):
-            if await self._update(batch, allowed):
+            if await self._update(batch, may_write):
                 applied += batch
                 continue
             for change in batch:
-                if len(batch) > 1 and await self._update((change,), allowed):
+                if len(batch) > 1 and await self._update((change,), may_write):
                     applied.append(change)
                 else:
                     conflicting.append(change)
@@ -189,26 +189,28 @@ class ZoneServer:
             raise PublishFault(f"{self._server_label}: can't be reached: {reason}; is it up?") from error
 
 
-def read_key(part: TsigPart) -> dns.tsig.Key:
+def read_key(settings: TsigPart) -> dns.tsig.Key:
     """Load the TSIG key from its secret file. Raises PublishFault, which never quotes the secret."""
-    path = Path(part.secret_file)
+    path = Path(settings.secret_file)
     try:
         require_private(path, 0o600)
         text = path.read_text(encoding="ascii")
     except ConfigError as error:
         raise PublishFault(str(error)) from error
     except OSError as error:
-        raise PublishFault(f"{path}: {error.strerror}; put the secret of key {part.name} there") from error
+        raise PublishFault(
+            f"{path}: {error.strerror}; put the secret of key {settings.name} there"
+        ) from error
     except UnicodeDecodeError as error:
         raise PublishFault(f"{path}: isn't text; write the secret in base64") from error
     match = _KEY_FILE.search(text)
     lines = text.split("\n", 1)
     try:
-        key = dns.tsig.Key(part.name, match[1] if match else lines[0].strip(), part.algorithm)
+        key = dns.tsig.Key(settings.name, match[1] if match else lines[0].strip(), settings.algorithm)
     except ValueError as error:
         raise PublishFault(f"{path}: its first line isn't base64; write the secret there") from error
     if not key.secret:
-        raise PublishFault(f"{path}: is empty; write the secret of key {part.name} there")
+        raise PublishFault(f"{path}: is empty; write the secret of key {settings.name} there")
     return key
 
 

@@ -17,14 +17,14 @@ from gtm.dns.protocol.message import Type
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.txt_registry import REGISTRY_TTL_S, render_claim
 
-MOST_NAMES = 40
+MAX_NAMES_PER_UPDATE = 40
 _IN = dns.rdataclass.IN
 
 
 def batches(changes: Sequence[NameChange]) -> Iterator[tuple[NameChange, ...]]:
     """Split changes into batches that fit in 64 KiB and that a server applies quickly."""
-    for start in range(0, len(changes), MOST_NAMES):
-        yield tuple(changes[start : start + MOST_NAMES])
+    for start in range(0, len(changes), MAX_NAMES_PER_UPDATE):
+        yield tuple(changes[start : start + MAX_NAMES_PER_UPDATE])
 
 
 def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int) -> dns.update.UpdateMessage:
@@ -37,17 +37,17 @@ def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int)
 
 
 def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) -> None:
-    registry = _name(change.registry)
-    if change.registered:
-        message.present(registry, *(_rdata(Type.TXT, rdata) for rdata in change.registered))
+    registry = _name(change.registry_name)
+    if change.registry_rdatas:
+        message.present(registry, *(_rdata(Type.TXT, rdata) for rdata in change.registry_rdatas))
     else:
         message.absent(registry, dns.rdatatype.TXT)
-    for rtype in change.absent:
+    for rtype in change.absent_types:
         message.absent(_name(change.name), dns.rdatatype.RdataType.make(rtype))
 
 
 def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
-    name, registry = _name(change.name), _name(change.registry)
+    name, registry = _name(change.name), _name(change.registry_name)
     types = sorted(change.before.keys() | change.after.keys())
     changed = [rtype for rtype in types if change.before.get(rtype) != change.after.get(rtype)]
     for rtype in changed:  # first, because a server ignores data beside a CNAME (section 3.4.2.2)

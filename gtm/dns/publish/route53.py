@@ -61,10 +61,10 @@ class _ChangeResult(msgspec.Struct, rename="pascal"):
 class Route53(Provider):
     title, extra, sdk_module, has_weights = "Route 53", "route53", "botocore", True
 
-    def __init__(self, spec: DnsPublicationSpec, part: Route53Part) -> None:
-        super().__init__(part.timeout)
-        self._zone, self._settings = spec.zone, part
-        self._zone_id = part.hosted_zone_id
+    def __init__(self, spec: DnsPublicationSpec, settings: Route53Part) -> None:
+        super().__init__(settings.timeout)
+        self._zone, self._settings = spec.zone, settings
+        self._zone_id = settings.hosted_zone_id
         self._lease_name = lease_name(spec.zone, spec.owner)
         self._lease: list[RecordSet] = []
         self._record_sets: _RecordSets = {}

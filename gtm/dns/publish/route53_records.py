@@ -115,7 +115,11 @@ def render_change(change: NameChange, zone: Mapping[tuple[bytes, int], Sequence[
         deletions += [("DELETE", old) for old in existing if old.get("SetIdentifier") not in kept_identifiers]
         writes += [("UPSERT" if upsert else "CREATE", new) for new in desired]
     claim = render_claim(change.claim) if change.claim else None
-    return deletions + writes + replace_txt(change.registry, zone.get((change.registry, Type.TXT), ()), claim)
+    return (
+        deletions
+        + writes
+        + replace_txt(change.registry_name, zone.get((change.registry_name, Type.TXT), ()), claim)
+    )
 
 
 def batch_share(changes: Sequence[Change]) -> float:

@@ -43,9 +43,9 @@ class Registration:
     claim: OwnerClaim | None
 
 
-def registry_name(name: bytes, label: str) -> bytes | None:
+def registry_name(name: bytes, registry_label: str) -> bytes | None:
     """Return the name of the registry record for `name`, or None if it would be too long."""
-    prefix = label.encode()
+    prefix = registry_label.encode()
     full_name = bytes((len(prefix),)) + prefix + name
     return full_name if len(full_name) <= MAX_NAME else None
 
@@ -86,9 +86,9 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     return OwnerClaim(owner=owner, types=types, version=int(version), service=fields.get("service", ""))
 
 
-def registrations(contents: Contents, label: str) -> dict[bytes, Registration]:
+def registrations(contents: Contents, registry_label: str) -> dict[bytes, Registration]:
     """Return the registry records of every registered name in the zone."""
-    prefix = bytes((len(label),)) + label.encode()
+    prefix = bytes((len(registry_label),)) + registry_label.encode()
     by_name = {}
     for owner, sets in contents.items():
         if owner.startswith(prefix) and Type.TXT in sets:

@@ -28,22 +28,24 @@ RestEncoder = Callable[[Sequence[Token], bytes], bytes]
 Encoder = Callable[[Sequence[Token], bytes], bytes]
 
 
-def rdata_encoder(*field_encoders: FieldEncoder, rest: RestEncoder | None = None, least: int = 1) -> Encoder:
+def rdata_encoder(
+    *field_encoders: FieldEncoder, rest_encoder: RestEncoder | None = None, min_rest_fields: int = 1
+) -> Encoder:
     """Return an encoder that applies `field_encoders` in order.
 
-    It then applies `rest` to the remaining fields, of which there must be at least `least`.
+    It then applies `rest_encoder` to the remaining fields, of which there must be at least `min_rest_fields`.
     """
 
     def encode(fields: Sequence[Token], origin: bytes) -> bytes:
         fixed_count = len(field_encoders)
-        if rest is None and len(fields) != fixed_count:
+        if rest_encoder is None and len(fields) != fixed_count:
             raise RdataError(f"has {len(fields)} fields; expected {fixed_count}")
-        if len(fields) < fixed_count + (least if rest else 0):
-            raise RdataError(f"has {len(fields)} fields; expected at least {fixed_count + least}")
+        if len(fields) < fixed_count + (min_rest_fields if rest_encoder else 0):
+            raise RdataError(f"has {len(fields)} fields; expected at least {fixed_count + min_rest_fields}")
         data = b"".join(
             encoder(field, origin) for encoder, field in zip(field_encoders, fields, strict=False)
         )
-        return data + rest(fields[fixed_count:], origin) if rest else data
+        return data + rest_encoder(fields[fixed_count:], origin) if rest_encoder else data
 
     return encode
 
@@ -61,11 +63,11 @@ def number(bits: int) -> FieldEncoder:
     return mnemonic(bits, {})
 
 
-def mnemonic(bits: int, known: Mapping[str, int]) -> FieldEncoder:
+def mnemonic(bits: int, mnemonics: Mapping[str, int]) -> FieldEncoder:
     """Return an encoder for a number or its mnemonic."""
 
     def encode(field: Token, _: bytes) -> bytes:
-        value = known.get(field.text.upper())
+        value = mnemonics.get(field.text.upper())
         return (integer(field.text, bits) if value is None else value).to_bytes(bits // 8, "big")
 
     return encode
@@ -108,7 +110,7 @@ def rtype(field: Token, _: bytes) -> bytes:
     return type_number(field.text).to_bytes(2, "big")
 
 
-def octets_of(text: str) -> bytes:
+def unescape_to_bytes(text: str) -> bytes:
     """Decode escapes and return the bytes. Non-ASCII characters are encoded as UTF-8."""
     data = bytearray()
     position = 0
@@ -124,7 +126,7 @@ def octets_of(text: str) -> bytes:
 
 def string(field: Token, _: bytes = b"") -> bytes:
     """Encode a character string: a length byte and up to 255 bytes (RFC 1035 section 3.3)."""
-    data = octets_of(field.text)
+    data = unescape_to_bytes(field.text)
     if len(data) > 255:
         raise RdataError("a character string is longer than 255 bytes; split it")
     return bytes((len(data),)) + data
@@ -132,7 +134,7 @@ def string(field: Token, _: bytes = b"") -> bytes:
 
 def remainder(field: Token, _: bytes) -> bytes:
     """Encode a final field, which has no length prefix."""
-    return octets_of(field.text)
+    return unescape_to_bytes(field.text)
 
 
 def strings(fields: Sequence[Token], _: bytes) -> bytes:
@@ -158,7 +160,7 @@ def hexadecimal(text: str) -> bytes:
         raise RdataError(f"{text}: is not hexadecimal with two digits per byte") from None
 
 
-def base64_octets(text: str) -> bytes:
+def base64_to_bytes(text: str) -> bytes:
     """Decode base 64 text (RFC 4648 section 4). Raises RdataError."""
     try:
         return base64.b64decode(text.encode("ascii"), validate=True)
@@ -173,7 +175,7 @@ def hex_rest(fields: Sequence[Token], _: bytes) -> bytes:
 
 def base64_rest(fields: Sequence[Token], _: bytes) -> bytes:
     """Decode the remaining fields as one base 64 value."""
-    return base64_octets("".join(field.text for field in fields))
+    return base64_to_bytes("".join(field.text for field in fields))
 
 
 def bitmap(fields: Sequence[Token], _: bytes) -> bytes:
@@ -187,8 +189,8 @@ MAX_TTL = 0x7FFFFFFF
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
-def parse_ttl(text: str, most: int = MAX_TTL) -> int:
-    """Parse a duration such as `3600` or `1h30m` into seconds. Raises RdataError above `most`."""
+def parse_ttl(text: str, max_ttl: int = MAX_TTL) -> int:
+    """Parse a duration such as `3600` or `1h30m` into seconds. Raises RdataError above `max_ttl`."""
     total, digits = 0, ""
     for char in text.lower():
         if char.isascii() and char.isdigit() and len(digits) < 20:
@@ -198,6 +200,6 @@ def parse_ttl(text: str, most: int = MAX_TTL) -> int:
         else:
             raise RdataError(f"{text}: is not a number of seconds or a duration such as 1h30m")
     total += int(digits) if digits else 0
-    if not text or total > most:
-        raise RdataError(f"{text}: is not a duration from 0 to {most} seconds")
+    if not text or total > max_ttl:
+        raise RdataError(f"{text}: is not a duration from 0 to {max_ttl} seconds")
     return total

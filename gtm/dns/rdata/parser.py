@@ -23,7 +23,6 @@ from gtm.dns.rdata.fields import (
     ipv4,
     ipv6,
     mnemonic,
-    octets_of,
     parse_ttl,
     rdata_encoder,
     remainder,
@@ -34,6 +33,7 @@ from gtm.dns.rdata.fields import (
     u8,
     u16,
     u32,
+    unescape_to_bytes,
 )
 from gtm.dns.rdata.special_types import (
     amtrelay,
@@ -132,7 +132,7 @@ def _typed_from_text(rtype: int, fields: Sequence[Token], origin: bytes) -> byte
 
 
 def _tag(field: Token, _: bytes) -> bytes:
-    rdata = octets_of(field.text)
+    rdata = unescape_to_bytes(field.text)
     if not 0 < len(rdata) < 256 or not rdata.isalnum():
         raise RdataError(f"{field.text}: is not a CAA property tag (RFC 8659 section 4.1)")
     return bytes((len(rdata),)) + rdata
@@ -146,13 +146,13 @@ def _isdn(fields: Sequence[Token], _: bytes) -> bytes:
 
 _HOST = rdata_encoder(domain)
 _PREFERRED = rdata_encoder(u16, domain)
-_TEXT = rdata_encoder(rest=strings)
-_KEY = rdata_encoder(u16, u8, algorithm, rest=base64_rest)
-_DIGEST = rdata_encoder(u16, algorithm, u8, rest=hex_rest)
+_TEXT = rdata_encoder(rest_encoder=strings)
+_KEY = rdata_encoder(u16, u8, algorithm, rest_encoder=base64_rest)
+_DIGEST = rdata_encoder(u16, algorithm, u8, rest_encoder=hex_rest)
 _SIGNATURE = rdata_encoder(
-    rtype, algorithm, u8, u32, encode_timestamp, encode_timestamp, u16, domain, rest=base64_rest
+    rtype, algorithm, u8, u32, encode_timestamp, encode_timestamp, u16, domain, rest_encoder=base64_rest
 )
-_ASSOCIATION = rdata_encoder(u8, u8, u8, rest=hex_rest)
+_ASSOCIATION = rdata_encoder(u8, u8, u8, rest_encoder=hex_rest)
 
 _ENCODERS: Mapping[str, Encoder] = {
     "A": rdata_encoder(ipv4), "AAAA": rdata_encoder(ipv6),
@@ -168,16 +168,16 @@ _ENCODERS: Mapping[str, Encoder] = {
     "HINFO": rdata_encoder(string, string), "X25": rdata_encoder(string), "ISDN": _isdn,
     "GPOS": rdata_encoder(string, string, string),
     "CAA": rdata_encoder(u8, _tag, remainder), "URI": rdata_encoder(u16, u16, remainder),
-    "SSHFP": rdata_encoder(u8, u8, rest=hex_rest), "TLSA": _ASSOCIATION, "SMIMEA": _ASSOCIATION,
-    "OPENPGPKEY": rdata_encoder(rest=base64_rest), "DHCID": rdata_encoder(rest=base64_rest),
-    "CERT": rdata_encoder(mnemonic(16, _CERTIFICATES), u16, algorithm, rest=base64_rest),
+    "SSHFP": rdata_encoder(u8, u8, rest_encoder=hex_rest), "TLSA": _ASSOCIATION, "SMIMEA": _ASSOCIATION,
+    "OPENPGPKEY": rdata_encoder(rest_encoder=base64_rest), "DHCID": rdata_encoder(rest_encoder=base64_rest),
+    "CERT": rdata_encoder(mnemonic(16, _CERTIFICATES), u16, algorithm, rest_encoder=base64_rest),
     "DS": _DIGEST, "CDS": _DIGEST, "DLV": _DIGEST, "TA": _DIGEST,
     "DNSKEY": _KEY, "CDNSKEY": _KEY, "KEY": _KEY, "RRSIG": _SIGNATURE, "SIG": _SIGNATURE,
-    "NSEC": rdata_encoder(domain, rest=bitmap, least=0),
-    "NSEC3": rdata_encoder(u8, u8, u16, salt, rest=next_hash_and_types),
+    "NSEC": rdata_encoder(domain, rest_encoder=bitmap, min_rest_fields=0),
+    "NSEC3": rdata_encoder(u8, u8, u16, salt, rest_encoder=next_hash_and_types),
     "NSEC3PARAM": rdata_encoder(u8, u8, u16, salt),
-    "CSYNC": rdata_encoder(u32, u16, rest=bitmap, least=0),
-    "ZONEMD": rdata_encoder(u32, u8, u8, rest=hex_rest),
+    "CSYNC": rdata_encoder(u32, u16, rest_encoder=bitmap, min_rest_fields=0),
+    "ZONEMD": rdata_encoder(u32, u8, u8, rest_encoder=hex_rest),
     "SVCB": encode_svcb, "HTTPS": encode_svcb,
     "DSYNC": rdata_encoder(rtype, mnemonic(8, _SCHEMES), u16, domain),
     "EUI48": rdata_encoder(eui(6)), "EUI64": rdata_encoder(eui(8)), "NSAP": rdata_encoder(nsap),

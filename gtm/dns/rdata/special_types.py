@@ -14,8 +14,8 @@ from gtm.dns.protocol.rdatatype import RdataError
 from gtm.dns.rdata.fields import (
     FieldEncoder,
     Token,
-    base64_octets,
     base64_rest,
+    base64_to_bytes,
     bitmap,
     hexadecimal,
     integer,
@@ -44,13 +44,13 @@ def next_hash_and_types(fields: Sequence[Token], origin: bytes) -> bytes:
     return bytes((len(data),)) + data + bitmap(fields[1:], origin)
 
 
-def eui(octets: int) -> FieldEncoder:
+def eui(byte_count: int) -> FieldEncoder:
     """Return an encoder for hexadecimal bytes joined by hyphens (RFC 7043)."""
 
     def encode(field: Token, _: bytes) -> bytes:
         parts = field.text.split("-")
-        if len(parts) != octets or any(len(part) != 2 for part in parts):
-            raise RdataError(f"{field.text}: is not {octets} bytes in the form xx-xx-...")
+        if len(parts) != byte_count or any(len(part) != 2 for part in parts):
+            raise RdataError(f"{field.text}: is not {byte_count} bytes in the form xx-xx-...")
         return hexadecimal("".join(parts))
 
     return encode
@@ -123,7 +123,7 @@ def hip(fields: Sequence[Token], origin: bytes) -> bytes:
     """Encode HIP: algorithm, HIT, public key and rendezvous servers (RFC 8005 section 6)."""
     if len(fields) < 3:
         raise RdataError(f"has {len(fields)} fields; expected at least 3")
-    hit, key = hexadecimal(fields[1].text), base64_octets(fields[2].text)
+    hit, key = hexadecimal(fields[1].text), base64_to_bytes(fields[2].text)
     if not 0 < len(hit) < 256 or not key:
         raise RdataError("the host identity tag must be 1 to 255 bytes long, and the key must not be empty")
     servers = b"".join(name_from_text(field.text, origin) for field in fields[3:])

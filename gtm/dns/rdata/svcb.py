@@ -12,7 +12,7 @@ from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from gtm.dns.protocol.message import name_end
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.protocol.rdatatype import RdataError
-from gtm.dns.rdata.fields import Token, base64_octets, integer, octets_of
+from gtm.dns.rdata.fields import Token, base64_to_bytes, integer, unescape_to_bytes
 
 MANDATORY, ALPN, NO_DEFAULT_ALPN, PORT, IPV4HINT, ECH, IPV6HINT, DOHPATH, OHTTP = range(9)
 KEYS: Mapping[str, int] = {
@@ -55,14 +55,14 @@ def _key(name: str) -> int:
 
 def _value(key: int, name: str, text: str, has_value: bool) -> bytes:
     if name[:3].lower() == "key":
-        return _opaque(key, name, octets_of(text))
+        return _opaque(key, name, unescape_to_bytes(text))
     reader = _READERS.get(key)
     if key in (NO_DEFAULT_ALPN, OHTTP):
         if text:
             raise RdataError(f"{name}: takes no value")
         return b""
     if reader is None:
-        return octets_of(text)
+        return unescape_to_bytes(text)
     if not has_value or not text:
         raise RdataError(f"{name}: has no value")
     try:
@@ -94,7 +94,7 @@ def _split_list(text: str) -> list[bytes]:
     """Split a list at commas. A comma or backslash in an item is escaped twice (RFC 9460 appendix A.1)."""
     items: list[bytes] = []
     current = bytearray()
-    remaining = iter(octets_of(text))
+    remaining = iter(unescape_to_bytes(text))
     for byte in remaining:
         if byte == 0x5C:
             current.append(next(remaining, 0x5C))
@@ -124,7 +124,7 @@ def _mandatory(text: str) -> bytes:
 
 
 def _dohpath(text: str) -> bytes:
-    data = octets_of(text)
+    data = unescape_to_bytes(text)
     if b"{?dns" not in data or not data.startswith(b"/"):
         raise RdataError(
             "dohpath: must be a relative URI template with the variable dns (RFC 9461 section 5)"
@@ -138,7 +138,7 @@ _READERS: Mapping[int, Callable[[str], bytes]] = {
     PORT: lambda text: integer(text, 16).to_bytes(2, "big"),
     IPV4HINT: lambda text: b"".join(IPv4Address(item).packed for item in text.split(",")),
     IPV6HINT: lambda text: b"".join(IPv6Address(item).packed for item in text.split(",")),
-    ECH: base64_octets,
+    ECH: base64_to_bytes,
     DOHPATH: _dohpath,
 }
 
@@ -153,9 +153,9 @@ def _validate_params(params: Mapping[int, bytes]) -> None:
             raise RdataError(f"mandatory: key{key} is missing")
 
 
-def pack_parameters(found: Mapping[int, bytes]) -> bytes:
+def pack_parameters(params: Mapping[int, bytes]) -> bytes:
     """Encode the parameters in ascending key order (RFC 9460 section 2.2)."""
-    return b"".join(_PARAMETER.pack(key, len(found[key])) + found[key] for key in sorted(found))
+    return b"".join(_PARAMETER.pack(key, len(params[key])) + params[key] for key in sorted(params))
 
 
 def split_svcb(rdata: bytes) -> tuple[int, bytes, dict[int, bytes]]:

@@ -65,27 +65,27 @@ class LookupStep(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SteeredSelection:
-    """The steered set behind an answer, and the selected cluster. `prefix` is the length of the client prefix
+    """The steered set behind an answer, and the selected cluster. `affinity_prefixlen` is the length of the client prefix
     that shares this answer, or None without affinity. `reasons` explains each cluster's share, by index.
-    `cnames` holds the indices of the clusters that are answered with a CNAME.
+    `cname_clusters` holds the indices of the clusters that are answered with a CNAME.
     """
 
     steered: SteeredSet
     shares: Shares
     cluster: str
-    prefix: int | None = None
+    affinity_prefixlen: int | None = None
     reasons: Mapping[int, str] = field(default_factory=dict)
-    cnames: frozenset[int] = frozenset()
+    cname_clusters: frozenset[int] = frozenset()
 
 
 @dataclass(slots=True)
 class LookupResult:
     """The result of a lookup.
 
-    `glue` must fit in the response, but `additional` may be dropped. `turn` is the name, type and locality of
-    the final answer, and identifies its rotation counter; `records` is the number of records to rotate.
-    `exists` means that the QNAME or a CNAME target has a node. `synthesised` means that a wildcard or DNAME
-    was used. `caveat` is sent as an extended error. `sealed` means that the last name's zone, and this
+    `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and locality of
+    the final answer, and identifies its rotation counter; `record_count` is the number of records to rotate.
+    `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means that a wildcard or DNAME
+    was used. `caveat` is sent as an extended error. `is_signed` means that the last name's zone, and this
     result, are signed.
     """
 
@@ -96,24 +96,26 @@ class LookupResult:
     authority: list[Rrset] = field(default_factory=list)
     glue: list[Rrset] = field(default_factory=list)
     additional: list[Rrset] = field(default_factory=list)
-    use: SteeredSelection | None = None
-    turn: tuple[bytes, int, int] = (b"", 0, 0)
-    records: int = 1
-    exists: bool = False
-    synthesised: bool = False
+    selection: SteeredSelection | None = None
+    rotation_key: tuple[bytes, int, int] = (b"", 0, 0)
+    record_count: int = 1
+    name_exists: bool = False
+    is_synthesized: bool = False
     caveat: Caveat = Caveat.NONE
-    sealed: bool = False
+    is_signed: bool = False
     steps: list[LookupStep] = field(default_factory=list)
     dname_prefixes: dict[bytes, bytes] = field(default_factory=dict)
     """For each DNAME that was applied, the labels below its owner."""
 
     def cycle(self, table: AnswerTable) -> VariantCycle:
-        if self.use is not None and self.use.prefix is not None:
-            reason = self.use.reasons.get(self.use.steered.clusters.index(self.use.cluster))
-            return VariantCycle((0,), (answer_label(self.use.cluster, reason),), (0,))
-        if self.use is not None:
-            return steered_cycle(self.use.steered, table.variants(self.use.shares), self.use.reasons)
-        return static_cycle(self.records)
+        if self.selection is not None and self.selection.affinity_prefixlen is not None:
+            reason = self.selection.reasons.get(self.selection.steered.clusters.index(self.selection.cluster))
+            return VariantCycle((0,), (answer_label(self.selection.cluster, reason),), (0,))
+        if self.selection is not None:
+            return steered_cycle(
+                self.selection.steered, table.variants(self.selection.shares), self.selection.reasons
+            )
+        return static_cycle(self.record_count)
 
 
 class _LookupRequest(NamedTuple):
@@ -129,7 +131,7 @@ def lookup(
     table: AnswerTable,
     qname: bytes,
     qtype: int,
-    locality: int,
+    locality_index: int,
     draw: int,
     *,
     dnssec_ok: bool = False,
@@ -140,7 +142,7 @@ def lookup(
     With `dnssec_ok`, referrals include the DS RRset (RFC 4035 section 3.1.4, RFC 3225). If a service has
     affinity and `client` is given, the client address selects the cluster. Otherwise `draw` does.
     """
-    request = _LookupRequest(table, qtype, locality, draw, dnssec_ok, client)
+    request = _LookupRequest(table, qtype, locality_index, draw, dnssec_ok, client)
     result = LookupResult()
     name: bytes | None = qname
     seen: set[bytes] = set()
@@ -192,7 +194,7 @@ def _visit(
         if Type.DNAME in node.sets and ancestor != key:
             return _apply_dname(request, name, ancestor, node, result)
     if encloser == key:
-        result.exists = True
+        result.name_exists = True
         return _answer_node(request, zone.nodes[key], name, key, result)
     wildcard = WILDCARD + encloser
     node = zone.nodes.get(wildcard)
@@ -202,7 +204,7 @@ def _visit(
         result.authority.append(negative_soa(request.table, zone))
         return None
     result.steps.append(LookupStep(LookupStepKind.WILDCARD, name, wildcard))
-    result.synthesised = True
+    result.is_synthesized = True
     return _answer_node(request, node, name, wildcard, result)
 
 
@@ -238,7 +240,7 @@ def _apply_dname(
     result.dname_prefixes[owner] = prefix.lower()
     target = prefix + dname.rdatas[0]
     result.steps.append(LookupStep(LookupStepKind.DNAME, owner, dname.rdatas[0]))
-    result.synthesised = True
+    result.is_synthesized = True
     if earlier_prefix is None:
         result.answer.append(Rrset(name[len(prefix) :], Type.DNAME, dname.ttl, dname.rdatas))
     if len(target) > MAX_NAME:
@@ -254,7 +256,7 @@ def _answer_node(
 ) -> bytes | None:
     if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
-        result.turn = (key, request.qtype, request.locality)
+        result.rotation_key = (key, request.qtype, request.locality)
         _no_data(request, name, result, node.steered_ttl)
         return None
     alias = node.sets.get(Type.CNAME)
@@ -265,7 +267,7 @@ def _answer_node(
     steered = request.table.steered(node, request.qtype) if request.qtype != Type.CNAME else None
     cnames = _cnames_in_use(request, node)
     if cnames is not None:
-        result.turn = (
+        result.rotation_key = (
             key,
             request.qtype if steered else Type.CNAME,
             request.locality,
@@ -275,7 +277,7 @@ def _answer_node(
     if request.qtype == Type.ANY and (node.sets or node.steered):
         _answer_any(name, _HINFO_TTL, result)
         return None
-    result.turn = (key, request.qtype, request.locality)
+    result.rotation_key = (key, request.qtype, request.locality)
     if steered is not None:
         _answer_steered(request, steered, name, result)
     elif request.qtype in node.sets:
@@ -309,11 +311,11 @@ def _answer_with_cnames(
     """
     steered, shares = with_cnames(cnames, family_set, request.locality)
     rdatas = _select_addresses(request, steered, shares, name, result)
-    assert result.use is not None
-    result.use = replace(
-        result.use, cnames=frozenset(index for index, _ in shares if cnames.addresses[index])
+    assert result.selection is not None
+    result.selection = replace(
+        result.selection, cname_clusters=frozenset(index for index, _ in shares if cnames.addresses[index])
     )
-    if steered.clusters.index(result.use.cluster) in result.use.cnames:
+    if steered.clusters.index(result.selection.cluster) in result.selection.cname_clusters:
         result.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
     elif rdatas:
         result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
@@ -358,9 +360,9 @@ def _select_addresses(
         )
         cluster, rdatas = draw_with_affinity(steered, shares, client_network)
     reasons = steered.reasons_of(request.locality)
-    result.use = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
+    result.selection = SteeredSelection(steered, shares, steered.clusters[cluster], prefix, reasons)
     result.caveat = _caveat(request, steered)
-    result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.use.cluster.encode()))
+    result.steps.append(LookupStep(LookupStepKind.STEERED, name, result.selection.cluster.encode()))
     return rdatas
 
 
@@ -376,7 +378,7 @@ def _answer_static(
         return
     if request.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(request, zone, records, name, key, result):
         return
-    result.records = len(records.rdatas)
+    result.record_count = len(records.rdatas)
     result.answer.append(Rrset(name, request.qtype, records.ttl, rotate(records.rdatas, request.draw)))
     if request.qtype in TARGET_OFFSET:
         result.additional += _additional_for_targets(zone, name, request.qtype, records.rdatas)
@@ -422,7 +424,7 @@ def _hints(
             continue
         if not cluster:
             addresses[rtype] = _select_addresses(request, steered, shares, name, result)
-            cluster = result.use.cluster if result.use else ""
+            cluster = result.selection.cluster if result.selection else ""
         elif cluster in steered.clusters:
             addresses[rtype] = steered.answer_of(steered.clusters.index(cluster), request.draw)
     return node.steered_ttl or 0, addresses.get(Type.A, ()), addresses.get(Type.AAAA, ())

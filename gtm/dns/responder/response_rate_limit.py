@@ -71,12 +71,12 @@ class RateLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Account:
-    __slots__ = ("at", "balance", "limited")
+    __slots__ = ("balance", "limited_count", "updated_at")
 
     def __init__(self, updated_at: int, balance: int) -> None:
-        self.at = updated_at
+        self.updated_at = updated_at
         self.balance = balance
-        self.limited = 0
+        self.limited_count = 0
 
 
 _Key = tuple[bytes, ResponseKind, bytes]
@@ -95,13 +95,13 @@ class RateLimiter:
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
 
-    def judge(self, prefix: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `prefix`. `now` is monotonic."""
-        action = self._spend((prefix, kind, name), self._rates[kind], now)
+    def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
+        """Decide whether to send, slip or drop a response about `name` to `client_network`. `now` is monotonic."""
+        action = self._spend((client_network, kind, name), self._rates[kind], now)
         all_rate = self._rates[ResponseKind.ALL]
         if action is RateLimitAction.SEND and all_rate:
             kind = ResponseKind.ALL
-            action = self._spend((prefix, kind, b""), all_rate, now)
+            action = self._spend((client_network, kind, b""), all_rate, now)
         if action is not RateLimitAction.SEND:
             self.counts[kind, action] = self.counts.get((kind, action), 0) + 1
         return action
@@ -114,9 +114,9 @@ class RateLimiter:
         if account.balance >= 0:
             return RateLimitAction.SEND
         account.balance = max(account.balance, -rate * self.limits.window_s)
-        account.limited += 1
+        account.limited_count += 1
         slip = self.limits.slip
-        return RateLimitAction.SLIP if slip and account.limited % slip == 0 else RateLimitAction.DROP
+        return RateLimitAction.SLIP if slip and account.limited_count % slip == 0 else RateLimitAction.DROP
 
     def _account(self, key: _Key, rate: int, second: int) -> _Account:
         """Return the account, credited for the time since its last use."""
@@ -128,9 +128,9 @@ class RateLimiter:
             if len(self._young) >= _MAX_ACCOUNTS:
                 self._old, self._young = self._young, {}
             self._young[key] = account
-        if second > account.at:
-            account.balance = min(rate, account.balance + rate * (second - account.at))
-            account.at = second
+        if second > account.updated_at:
+            account.balance = min(rate, account.balance + rate * (second - account.updated_at))
+            account.updated_at = second
         return account
 
 

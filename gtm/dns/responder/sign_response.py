@@ -17,37 +17,37 @@ from gtm.dns.responder.lookup import LookupResult, LookupStepKind, negative_soa,
 
 
 def sign_lookup_result(
-    table: AnswerTable, outcome: LookupResult, qtype: int, signer: Signer, spend: Callable[[], None]
+    table: AnswerTable, result: LookupResult, qtype: int, signer: Signer, charge_budget: Callable[[], None]
 ) -> None:
     """Add signatures and denials to the sections. RRsets of unsigned zones are unchanged.
 
-    `spend` is called before signing for a nonexistent name, and its exceptions propagate.
+    `charge_budget` is called before signing for a nonexistent name, and its exceptions propagate.
     Optional additional records are removed to keep signed responses small. Raises MissingPrivateKey.
     """
-    response_signer = _ResponseSigner(table, signer, spend)
+    response_signer = _ResponseSigner(table, signer, charge_budget)
     answer: list[Rrset] = []
-    for previous, rrset in pairwise((None, *outcome.answer)):
+    for previous, rrset in pairwise((None, *result.answer)):
         assert rrset is not None
         answer.append(rrset)
         if previous is None or previous.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
             answer += response_signer.of_answer(
                 rrset
             )  # a synthesized CNAME is unsigned (RFC 6672 section 5.3.1)
-    outcome.answer = answer
-    zone = outcome.zone
+    result.answer = answer
+    zone = result.zone
     if zone is None or zone.signing is None:
         return
-    outcome.sealed = True
-    outcome.additional = []
-    if outcome.authority:
-        _sign_authority(response_signer, zone, outcome, qtype)
+    result.is_signed = True
+    result.additional = []
+    if result.authority:
+        _sign_authority(response_signer, zone, result, qtype)
 
 
 class _ResponseSigner:
-    def __init__(self, table: AnswerTable, signer: Signer, spend: Callable[[], None]) -> None:
+    def __init__(self, table: AnswerTable, signer: Signer, charge_budget: Callable[[], None]) -> None:
         self.table = table
         self._signer = signer
-        self._charge_budget = spend
+        self._charge_budget = charge_budget
 
     def of_answer(self, rrset: Rrset) -> list[Rrset]:
         """Sign an answer RRset with its own zone's keys, because a CNAME chain may cross zones."""
@@ -59,7 +59,9 @@ class _ResponseSigner:
         if zone.signing is None:
             return []
         charge_budget = None if rrset.owner.lower() in zone.nodes else self._charge_budget
-        return [self._signer.sign(rrset, zone.origin, zone.signing, ttl=ttl, spend=charge_budget)]
+        return [
+            self._signer.sign(rrset, zone.origin, zone.signing, original_ttl=ttl, charge_budget=charge_budget)
+        ]
 
 
 def _sign_authority(
@@ -75,7 +77,10 @@ def _sign_authority(
             result.authority += response_signer.signatures(zone, result.authority[-1])
             return
         nsec = Rrset(
-            last_step.name, NSEC, negative_ttl, (nsec_rdata(last_step.name, _types(table, cut, 0), cut=True),)
+            last_step.name,
+            NSEC,
+            negative_ttl,
+            (nsec_rdata(last_step.name, _types(table, cut, 0), is_zone_cut=True),),
         )
         result.authority += [nsec, *response_signer.signatures(zone, nsec)]
         return
@@ -103,7 +108,7 @@ def _denial_data(table: AnswerTable, zone: ZoneTable, name: bytes, kind: LookupS
             ancestor for ancestor in ancestors(key, zone.origin.lower()) if ancestor in zone.nodes
         )
         node = zone.nodes[b"\1*" + encloser]
-    return nsec_rdata(name, _types(table, node, qtype), cut=node.cut)
+    return nsec_rdata(name, _types(table, node, qtype), is_zone_cut=node.cut)
 
 
 def _types(table: AnswerTable, node: Node, qtype: int) -> frozenset[int]:

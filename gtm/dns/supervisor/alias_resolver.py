@@ -18,7 +18,7 @@ from gtm.model.errors import ConfigError
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
 
-SHORTEST_S, LONGEST_S, RETRY_S = 1.0, 3600.0, 10.0
+MIN_REFRESH_S, MAX_REFRESH_S, RETRY_S = 1.0, 3600.0, 10.0
 _MAX_ADDRESSES = 64
 
 _log = structlog.get_logger()
@@ -26,32 +26,32 @@ _log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _Target:
-    due: float = 0.0
-    found: Outside | None = None
-    fault: str = ""
-    backoff: Backoff = field(default_factory=lambda: Backoff(SHORTEST_S, RETRY_S))
+    due_at: float = 0.0
+    addresses: Outside | None = None
+    error: str = ""
+    backoff: Backoff = field(default_factory=lambda: Backoff(MIN_REFRESH_S, RETRY_S))
 
 
 class AliasResolver:
-    """Tracks the addresses of ALIAS targets. `found` is replaced on every change."""
+    """Tracks the addresses of ALIAS targets. `addresses` is replaced on every change."""
 
     def __init__(self, resolvers: Sequence[tuple[str, int]], timeout_s: float = 3.0) -> None:
         self._resolvers = tuple(resolvers)
         self._timeout_s = timeout_s
         self._targets: dict[bytes, _Target] = {}
         self._wakeup = asyncio.Event()
-        self.found: Mapping[bytes, Outside] = {}
+        self.addresses: Mapping[bytes, Outside] = {}
 
     @property
-    def faults(self) -> tuple[str, ...]:
+    def errors(self) -> tuple[str, ...]:
         """An error message for each target that currently fails to resolve."""
         return tuple(
-            f"ALIAS {name_to_text(name)}: {target.fault}"
+            f"ALIAS {name_to_text(name)}: {target.error}"
             for name, target in sorted(self._targets.items())
-            if target.fault
+            if target.error
         )
 
-    def want(self, names: Iterable[bytes]) -> None:
+    def set_targets(self, names: Iterable[bytes]) -> None:
         """Set the lower-case names to resolve. Without resolvers, nothing is resolved."""
         target_names = frozenset(names) if self._resolvers else frozenset[bytes]()
         if target_names == self._targets.keys():
@@ -59,19 +59,21 @@ class AliasResolver:
         self._targets = {name: self._targets.get(name) or _Target() for name in target_names}
         self._wakeup.set()
 
-    async def run(self, changed: Callable[[], None]) -> None:
-        """Refresh targets until cancelled, and call `changed` whenever the addresses change."""
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Refresh targets until cancelled, and call `on_change` whenever the addresses change."""
         loop = asyncio.get_running_loop()
         while True:
             self._wakeup.clear()
             now = loop.time()
-            due = [(name, target) for name, target in self._targets.items() if target.due <= now]
+            due = [(name, target) for name, target in self._targets.items() if target.due_at <= now]
             await asyncio.gather(*(self._resolve(name, target) for name, target in due))
-            addresses = {name: target.found for name, target in sorted(self._targets.items()) if target.found}
-            if addresses != self.found:
-                self.found = addresses
-                changed()
-            next_due = min((target.due for target in self._targets.values()), default=None)
+            addresses = {
+                name: target.addresses for name, target in sorted(self._targets.items()) if target.addresses
+            }
+            if addresses != self.addresses:
+                self.addresses = addresses
+                on_change()
+            next_due = min((target.due_at for target in self._targets.values()), default=None)
             await wait_for_event(self._wakeup, None if next_due is None else next_due - loop.time())
 
     async def _resolve(self, name: bytes, target: _Target) -> None:
@@ -80,18 +82,18 @@ class AliasResolver:
         try:
             v4, v6 = await asyncio.gather(self._query(name, "A"), self._query(name, "AAAA"))
         except (QueryFailed, ConfigError) as error:
-            if not target.fault:
+            if not target.error:
                 _log.warning("alias_target_unresolved", target=name_to_text(name), reason=str(error))
-            target.fault = str(error)
-            target.due = loop.time() + target.backoff.next_s()
+            target.error = str(error)
+            target.due_at = loop.time() + target.backoff.next_s()
             return
         ttls = [record.ttl_s for reply in (v4, v6) for record in (*reply.answer, *reply.authority)]
-        ttl_s = min(max(float(min(ttls, default=0)), SHORTEST_S), LONGEST_S)
+        ttl_s = min(max(float(min(ttls, default=0)), MIN_REFRESH_S), MAX_REFRESH_S)
         addresses = Outside(int(ttl_s), _addresses(v4, "A"), _addresses(v6, "AAAA"))
-        if target.found is None or _differ(target.found, addresses):
-            target.found = addresses
-        target.due = loop.time() + ttl_s
-        target.fault = ""
+        if target.addresses is None or _differ(target.addresses, addresses):
+            target.addresses = addresses
+        target.due_at = loop.time() + ttl_s
+        target.error = ""
         target.backoff.reset()
 
     async def _query(self, name: bytes, rtype: str) -> Reply:
@@ -100,7 +102,7 @@ class AliasResolver:
         for resolver in self._resolvers:
             try:
                 reply = await query(
-                    resolver, name_to_text(name), rtype, timeout_s=self._timeout_s, recursion=True
+                    resolver, name_to_text(name), rtype, timeout_s=self._timeout_s, recursion_desired=True
                 )
             except QueryFailed as error:
                 reasons.append(str(error))

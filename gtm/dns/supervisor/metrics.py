@@ -42,17 +42,19 @@ class WorkerCounters:
         )
         self._signing = SigningCounters(registry)
 
-    def add(self, slot: int, status: WorkerStatus) -> None:
+    def add(self, worker_index: int, status: WorkerStatus) -> None:
         """Add the increase since the worker's last status. A new process starts from zero."""
-        previous = self._last_status.get(slot)
+        previous = self._last_status.get(worker_index)
         if previous is None or previous.pid != status.pid:
             previous = WorkerStatus(status.protocol, status.pid, (), "", 0)
-        self._last_status[slot] = status
+        self._last_status[worker_index] = status
         self._dropped.inc(status.dropped - previous.dropped)
         self._accepted.inc(status.accepted - previous.accepted)
         self._compiled.set(sum(worker.loop == COMPILED for worker in self._last_status.values()))
         self._signing.add(previous, status)
-        self._signing.keyless.set(sum(bool(worker.signing_fault) for worker in self._last_status.values()))
+        self._signing.workers_missing_keys.set(
+            sum(bool(worker.signing_fault) for worker in self._last_status.values())
+        )
         self._connections.set(sum(worker.connections for worker in self._last_status.values()))
         for (qtype, rcode, decision, label), increase in _increases(_queries(previous), _queries(status)):
             qtype_name = type_name(qtype) if qtype else "other"
@@ -80,17 +82,17 @@ class SigningCounters:
             "Queries for nonexistent names rejected by the signing rate limit.",
             registry=registry,
         )
-        self.keyless = Gauge(
+        self.workers_missing_keys = Gauge(
             "gtm_dns_signing_faults", "Workers that lack a private key of a signed zone.", registry=registry
         )
 
-    def add(self, before: WorkerStatus, status: WorkerStatus) -> None:
+    def add(self, previous: WorkerStatus, status: WorkerStatus) -> None:
         for source, previous_count, count in zip(
-            ("made", "used"), before.signatures, status.signatures, strict=True
+            ("made", "used"), previous.signatures, status.signatures, strict=True
         ):
             self._signatures.labels(source).inc(count - previous_count)
-        self._seconds.inc(status.signing_s - before.signing_s)
-        self._unsigned.inc(status.unsigned - before.unsigned)
+        self._seconds.inc(status.signing_s - previous.signing_s)
+        self._unsigned.inc(status.unsigned - previous.unsigned)
 
 
 Key = TypeVar("Key", bound=Hashable)

@@ -60,13 +60,13 @@ class WorkerPool:
     def __init__(
         self,
         listen: Sequence[tuple[str, int]],
-        workers: int,
+        worker_count: int,
         state_dir: Path,
         registry: CollectorRegistry,
         *,
         max_state_age_s: float = MAX_STATE_AGE_S,
         options: ServerOptions | None = None,
-        first: AnswerTable | None = None,
+        initial_table: AnswerTable | None = None,
         notify_sources: Sequence[str] = (),
     ) -> None:
         self._listen = tuple(listen)
@@ -74,7 +74,7 @@ class WorkerPool:
         self._max_state_age_s = max_state_age_s
         self._options = options or ServerOptions()
         self._is_stale = False
-        self._initial_table = first
+        self._initial_table = initial_table
         self._published: AnswerTable | None = None
         self._saver = TableSaver(state_dir)
         self._table_fd: int | None = None
@@ -93,7 +93,7 @@ class WorkerPool:
                 self._arguments,
                 self._options.to_text(),
             )
-            for worker_index in range(workers)
+            for worker_index in range(worker_count)
         ]
         self._counters = WorkerCounters(registry)
         self.removed_names = RemovedNames()
@@ -116,9 +116,9 @@ class WorkerPool:
         return self._published
 
     @property
-    def disk_fault(self) -> str:
+    def disk_error(self) -> str:
         """The reason why the current table is not saved, or ""."""
-        return self._saver.fault
+        return self._saver.error
 
     async def start(self, *, revise_saved: Callable[[AnswerTable], AnswerTable] | None = None) -> None:
         """Lock the addresses, adopt or start every worker, and begin supervision.
@@ -155,12 +155,14 @@ class WorkerPool:
             current_at = time.monotonic() - age_s
             if changed:
                 self._share_table(table)
-            if changed or self.disk_fault:
+            if changed or self.disk_error:
                 self._saver.save(table, current_at)
             self._is_stale = False
             self._published = table
             async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
-                await asyncio.gather(*(self._sync_worker(slot, table, load=changed) for slot in self._slots))
+                await asyncio.gather(
+                    *(self._sync_worker(slot, table, should_load=changed) for slot in self._slots)
+                )
             self._publishes.inc()
             if not changed and time.monotonic() - self._confirmed_at > _CONFIRM_INTERVAL_S:
                 self._confirmed_at = time.monotonic()
@@ -173,7 +175,7 @@ class WorkerPool:
         previous_fd = self._table_fd
         self._table_fd = table_in_memory(table) if table is not None else None
         for slot in self._slots:
-            slot.sheet = self._table_fd
+            slot.table_fd = self._table_fd
         if previous_fd is not None:
             os.close(previous_fd)
 
@@ -244,7 +246,7 @@ class WorkerPool:
         if (tls.quic or tls.https) and not (find_spec("aioquic") and find_spec("h2")):
             raise ConfigError(["dns.tls: aioquic or h2 is missing; install gtm with its dependencies"])
         if tls.listen or tls.quic or tls.https:
-            certificate_error = Certificate(tls.certificate, tls.key).fault
+            certificate_error = Certificate(tls.certificate, tls.key).error
             if certificate_error:
                 raise ConfigError([certificate_error])
         if cookies.enabled and cookies.secret_files:
@@ -284,11 +286,11 @@ class WorkerPool:
         try:
             async with asyncio.TaskGroup() as group:
                 for slot in self._slots:
-                    group.create_task(slot.begin())
+                    group.create_task(slot.start())
         except* WorkerUnresponsive as group_error:
             raise ConfigError([str(error) for error in group_error.exceptions]) from group_error
         for slot in self._slots:
-            self._starts.labels(str(slot.number)).set(slot.starts)
+            self._starts.labels(str(slot.index)).set(slot.starts)
 
     async def _stop_surplus_workers(self) -> None:
         """Stop the extra workers of a previous supervisor that had more slots."""
@@ -298,7 +300,7 @@ class WorkerPool:
                 worker_index, self._state_dir, self._listen, lambda *_: None, self._arguments, ""
             )
             with contextlib.suppress(WorkerUnresponsive):
-                await surplus.order(WorkerCommand("status"))
+                await surplus.send_command(WorkerCommand("status"))
             await surplus.quit()
             socket_path(self._state_dir, worker_index).unlink(missing_ok=True)
             worker_index += 1
@@ -340,16 +342,16 @@ class WorkerPool:
             return WorkerCommand("watch", names=watched)
         return None
 
-    async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, load: bool) -> None:
+    async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, should_load: bool) -> None:
         """Retry until the slot's worker, or its replacement, reports the table's digest."""
-        command = WorkerCommand("load") if load else WorkerCommand("serial", table.serial)
+        command = WorkerCommand("load") if should_load else WorkerCommand("serial", table.serial)
         backoff = Backoff(0.01, 0.03)
         while True:
             try:
-                status = await slot.order(command, _PUBLISH_TIMEOUT_S)
+                status = await slot.send_command(command, _PUBLISH_TIMEOUT_S)
                 if status.digest == table.digest:
                     return
-                _log.warning("dns_table_refused", slot=slot.number, reason=status.fault)
+                _log.warning("dns_table_refused", slot=slot.index, reason=status.fault)
                 command = WorkerCommand("load")
             except WorkerUnresponsive:
                 pass
@@ -357,6 +359,6 @@ class WorkerPool:
 
     async def _digest(self, slot: WorkerSlot) -> str:
         try:
-            return (await slot.order(WorkerCommand("status"))).digest
+            return (await slot.send_command(WorkerCommand("status"))).digest
         except WorkerUnresponsive:
             return ""

@@ -35,7 +35,7 @@ def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:
 @dataclass(slots=True)
 class _Removal:
     removed_at: float
-    queries: int = 0
+    query_count: int = 0
     queried_at: float = 0.0
 
 
@@ -43,9 +43,9 @@ class SavedRemoval(NamedTuple):
     """A removed name that outlasts the process. The times are Unix times."""
 
     name: bytes
-    removed_s: float
-    queries: int
-    queried_s: float
+    removed_at: float
+    query_count: int
+    queried_at: float
 
 
 class RemovedNames:
@@ -64,7 +64,10 @@ class RemovedNames:
         """Return the removals. `unix_offset_s` is Unix time minus monotonic time."""
         return [
             SavedRemoval(
-                name, removal.removed_at + unix_offset_s, removal.queries, removal.queried_at + unix_offset_s
+                name,
+                removal.removed_at + unix_offset_s,
+                removal.query_count,
+                removal.queried_at + unix_offset_s,
             )
             for name, removal in self._removals.items()
         ]
@@ -74,26 +77,28 @@ class RemovedNames:
         self._answered = dict.fromkeys(hosts, True)
         self._removals = {
             removal.name: _Removal(
-                removal.removed_s - unix_offset_s, removal.queries, removal.queried_s - unix_offset_s
+                removal.removed_at - unix_offset_s, removal.query_count, removal.queried_at - unix_offset_s
             )
             for removal in saved[:MAX_NAMES]
         }
 
-    def compare(self, answered: dict[bytes, bool], now: float) -> None:
+    def compare(self, current_names: dict[bytes, bool], now: float) -> None:
         """Take the next result of `names_with_addresses`. Names in use, and then hosts, have priority."""
         newly_removed = sorted(
-            self._answered.keys() - answered.keys(), key=lambda name: (not self._answered[name], name)
+            self._answered.keys() - current_names.keys(), key=lambda name: (not self._answered[name], name)
         )
-        still_removed = {name: removal for name, removal in self._removals.items() if name not in answered}
-        in_use = {name: removal for name, removal in still_removed.items() if removal.queries}
+        still_removed = {
+            name: removal for name, removal in self._removals.items() if name not in current_names
+        }
+        in_use = {name: removal for name, removal in still_removed.items() if removal.query_count}
         removals = in_use | {name: _Removal(now) for name in newly_removed[:MAX_NAMES]} | still_removed
-        self._answered, self._removals = answered, dict(list(removals.items())[:MAX_NAMES])
+        self._answered, self._removals = current_names, dict(list(removals.items())[:MAX_NAMES])
 
     def add_queries(self, counts: Iterable[tuple[bytes, int]], now: float) -> None:
         """Add the queries that a worker has counted since its last report."""
         for name, count in counts:
             if count and (removal := self._removals.get(name)):
-                removal.queries += count
+                removal.query_count += count
                 removal.queried_at = now
 
     def in_use(self, now: float) -> dict[str, int]:
@@ -102,7 +107,7 @@ class RemovedNames:
             name: removal for name, removal in self._removals.items() if now - removal.removed_at < WATCH_S
         }
         return {
-            name_to_text(name).rstrip("."): removal.queries
+            name_to_text(name).rstrip("."): removal.query_count
             for name, removal in self._removals.items()
-            if removal.queries >= MIN_QUERIES and now - removal.queried_at < QUIET_S
+            if removal.query_count >= MIN_QUERIES and now - removal.queried_at < QUIET_S
         }

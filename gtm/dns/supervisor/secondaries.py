@@ -40,7 +40,7 @@ class _Watch:
 
     due_at: float
     is_polled: bool = True
-    turn: int = 0
+    sample_index: int = 0
     state: SecondaryState = field(default_factory=SecondaryState)
 
 
@@ -78,7 +78,9 @@ class Secondaries:
         if self._serials is None:
             self._serials = ZoneSerials(self._pool.table)
         min_serials, self._min_serials = self._min_serials, {}
-        assign = partial(self._serials.assign, table, time.time(), min_serials, outdated=self._is_outdated())
+        assign = partial(
+            self._serials.assign, table, time.time(), min_serials, is_outdated=self._is_outdated()
+        )
         return await asyncio.to_thread(assign)
 
     def published(self, table: AnswerTable, zones: Sequence[Zone]) -> None:
@@ -90,11 +92,11 @@ class Secondaries:
             if zone.transfer is None:
                 continue
             for target in zone.transfer.notify:
-                watch = self._watches.get(target.pair, {}).get(zone.key) or _Watch(first_poll_at)
+                watch = self._watches.get(target.host_and_port, {}).get(zone.key) or _Watch(first_poll_at)
                 watch.is_polled = target.poll is not False
                 if versions[zone.key] != self._versions.get(zone.key):
                     watch.due_at = min(watch.due_at, first_poll_at)
-                watches[target.pair][zone.key] = watch
+                watches[target.host_and_port][zone.key] = watch
         if watches.keys() != self._watches.keys():
             self._failing_gauge.clear()
         self._table, self._versions, self._watches = table, versions, dict(watches)
@@ -127,7 +129,7 @@ class Secondaries:
             if watch.is_polled:
                 try:
                     source = self._pool.notifier.source_for(server)
-                    poll = failure or await poll_secondary(server, source, table, key, watch.turn)
+                    poll = failure or await poll_secondary(server, source, table, key, watch.sample_index)
                 except QueryFailed as error:
                     poll = failure = Poll(error=f"does not respond ({error})")
                 self._evaluate(server, key, watch, poll, version)
@@ -139,8 +141,8 @@ class Secondaries:
                 watch.due_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
 
     def _evaluate(self, server: Server, key: bytes, watch: _Watch, poll: Poll, version: ZoneVersion) -> None:
-        min_serial = watch.state.observe(poll, version, time.monotonic(), outdated=self._is_outdated())
-        watch.turn += not poll.differing
+        min_serial = watch.state.observe(poll, version, time.monotonic(), is_outdated=self._is_outdated())
+        watch.sample_index += not poll.differing_name
         if min_serial is not None:
             self._min_serials[key] = later_serial(min_serial, self._min_serials.get(key, min_serial))
             _log.info("dns_serial_raised", zone=name_to_text(key), server=_address(server), serial=min_serial)

@@ -22,20 +22,24 @@ class _BadResponse(Exception):
 
 
 async def poll_secondary(
-    server: tuple[str, int], source: str | None, table: AnswerTable, key: bytes, turn: int
+    server: tuple[str, int],
+    source_address: str | None,
+    table: AnswerTable,
+    zone_key: bytes,
+    sample_index: int,
 ) -> Poll:
-    """Poll the zone `key`. Each `turn` compares other names. Raises QueryFailed if there is no response."""
+    """Poll the zone `zone_key`. Each `sample_index` compares other names. Raises QueryFailed if there is no response."""
     try:
-        soas = await _query_values(server, source, key, Type.SOA)
+        soas = await _query_values(server, source_address, zone_key, Type.SOA)
         if not soas:
             raise _BadResponse("no SOA record")
         serial = int(soas.pop().split()[-5])
-        if is_after(serial_of(table.soas[key]), serial):
+        if is_after(serial_of(table.soas[zone_key]), serial):
             return Poll(serial)
-        for name in _sample_names(table, key, turn):
-            for rtype, expected in _expected_rrsets(table, key, name):
-                if await _query_values(server, source, name, rtype) != expected:
-                    return Poll(serial, differing=name_to_text(name))
+        for name in _sample_names(table, zone_key, sample_index):
+            for rtype, expected in _expected_rrsets(table, zone_key, name):
+                if await _query_values(server, source_address, name, rtype) != expected:
+                    return Poll(serial, differing_name=name_to_text(name))
     except _BadResponse as error:
         return Poll(error=f"does not serve the zone ({error})")
     except (ValueError, IndexError):
@@ -62,10 +66,12 @@ def _expected_rrsets(table: AnswerTable, zone_key: bytes, name: bytes) -> Iterat
             yield rtype, {str(ip_address(rdata)) for rdata in rdatas.get(rtype, ())}
 
 
-async def _query_values(server: tuple[str, int], source: str | None, name: bytes, rtype: Type) -> set[str]:
+async def _query_values(
+    server: tuple[str, int], source_address: str | None, name: bytes, rtype: Type
+) -> set[str]:
     """Return the values of one RRset in canonical form. Raises QueryFailed, _BadResponse and ValueError."""
     owner = name_to_text(name)
-    reply = await query(server, owner, rtype.name, source=source, timeout_s=_TIMEOUT_S)
+    reply = await query(server, owner, rtype.name, source_address=source_address, timeout_s=_TIMEOUT_S)
     if reply.rcode not in ("NOERROR", "NXDOMAIN"):
         raise _BadResponse(reply.rcode)
     if "aa" not in reply.flags:

@@ -62,9 +62,9 @@ def load_zones(files: Mapping[str, Path]) -> AnswerTable:
 
 
 async def serve_zones(
-    zones: Mapping[str, Path],
+    zone_files: Mapping[str, Path],
     listen: Sequence[tuple[str, int]],
-    workers: int = 1,
+    worker_count: int = 1,
     *,
     state_dir: Path | None = None,
     on_ready: Callable[[AnswerTable], None] | None = None,
@@ -82,7 +82,7 @@ async def serve_zones(
     key_store = ZoneKeyStore(Path(options.dnssec.keys) if options.dnssec.keys else None, registry)
 
     def read() -> list[Zone]:
-        return read_zones(zones, key_store.validity_s, transfer)
+        return read_zones(zone_files, key_store.validity_s, transfer)
 
     loaded_zones = read()
     host, port = listen[0]
@@ -90,12 +90,14 @@ async def serve_zones(
     # An existing directory may belong to another server or to orphaned workers.
     should_remove = state_dir is None and not directory.exists()
     table = compile_table(key_store.sign(loaded_zones))
-    pool = WorkerPool(listen, workers, _private_directory(directory), registry, options=options, first=table)
+    pool = WorkerPool(
+        listen, worker_count, _private_directory(directory), registry, options=options, initial_table=table
+    )
     node = _ZoneNode(read, loaded_zones, pool, AliasResolver(resolvers), key_store)
     loop = asyncio.get_running_loop()
-    loop.add_signal_handler(signal.SIGHUP, node.hang_up)
+    loop.add_signal_handler(signal.SIGHUP, node.request_reload)
     for signal_number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(signal_number, node.end)
+        loop.add_signal_handler(signal_number, node.stop)
     try:
         async with pool:
             await node.publish(table)
@@ -129,21 +131,21 @@ class _ZoneNode:
         self._wakeup = asyncio.Event()
         self._reload_requested = self._is_stopped = False
 
-    def hang_up(self) -> None:
+    def request_reload(self) -> None:
         """Request a reload of the zone files."""
         self._reload_requested = True
         self._wakeup.set()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self._is_stopped = True
         self._wakeup.set()
 
     async def publish(self, table: AnswerTable | None = None) -> AnswerTable:
         """Publish `table`, or a table compiled from the loaded zones. Raises TimeoutError."""
-        self._alias_resolver.want(external_alias_targets(self._zones))
+        self._alias_resolver.set_targets(external_alias_targets(self._zones))
         if table is None:
             zones = self._key_store.sign(self._zones)
-            table = await asyncio.to_thread(compile_table, zones, outside=self._alias_resolver.found)
+            table = await asyncio.to_thread(compile_table, zones, outside=self._alias_resolver.addresses)
         await self._pool.publish(table)
         return table
 

@@ -33,16 +33,16 @@ class TableSaver:
         self._due, self._written, self._unflushed = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._written.set()
         self._thread = ThreadPoolExecutor(1, "dns-table")
-        self.fault = ""
+        self.error = ""
         """The reason why the latest table is not saved, or ""."""
 
-    def save(self, table: AnswerTable, known_s: float) -> None:
+    def save(self, table: AnswerTable, current_at: float) -> None:
         self._table = table
-        self.confirm(known_s)
+        self.confirm(current_at)
 
-    def confirm(self, known_s: float) -> None:
+    def confirm(self, current_at: float) -> None:
         """Queue an update of the file's timestamp."""
-        self._current_at = known_s
+        self._current_at = current_at
         self._written.clear()
         self._due.set()
 
@@ -96,9 +96,9 @@ class TableSaver:
         return ""
 
     def _set_error(self, error: str) -> None:
-        if error and error != self.fault:
+        if error and error != self.error:
             _log.error("dns_table_not_saved", reason=error)
-        self.fault = error
+        self.error = error
 
     async def _flush(self) -> None:
         """Fsync the file after writes. Later writes do not wait for this slow step."""

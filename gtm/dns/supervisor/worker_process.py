@@ -35,32 +35,32 @@ class WorkerUnresponsive(Exception):
 
 class WorkerSlot:
     """One worker slot. `on_status` receives every status and may return a follow-up command.
-    `sheet` is the file descriptor sent with `load`.
+    `table_fd` is the file descriptor sent with `load`.
     """
 
     def __init__(
         self,
-        number: int,
+        index: int,
         state_dir: Path,
         listen: tuple[tuple[str, int], ...],
-        greet: Callable[[int, WorkerStatus], WorkerCommand | None],
-        arguments: Callable[[], list[str]],
-        options: str,
+        on_status: Callable[[int, WorkerStatus], WorkerCommand | None],
+        get_arguments: Callable[[], list[str]],
+        options_json: str,
     ) -> None:
-        self.number = number
+        self.index = index
         self.status: WorkerStatus | None = None
         self.starts = 0
-        self.sheet: int | None = None
+        self.table_fd: int | None = None
         self._state_dir = state_dir
         self._listen = listen
-        self._on_status = greet
-        self._arguments = arguments
-        self._options = options
+        self._on_status = on_status
+        self._arguments = get_arguments
+        self._options = options_json
         self._child_pid: int | None = None
         self._sock: socket.socket | None = None
         self._lock = asyncio.Lock()
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Adopt a previous supervisor's worker, or start a new one. Raises WorkerUnresponsive."""
         if not await self._adopt():
             await self._start()
@@ -73,27 +73,29 @@ class WorkerSlot:
                 started_at = asyncio.get_running_loop().time()
                 while True:
                     await asyncio.sleep(LIVENESS_INTERVAL_S)
-                    await self.order(WorkerCommand("status"))
+                    await self.send_command(WorkerCommand("status"))
                     if asyncio.get_running_loop().time() - started_at > _STABLE_AFTER_S:
                         failures = 0
             except WorkerUnresponsive as error:
-                _log.warning("dns_worker_replaced", slot=self.number, reason=str(error))
+                _log.warning("dns_worker_replaced", slot=self.index, reason=str(error))
             if failures:  # the first replacement starts at once
                 await asyncio.sleep(backoff.delay_s(failures - 1))
             failures += 1
             try:
                 await self._start()
             except WorkerUnresponsive as error:
-                _log.error("dns_worker_not_started", slot=self.number, reason=str(error))
+                _log.error("dns_worker_not_started", slot=self.index, reason=str(error))
 
-    async def order(self, order: WorkerCommand, timeout_s: float = LIVENESS_TIMEOUT_S) -> WorkerStatus:
+    async def send_command(
+        self, command: WorkerCommand, timeout_s: float = LIVENESS_TIMEOUT_S
+    ) -> WorkerStatus:
         """Send a command and return the worker's status. Raises WorkerUnresponsive."""
         async with self._lock:
-            status = await self._exchange(order, timeout_s)
-            follow_up = self._on_status(self.number, status)
+            status = await self._exchange(command, timeout_s)
+            follow_up = self._on_status(self.index, status)
             if follow_up is not None:
                 status = await self._exchange(follow_up, timeout_s)
-                self._on_status(self.number, status)
+                self._on_status(self.index, status)
             return status
 
     async def quit(self) -> None:
@@ -128,9 +130,9 @@ class WorkerSlot:
         try:
             async with asyncio.timeout(timeout_s):
                 if self._sock is None:
-                    self._sock = connect_control(self._state_dir, self.number)
-                if command.op == "load" and self.sheet is not None:
-                    socket.send_fds(self._sock, [msgspec.json.encode(command)], [self.sheet])
+                    self._sock = connect_control(self._state_dir, self.index)
+                if command.op == "load" and self.table_fd is not None:
+                    socket.send_fds(self._sock, [msgspec.json.encode(command)], [self.table_fd])
                 else:
                     await loop.sock_sendall(self._sock, msgspec.json.encode(command))
             pid = self._child_pid or (self.status.pid if self.status else 0)
@@ -162,7 +164,7 @@ class WorkerSlot:
         if (status.protocol, status.listen, status.options) != (PROTOCOL, listen, self._options):
             await self.quit()
             return False
-        _log.info("dns_worker_adopted", slot=self.number, pid=status.pid)
+        _log.info("dns_worker_adopted", slot=self.index, pid=status.pid)
         return True
 
     async def _start(self) -> None:
@@ -173,13 +175,13 @@ class WorkerSlot:
         backoff = Backoff(0.005, 0.015)  # the worker's socket appears within about 100 ms
         while True:
             try:
-                status = await self.order(WorkerCommand("status"), _START_TIMEOUT_S)
+                status = await self.send_command(WorkerCommand("status"), _START_TIMEOUT_S)
                 if status.pid == child:
                     return
             except WorkerUnresponsive:
                 pass
             if self._reaped() or asyncio.get_running_loop().time() > deadline:
-                raise WorkerUnresponsive(f"worker {self.number} didn't start; see its standard error output")
+                raise WorkerUnresponsive(f"worker {self.index} didn't start; see its standard error output")
             await backoff.wait()
 
     def _spawn(self) -> int:
@@ -188,19 +190,19 @@ class WorkerSlot:
         Raises WorkerUnresponsive if the process cannot be created.
         """
         argv = [sys.executable, "-m", "gtm.dns.worker", "--state-dir", str(self._state_dir)]
-        argv += ["--slot", str(self.number), *self._arguments()]
+        argv += ["--slot", str(self.index), *self._arguments()]
         stdin_from_null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
         try:
             return os.posix_spawn(sys.executable, argv, os.environ, file_actions=stdin_from_null, setsid=True)
         except OSError as error:
             raise WorkerUnresponsive(
-                f"worker {self.number}: no process can be started: {error.strerror}"
+                f"worker {self.index}: no process can be started: {error.strerror}"
             ) from error
 
     def _running_worker_pid(self) -> int | None:
         """Return the PID from the slot's PID file if /proc confirms that it is a running worker."""
         try:
-            pid = int(pid_path(self._state_dir, self.number).read_text())
+            pid = int(pid_path(self._state_dir, self.index).read_text())
             argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         except (OSError, ValueError):
             return None
@@ -217,9 +219,7 @@ class WorkerSlot:
                 while self._child_pid is not None and not self._reaped():  # noqa: ASYNC110  # killed: a moment
                     await asyncio.sleep(0.002)
         except TimeoutError as error:
-            raise WorkerUnresponsive(
-                f"worker {self.number}: cannot kill process {self._child_pid}"
-            ) from error
+            raise WorkerUnresponsive(f"worker {self.index}: cannot kill process {self._child_pid}") from error
 
 
 async def receive(

@@ -29,30 +29,30 @@ _READ_SIZE = 65536
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BenchPlan:
-    """Benchmark settings. Queries cycle through `questions` (name, type) and `subnets` /24 client subnets.
-    `rate` limits queries per second (None is unlimited). A query is lost after `timeout_s`.
+    """Benchmark settings. Queries cycle through `questions` (name, type) and `subnet_count` /24 client subnets.
+    `max_rate_per_s` limits queries per second (None is unlimited). A query is lost after `timeout_s`.
     """
 
     server: tuple[str, int]
     questions: Sequence[tuple[str, str]]
     transport: str = "udp"
     duration_s: float = 5.0
-    clients: int = 8
-    outstanding: int = 128
-    rate: float | None = None
+    client_count: int = 8
+    max_outstanding: int = 128
+    max_rate_per_s: float | None = None
     timeout_s: float = 2.0
-    subnets: int = 0
+    subnet_count: int = 0
 
-    def faults(self) -> list[str]:
+    def errors(self) -> list[str]:
         """Return an error for each setting that is out of range."""
         checks = (
             ("duration_s", self.duration_s, 0.1, MAX_DURATION_S),
-            ("clients", self.clients, 1, _MAX_CLIENTS),
-            ("outstanding", self.outstanding, self.clients, _MAX_OUTSTANDING),
+            ("clients", self.client_count, 1, _MAX_CLIENTS),
+            ("outstanding", self.max_outstanding, self.client_count, _MAX_OUTSTANDING),
             ("questions", len(self.questions), 1, _MAX_QUERIES),
             ("timeout_s", self.timeout_s, 0.05, 30),
-            ("subnets", self.subnets, 0, 65536),
-            ("rate", 1 if self.rate is None else self.rate, 1, 10_000_000),
+            ("subnets", self.subnet_count, 0, 65536),
+            ("rate", 1 if self.max_rate_per_s is None else self.max_rate_per_s, 1, 10_000_000),
         )
         errors = [
             f"{name}: {value:g} is not in {low:g}..{high:g}"
@@ -81,7 +81,7 @@ class BenchResult:
 
 def run_bench(plan: BenchPlan) -> BenchResult:
     """Run a benchmark. Raises ConfigError for bad settings, QueryFailed for an unreachable server."""
-    errors = plan.faults()
+    errors = plan.errors()
     if errors:
         raise ConfigError(errors)
     run = _Run(plan)
@@ -97,11 +97,11 @@ def run_bench(plan: BenchPlan) -> BenchResult:
 
 @dataclass(slots=True)
 class _Client:
-    """One socket. `since` maps outstanding query IDs to send times, oldest first."""
+    """One socket. `sent_at_by_id` maps outstanding query IDs to send times, oldest first."""
 
     sock: socket.socket
-    since: dict[int, float] = field(default_factory=dict)
-    ident: int = 0
+    sent_at_by_id: dict[int, float] = field(default_factory=dict)
+    message_id: int = 0
     received: bytearray = field(default_factory=bytearray)
 
 
@@ -113,7 +113,7 @@ class _Run:
         self._poller = select.epoll()
         self._clients: dict[int, _Client] = {}
         self._queries = _query_cycle(plan)
-        self._window_per_client = plan.outstanding // plan.clients
+        self._window_per_client = plan.max_outstanding // plan.client_count
         self._histogram: Counter[int] = Counter()
         self._rcodes: Counter[int] = Counter()
         self._sent = self._lost = self._truncated = 0
@@ -123,7 +123,7 @@ class _Run:
         host, port = self._plan.server
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         kind = socket.SOCK_DGRAM if self._plan.transport == "udp" else socket.SOCK_STREAM
-        for _ in range(self._plan.clients):
+        for _ in range(self._plan.client_count):
             sock = socket.socket(family, kind)
             self._clients[sock.fileno()] = _Client(sock)
             sock.settimeout(self._plan.timeout_s)
@@ -145,7 +145,9 @@ class _Run:
             if now < end:
                 allowed = self._allowed(now - started_at)
                 for client in self._clients.values():
-                    allowed -= self._fill(client, min(allowed, self._window_per_client - len(client.since)))
+                    allowed -= self._fill(
+                        client, min(allowed, self._window_per_client - len(client.sent_at_by_id))
+                    )
             for fd, _ in self._poller.poll(0.005):
                 self._drain(self._clients[fd])
             now = time.perf_counter()
@@ -157,20 +159,20 @@ class _Run:
         self._expire(now + self._plan.timeout_s)
 
     def _outstanding(self) -> int:
-        return sum(len(client.since) for client in self._clients.values())
+        return sum(len(client.sent_at_by_id) for client in self._clients.values())
 
     def _allowed(self, elapsed_s: float) -> int:
         """Return how many queries the rate limit allows now."""
-        if self._plan.rate is None:
-            return self._plan.outstanding
-        return max(0, int(elapsed_s * self._plan.rate) + 1 - self._sent)
+        if self._plan.max_rate_per_s is None:
+            return self._plan.max_outstanding
+        return max(0, int(elapsed_s * self._plan.max_rate_per_s) + 1 - self._sent)
 
     def _fill(self, client: _Client, count: int) -> int:
         sent = 0
         over_tcp = self._plan.transport == "tcp"
         for _ in range(max(0, count)):
-            client.ident = (client.ident + 1) & 0xFFFF
-            wire = client.ident.to_bytes(2, "big") + next(self._queries)
+            client.message_id = (client.message_id + 1) & 0xFFFF
+            wire = client.message_id.to_bytes(2, "big") + next(self._queries)
             try:
                 if over_tcp:  # a short write needs a full send buffer
                     client.sock.setblocking(True)
@@ -182,7 +184,7 @@ class _Run:
                 break
             except ConnectionRefusedError:
                 continue  # caused by an earlier datagram; a dead server shows as lost queries
-            client.since[client.ident] = time.perf_counter()
+            client.sent_at_by_id[client.message_id] = time.perf_counter()
             sent += 1
         self._sent += sent
         return sent
@@ -215,7 +217,7 @@ class _Run:
     def _record_response(self, client: _Client, wire: bytes, now: float) -> None:
         if len(wire) < 12:
             return
-        sent_at = client.since.pop((wire[0] << 8) | wire[1], None)
+        sent_at = client.sent_at_by_id.pop((wire[0] << 8) | wire[1], None)
         if sent_at is None:
             return  # already timed out and counted as lost
         latency_s = now - sent_at
@@ -228,11 +230,11 @@ class _Run:
         for client in self._clients.values():
             expired_ids = [
                 message_id
-                for message_id, sent_at in client.since.items()
+                for message_id, sent_at in client.sent_at_by_id.items()
                 if now - sent_at > self._plan.timeout_s
             ]
             for message_id in expired_ids:
-                del client.since[message_id]
+                del client.sent_at_by_id[message_id]
             self._lost += len(expired_ids)
 
     def result(self) -> BenchResult:
@@ -270,14 +272,14 @@ def _bucket(seconds: float) -> int:
 
 def _query_cycle(plan: BenchPlan) -> Iterator[bytes]:
     """Return an endless cycle of queries without their ID field."""
-    if not plan.subnets:
-        return cycle([build_query(name, rtype, ident=0)[2:] for name, rtype in plan.questions])
-    count = max(plan.subnets, len(plan.questions))
+    if not plan.subnet_count:
+        return cycle([build_query(name, rtype, message_id=0)[2:] for name, rtype in plan.questions])
+    count = max(plan.subnet_count, len(plan.questions))
     questions = [plan.questions[number % len(plan.questions)] for number in range(count)]
-    subnets = [IPv4Address(0x0A000000 + ((number % plan.subnets) << 8)) for number in range(count)]
+    subnets = [IPv4Address(0x0A000000 + ((number % plan.subnet_count) << 8)) for number in range(count)]
     return cycle(
         [
-            build_query(name, rtype, ident=0, client=subnet)[2:]
+            build_query(name, rtype, message_id=0, client_subnet=subnet)[2:]
             for (name, rtype), subnet in zip(questions, subnets, strict=True)
         ]
     )

@@ -24,12 +24,12 @@ with warnings.catch_warnings():
     warnings.filterwarnings("ignore", "DSA is deprecated")
     import dns.dnssec
 
-SOON_S = 2 * 86400
+EXPIRY_WARNING_S = 2 * 86400
 """A signature this close to expiry is overdue for renewal."""
 
 _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 _DENIALS = (dns.rdatatype.NSEC, dns.rdatatype.NSEC3)
-Tell = Callable[[Level, str], None]
+ReportFinding = Callable[[Level, str], None]
 
 
 @dataclass(slots=True)
@@ -39,10 +39,10 @@ class _Chain:
     server: Server
     origin: dns.name.Name
     keys: dns.rrset.RRset
-    tell: Tell
-    first_end: int
+    report: ReportFinding
+    earliest_expiration: int
 
-    def judge(self, message: dns.message.Message, what: str) -> None:
+    def validate_message(self, message: dns.message.Message, subject: str) -> None:
         """Validate every RRset in the answer and authority sections."""
         for section in (message.answer, message.authority):
             for rrset in section:
@@ -51,31 +51,33 @@ class _Chain:
                 signatures = message.get_rrset(
                     section, rrset.name, rrset.rdclass, dns.rdatatype.RRSIG, rrset.rdtype
                 )
-                rrset_label = f"{what}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
+                rrset_label = f"{subject}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
                 if signatures is None:
-                    self.tell(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
+                    self.report(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
                 else:
                     self.validate(rrset, signatures, self.keys, rrset_label)
 
     def validate(
-        self, rrset: dns.rrset.RRset, signatures: dns.rrset.RRset, keys: dns.rrset.RRset, kind: str
+        self, rrset: dns.rrset.RRset, signatures: dns.rrset.RRset, keys: dns.rrset.RRset, rrset_label: str
     ) -> None:
         try:
             dns.dnssec.validate(rrset, signatures, {self.origin: keys})
         except dns.exception.DNSException as error:
-            self.tell(Level.FAULT, f"{kind}: validators reject it: {error}")
-        self.first_end = min(self.first_end, *(int(signature.expiration) for signature in signatures))
+            self.report(Level.FAULT, f"{rrset_label}: validators reject it: {error}")
+        self.earliest_expiration = min(
+            self.earliest_expiration, *(int(signature.expiration) for signature in signatures)
+        )
 
-    async def denial(self, name: dns.name.Name, rtype: dns.rdatatype.RdataType) -> None:
+    async def check_denial(self, name: dns.name.Name, rtype: dns.rdatatype.RdataType) -> None:
         """Check that nonexistent data has a signed and consistent denial of existence."""
         reply = await query_with_dnssec(self.server, name, rtype)
         subject = f"denial of {name} {dns.rdatatype.to_text(rtype)}"
         proofs = [rrset for rrset in reply.authority if rrset.rdtype in _DENIALS]
         if not proofs:
-            self.tell(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
+            self.report(Level.FAULT, f"{subject} has no NSEC or NSEC3 record; validators reject it")
         if any(rrset.name == name and _bitmap_has_type(rrset, rtype) for rrset in proofs):
-            self.tell(Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it")
-        self.judge(reply, subject)
+            self.report(Level.FAULT, f"{subject}: its NSEC record lists the type; validators reject it")
+        self.validate_message(reply, subject)
 
 
 def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> bool:
@@ -83,7 +85,7 @@ def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> 
     return dns.rdatatype.to_text(rtype) in rrset[0].to_text().split()[1:]
 
 
-async def check_signed(server: Server, zone: str, parent: ParentView | None, tell: Tell) -> None:
+async def check_signed(server: Server, zone: str, parent: ParentView | None, report: ReportFinding) -> None:
     """Validate one server's zone. If `parent` is None, trust the zone's own keys.
 
     Raises QueryFailed if the server does not respond.
@@ -91,36 +93,38 @@ async def check_signed(server: Server, zone: str, parent: ParentView | None, tel
     origin = dns.name.from_text(zone)
     reply = await query_with_dnssec(server, origin, dns.rdatatype.DNSKEY)
     keys = answer_rrset(reply, origin, dns.rdatatype.DNSKEY)
-    ds_records = frozenset[bytes]().union(*parent.records.values()) if parent is not None else frozenset()
+    ds_records = (
+        frozenset[bytes]().union(*parent.ds_by_server.values()) if parent is not None else frozenset()
+    )
     if keys is None:
         if ds_records:
-            tell(Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone")
+            report(Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone")
         return
     signatures = reply.get_rrset(
         reply.answer, origin, keys.rdclass, dns.rdatatype.RRSIG, dns.rdatatype.DNSKEY
     )
     if signatures is None:
-        tell(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
+        report(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
         return
-    chain = _Chain(server, origin, keys, tell, 1 << 62)
+    chain = _Chain(server, origin, keys, report, 1 << 62)
     trusted_keys = _keys_matching_ds(origin, keys, ds_records)
     if parent is not None and not ds_records:
-        tell(
+        report(
             Level.NOTE,
             "is signed, but its parent has no DS, so resolvers do not validate it: "
             f"gtm dns ds {zone} --keys DIR",
         )
     elif ds_records and not trusted_keys:
-        tell(Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone")
+        report(Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone")
         return
     chain.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
     for rtype in (dns.rdatatype.SOA, dns.rdatatype.NS):
-        chain.judge(await query_with_dnssec(server, origin, rtype), dns.rdatatype.to_text(rtype))
-    await chain.denial(dns.name.from_text(_NONEXISTENT_LABEL, origin), dns.rdatatype.A)
-    await chain.denial(origin, dns.rdatatype.RdataType(1000))
-    remaining_s = chain.first_end - time.time()
-    if 0 < remaining_s < SOON_S:
-        tell(
+        chain.validate_message(await query_with_dnssec(server, origin, rtype), dns.rdatatype.to_text(rtype))
+    await chain.check_denial(dns.name.from_text(_NONEXISTENT_LABEL, origin), dns.rdatatype.A)
+    await chain.check_denial(origin, dns.rdatatype.RdataType(1000))
+    remaining_s = chain.earliest_expiration - time.time()
+    if 0 < remaining_s < EXPIRY_WARNING_S:
+        report(
             Level.WARNING,
             f"a signature expires within {remaining_s / 3600:.0f} h; check that it is being renewed",
         )

@@ -35,59 +35,63 @@ class _Check:
     server: tuple[str, int]
     origin: str
     timeout_s: float
-    found: list[ZoneFinding] = field(default_factory=list)
+    findings: list[ZoneFinding] = field(default_factory=list)
 
     @property
-    def where(self) -> str:
+    def address(self) -> str:
         return f"{self.server[0]}:{self.server[1]}"
 
-    def tell(self, level: Level, message: str) -> None:
-        self.found.append(ZoneFinding(level=level, where=self.where, message=f"{self.origin}: {message}"))
+    def report(self, level: Level, message: str) -> None:
+        self.findings.append(
+            ZoneFinding(level=level, where=self.address, message=f"{self.origin}: {message}")
+        )
 
-    async def ask(
-        self, rtype: str, *, label: str = "", transport: str = "udp", subnet: bool = False
+    async def send_query(
+        self, rtype: str, *, label: str = "", transport: str = "udp", with_ecs: bool = False
     ) -> Reply | None:
         name = f"{label}.{self.origin.removeprefix('.')}" if label else self.origin
-        client = _SUBNET if subnet else None
+        client = _SUBNET if with_ecs else None
         try:
             return await query(
-                self.server, name, rtype, client=client, transport=transport, timeout_s=self.timeout_s
+                self.server, name, rtype, client_subnet=client, transport=transport, timeout_s=self.timeout_s
             )
         except QueryFailed as error:
-            self.tell(Level.FAULT, f"{name} {rtype} over {transport}: {error}")
+            self.report(Level.FAULT, f"{name} {rtype} over {transport}: {error}")
             return None
 
-    async def apex(self) -> tuple[str, ...]:
+    async def check_apex(self) -> tuple[str, ...]:
         """Return the SOA records, and check that UDP and TCP agree."""
-        over_udp = await self.ask("SOA")
+        over_udp = await self.send_query("SOA")
         soa = _texts(over_udp, "SOA")
         if over_udp is not None and not soa:
-            self.tell(Level.FAULT, f"isn't served: {over_udp.rcode}")
+            self.report(Level.FAULT, f"isn't served: {over_udp.rcode}")
         if over_udp is None or not soa:
             return ()
         if "aa" not in over_udp.flags:
-            self.tell(Level.WARNING, "the answer for the SOA isn't authoritative (no AA)")
+            self.report(Level.WARNING, "the answer for the SOA isn't authoritative (no AA)")
         if "ra" in over_udp.flags:
-            self.tell(Level.WARNING, "offers recursion (RA); an authoritative server shouldn't")
-        over_tcp = await self.ask("SOA", transport="tcp")
+            self.report(Level.WARNING, "offers recursion (RA); an authoritative server shouldn't")
+        over_tcp = await self.send_query("SOA", transport="tcp")
         if over_tcp is not None and _texts(over_tcp, "SOA") != soa:
-            self.tell(Level.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)")
+            self.report(Level.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)")
         return soa
 
-    async def denials(self) -> None:
+    async def check_denials(self) -> None:
         """Check negative answers and the ECS scope of static data."""
-        missing = await self.ask("A", label=_NONEXISTENT_LABEL)
+        missing = await self.send_query("A", label=_NONEXISTENT_LABEL)
         if missing is not None and missing.rcode == "NXDOMAIN" and not missing.authority:
-            self.tell(Level.WARNING, "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)")
-        unknown_type = await self.ask("TYPE1000")
+            self.report(
+                Level.WARNING, "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)"
+            )
+        unknown_type = await self.send_query("TYPE1000")
         if unknown_type is not None and (unknown_type.rcode != "NOERROR" or unknown_type.answer):
-            self.tell(
+            self.report(
                 Level.WARNING,
                 f"an unknown type gives {unknown_type.rcode}, not NODATA (RFC 8906 section 8.1.2)",
             )
-        with_ecs = await self.ask("SOA", subnet=True)
+        with_ecs = await self.send_query("SOA", with_ecs=True)
         if with_ecs is not None and with_ecs.scope:
-            self.tell(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
+            self.report(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
 
 
 def _texts(reply: Reply | None, rtype: str) -> tuple[str, ...]:
@@ -101,19 +105,19 @@ async def check_server(
     warning. `parent` holds the parent's DS records, if known.
     """
     check = _Check(server, origin, timeout_s)
-    soa = await check.apex()
+    soa = await check.check_apex()
     name_servers: tuple[str, ...] = ()
     if soa:
-        name_servers = _texts(await check.ask("NS"), "NS")
+        name_servers = _texts(await check.send_query("NS"), "NS")
         if not name_servers:
-            check.tell(Level.WARNING, "has no NS records")
-        await check.denials()
+            check.report(Level.WARNING, "has no NS records")
+        await check.check_denials()
         try:
-            await check_signed(server, origin, parent, check.tell)
+            await check_signed(server, origin, parent, check.report)
         except QueryFailed as error:
-            check.tell(Level.FAULT, str(error))
+            check.report(Level.FAULT, str(error))
     return ServerView(
-        server=check.where, soa=soa[0] if soa else "", servers=name_servers, findings=tuple(check.found)
+        server=check.address, soa=soa[0] if soa else "", servers=name_servers, findings=tuple(check.findings)
     )
 
 

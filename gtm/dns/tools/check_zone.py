@@ -51,8 +51,8 @@ def check_table(table: AnswerTable) -> tuple[ZoneFinding, ...]:
     )
 
 
-def faults_as_findings(where: str, faults: Iterable[str]) -> tuple[ZoneFinding, ...]:
-    return tuple(ZoneFinding(level=Level.FAULT, where=where, message=error) for error in faults)
+def faults_as_findings(where: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
+    return tuple(ZoneFinding(level=Level.FAULT, where=where, message=error) for error in errors)
 
 
 def _advice(zone: Zone) -> Iterator[str]:
@@ -124,14 +124,14 @@ def _may_have_address(zone: Zone, target: bytes) -> bool:
     )
 
 
-def document_findings(documents: Iterable[Document], known: Iterable[Finding]) -> list[Finding]:
+def document_findings(resources: Iterable[Document], known_findings: Iterable[Finding]) -> list[Finding]:
     """Return the errors and warnings of DnsZone resources, without advice.
 
-    Resources with an error in `known` are skipped to avoid duplicates.
+    Resources with an error in `known_findings` are skipped to avoid duplicates.
     """
-    invalid_resources = {finding.document for finding in known if finding.severity is Severity.ERROR}
+    invalid_resources = {finding.document for finding in known_findings if finding.severity is Severity.ERROR}
     findings: list[Finding] = []
-    for resource in documents:
+    for resource in resources:
         if not isinstance(resource, DnsZone) or str(resource.key) in invalid_resources:
             continue
         try:

@@ -61,13 +61,13 @@ def build_query(
     name: str,
     rtype: str,
     *,
-    ident: int,
-    client: Subnet | None = None,
+    message_id: int,
+    client_subnet: Subnet | None = None,
     dnssec_ok: bool = False,
-    edns: bool = True,
-    recursion: bool = False,
+    use_edns: bool = True,
+    recursion_desired: bool = False,
 ) -> bytes:
-    """Build an EDNS(0) query. `client` sets the client subnet; a bare address becomes a /24 or /56.
+    """Build an EDNS(0) query. `client_subnet` sets the client subnet; a bare address becomes a /24 or /56.
 
     Raises ConfigError for an invalid name or type.
     """
@@ -80,10 +80,10 @@ def build_query(
         wire = name_from_text(name if name.endswith(".") else name + ".")
     except InvalidNameError as error:
         raise ConfigError([f"name: {error}"]) from None
-    options = _subnet_option(client) if client is not None else b""
+    options = _subnet_option(client_subnet) if client_subnet is not None else b""
     opt = struct.pack("!BHHIH", 0, Type.OPT, UDP_SIZE, 0x8000 if dnssec_ok else 0, len(options)) + options
-    header = HEADER.pack(ident, RD if recursion else 0, 1, 0, 0, 1 if edns else 0)
-    return header + wire + struct.pack("!HH", qtype, CLASS_IN) + (opt if edns else b"")
+    header = HEADER.pack(message_id, RD if recursion_desired else 0, 1, 0, 0, 1 if use_edns else 0)
+    return header + wire + struct.pack("!HH", qtype, CLASS_IN) + (opt if use_edns else b"")
 
 
 def _subnet_option(client: Subnet) -> bytes:
@@ -148,25 +148,27 @@ async def query(
     name: str,
     rtype: str = "A",
     *,
-    client: Subnet | None = None,
+    client_subnet: Subnet | None = None,
     transport: str = "auto",
     dnssec_ok: bool = False,
     timeout_s: float = 2.0,
-    recursion: bool = False,
-    source: str | None = None,
+    recursion_desired: bool = False,
+    source_address: str | None = None,
 ) -> Reply:
-    """Query one server. `recursion` sets the RD flag. `transport` is udp, tcp or auto, which falls back to
-    TCP if the response is truncated. `source` is the local address to send from.
+    """Query one server. `recursion_desired` sets the RD flag. `transport` is udp, tcp or auto, which falls back to
+    TCP if the response is truncated. `source_address` is the local address to send from.
 
     Raises ConfigError for an invalid query, and QueryFailed if no response arrives within `timeout_s`.
     """
     wire = build_query(
-        name, rtype, ident=secrets.randbelow(65536), client=client, dnssec_ok=dnssec_ok, recursion=recursion
+        name, rtype, message_id=secrets.randbelow(65536), client_subnet=client_subnet, dnssec_ok=dnssec_ok, recursion_desired=recursion_desired
     )  # fmt: skip
     started_at = time.monotonic()
     try:
         async with asyncio.timeout(timeout_s):
-            reply, used_transport = await exchange(server, wire, transport=transport, source=source)
+            reply, used_transport = await exchange(
+                server, wire, transport=transport, source_address=source_address
+            )
     except TimeoutError:
         raise QueryFailed(f"{server[0]}:{server[1]}: no response within {timeout_s:g} s") from None
     except OSError as error:

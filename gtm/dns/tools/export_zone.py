@@ -48,7 +48,7 @@ class ZoneText:
     left_out: tuple[str, ...]
     unresolved: tuple[str, ...] = ()
 
-    def text(self) -> str:
+    def to_text(self) -> str:
         """Return the zone file text (RFC 1035 section 5)."""
         lines = [f"$ORIGIN {self.origin}"]
         if self.locality:

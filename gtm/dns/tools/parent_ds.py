@@ -21,13 +21,13 @@ _IN = dns.rdataclass.IN
 
 
 async def query_with_dnssec(
-    server: Server, name: dns.name.Name, rtype: dns.rdatatype.RdataType, *, resolve: bool = False
+    server: Server, name: dns.name.Name, rtype: dns.rdatatype.RdataType, *, recursion_desired: bool = False
 ) -> dns.message.Message:
-    """Send a query with the DO bit, and use TCP if the response is truncated. `resolve` sets RD and CD, so
+    """Send a query with the DO bit, and use TCP if the response is truncated. `recursion_desired` sets RD and CD, so
     that a resolver recurses without validating. Raises QueryFailed.
     """
     query = dns.message.make_query(name, rtype, want_dnssec=True)
-    query.flags = dns.flags.Flag(dns.flags.RD | dns.flags.CD if resolve else 0)
+    query.flags = dns.flags.Flag(dns.flags.RD | dns.flags.CD if recursion_desired else 0)
     host, port = server
     try:
         async with asyncio.timeout(3.0):
@@ -51,7 +51,7 @@ def answer_rrset(
 class ParentView:
     """Wire-format DS RDATA by server, and the longest DS TTL."""
 
-    records: dict[str, frozenset[bytes]]
+    ds_by_server: dict[str, frozenset[bytes]]
     ttl_s: int
 
 
@@ -79,14 +79,16 @@ async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]
     while name != dns.name.root:
         name = name.parent()
         ns_rrset = answer_rrset(
-            await query_with_dnssec(resolver, name, dns.rdatatype.NS, resolve=True), name, dns.rdatatype.NS
+            await query_with_dnssec(resolver, name, dns.rdatatype.NS, recursion_desired=True),
+            name,
+            dns.rdatatype.NS,
         )
         if ns_rrset is None:
             continue
         servers: list[Server] = []
         for rdata in ns_rrset:
             host = dns.name.from_text(rdata.to_text())
-            reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, resolve=True)
+            reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, recursion_desired=True)
             servers += [
                 (address.to_text(), 53) for address in answer_rrset(reply, host, dns.rdatatype.A) or ()
             ]

@@ -86,10 +86,10 @@ class Trace:
 
 
 def trace(
-    table: AnswerTable, qname: str, qtype: str, client: IPAddress, background: TraceInputs | None = None
+    table: AnswerTable, qname: str, qtype: str, client: IPAddress, inputs: TraceInputs | None = None
 ) -> Trace:
     """Explain the answer to a query from `client`. Raises InvalidNameError or RdataError if it is invalid."""
-    trace_inputs = background or TraceInputs()
+    trace_inputs = inputs or TraceInputs()
     name = name_from_text(qname if qname.endswith(".") else qname + ".")
     rtype = int(Type.ANY) if qtype.upper() == "ANY" else type_number(qtype)
     locality = table.localities.locate(client)
@@ -102,13 +102,13 @@ def trace(
     intro = [
         f"{client} is in client locality {table.locate(client) or '(any)'}" + (f": {rule}" if rule else "")
     ]
-    if not table.hears(name.lower()):
+    if not table.uses_ecs(name.lower()):
         intro.append("the zone ignores client subnets: the source address is used, and the scope is 0")
     if table.not_ready:
         intro.append("the table is stale or not loaded: SERVFAIL until a new table is published")
-    service = result.use.steered.service if result.use else None
+    service = result.selection.steered.service if result.selection else None
     service_plan = trace_inputs.plan.services.get(service or "") if trace_inputs.plan else None
-    uses_ecs = result.use is not None and table.hears(name.lower())
+    uses_ecs = result.selection is not None and table.uses_ecs(name.lower())
     ttl_s = min((rrset.ttl for rrset in result.answer or result.authority), default=None)
     return Trace(
         locality=table.locate(client),
@@ -127,13 +127,13 @@ def trace(
 
 
 def _ttl_reason(result: LookupResult, service_plan: ServicePlan | None, inputs: TraceInputs) -> str:
-    if result.use is None:
+    if result.selection is None:
         return (
             "set in the zone"
             if result.answer
             else "the lowest of the SOA TTL, the SOA minimum and the name's TTL"
         )
-    ttls = (inputs.ttls or {}).get(result.use.steered.service)
+    ttls = (inputs.ttls or {}).get(result.selection.steered.service)
     if service_plan is None or ttls is None:
         return "set by the current plan"
     if service_plan.ttl_s >= ttls.max:
@@ -157,16 +157,16 @@ def _route(service_plan: ServicePlan | None, locality: str) -> Route | None:
 
 def _sentences(table: AnswerTable, result: LookupResult, qtype: int) -> list[str]:
     steps = result.steps
-    if result.use is not None:  # later steps hold only for one of the variants
+    if result.selection is not None:  # later steps hold only for one of the variants
         steps = [step for step in steps if step.kind not in (LookupStepKind.NODATA, LookupStepKind.ANY)]
-    unresolved = table.unresolved_targets.get(result.turn[0], ())
+    unresolved = table.unresolved_targets.get(result.rotation_key[0], ())
     if unresolved:
         steps = [step for step in steps if step.kind is not LookupStepKind.UNRESOLVED]
     sentences = [_sentence(step, qtype) for step in steps]
-    if table.sources and table.sources.layout and qtype in (Type.A, Type.AAAA):
-        for service, names in table.sources.layout.names.items():
-            if service and result.turn[0] in names:
-                sentences += table.sources.steered[service].warnings
+    if table.inputs and table.inputs.layout and qtype in (Type.A, Type.AAAA):
+        for service, names in table.inputs.layout.names_by_service.items():
+            if service and result.rotation_key[0] in names:
+                sentences += table.inputs.steered_sets[service].warnings
     return sentences + [
         f"the CNAME target {name_to_text(name)} is flattened by each DNS node; this explanation omits it"
         for name in unresolved
@@ -181,9 +181,9 @@ def _sentence(step: LookupStep, qtype: int) -> str:
 
 
 def _shares(result: LookupResult, route: Route | None) -> tuple[TracedShare, ...]:
-    if result.use is None:
+    if result.selection is None:
         return ()
-    steered = result.use.steered
+    steered = result.selection.steered
     reasons = {target.cluster: str(target.because) for target in route.targets} if route else {}
     if route is not None and route.outcome is not None:
         reasons = {cluster: str(route.outcome) for cluster in steered.clusters} | reasons
@@ -192,10 +192,10 @@ def _shares(result: LookupResult, route: Route | None) -> tuple[TracedShare, ...
             cluster=steered.clusters[index],
             weight=weight,
             addresses=tuple(
-                name_to_text(rdata) if index in result.use.cnames else str(ip_address(rdata))
+                name_to_text(rdata) if index in result.selection.cname_clusters else str(ip_address(rdata))
                 for rdata in steered.addresses[index]
             ),
             because=reasons.get(steered.clusters[index], ""),
         )
-        for index, weight in result.use.shares
+        for index, weight in result.selection.shares
     )

@@ -62,9 +62,9 @@ def zone_records(table: AnswerTable, zone: ZoneTable, locality: int) -> Iterator
         yield from records_of(table, name, node, locality)
 
 
-def changed_names(now: ZoneTable, before: ZoneTable) -> AbstractSet[bytes]:
+def changed_names(current: ZoneTable, previous: ZoneTable) -> AbstractSet[bytes]:
     """Return the names that may differ between two versions of a zone."""
-    if isinstance(now.nodes, LazyDict) and isinstance(before.nodes, LazyDict):
-        return now.nodes.differing(before.nodes)
-    names = now.nodes.keys() | before.nodes.keys()
-    return {name for name in names if now.nodes.get(name) != before.nodes.get(name)}
+    if isinstance(current.nodes, LazyDict) and isinstance(previous.nodes, LazyDict):
+        return current.nodes.differing_keys(previous.nodes)
+    names = current.nodes.keys() | previous.nodes.keys()
+    return {name for name in names if current.nodes.get(name) != previous.nodes.get(name)}

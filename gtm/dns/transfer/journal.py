@@ -41,15 +41,15 @@ class _State:
     """
 
     soas: dict[int, Rrset] = field(default_factory=dict)
-    next: ZoneDelta | None = None
+    delta_to_next: ZoneDelta | None = None
     transfers: set[tuple[IPAddress, int]] = field(default_factory=set)
 
     @property
-    def last(self) -> Rrset:
+    def latest_soa(self) -> Rrset:
         """The most recently served SOA of this version."""
         return next(reversed(self.soas.values()))
 
-    def note(self, soa: Rrset) -> None:
+    def add_soa(self, soa: Rrset) -> None:
         if len(self.soas) >= _MAX_SERIALS:
             del self.soas[next(iter(self.soas))]
         self.soas[serial_of(soa)] = soa
@@ -62,11 +62,11 @@ class Journal:
         self._table: AnswerTable | None = None
         self._states: dict[bytes, deque[_State]] = {}
 
-    def holds(self) -> bool:
+    def has_zones(self) -> bool:
         """Return whether the journal tracks a zone."""
         return bool(self._states)
 
-    def note(self, table: AnswerTable) -> frozenset[bytes]:
+    def record_table(self, table: AnswerTable) -> frozenset[bytes]:
         """Record the table now being served, and return the zones whose records changed."""
         if table is self._table:
             return frozenset()
@@ -88,27 +88,27 @@ class Journal:
                 states = self._states[zone_key] = deque([_State()])
                 changed_zones.add(zone_key)
             elif delta.size:
-                states[-1].next = delta
+                states[-1].delta_to_next = delta
                 states.append(_State())
                 changed_zones.add(zone_key)
-            states[-1].note(table.soas[zone_key])
+            states[-1].add_soa(table.soas[zone_key])
             while len(states) > _MAX_VERSIONS or _size(states) > _MAX_RECORDS:
                 states.popleft()
         return frozenset(changed_zones)
 
-    def note_transfer(self, key: bytes, serial: int, client: IPAddress) -> None:
+    def record_transfer(self, zone_key: bytes, serial: int, client: IPAddress) -> None:
         """Record that this process sent a version to `client`."""
-        for state in self._states.get(key, ()):
+        for state in self._states.get(zone_key, ()):
             if serial in state.soas and len(state.transfers) < _MAX_TRANSFERS:
                 state.transfers.add((client, serial))
 
-    def has_transferred(self, key: bytes, serial: int, client: IPAddress) -> bool:
+    def has_transferred(self, zone_key: bytes, serial: int, client: IPAddress) -> bool:
         """Return whether `client` got the version with this serial from this process."""
-        return any((client, serial) in state.transfers for state in self._states.get(key, ()))
+        return any((client, serial) in state.transfers for state in self._states.get(zone_key, ()))
 
-    def since(self, key: bytes, serial: int) -> tuple[Rrset, ...] | None:
+    def changes_since(self, zone_key: bytes, serial: int) -> tuple[Rrset, ...] | None:
         """Return the difference sequences since `serial` (RFC 1995 section 4), or None if it is unknown."""
-        states = list(self._states.get(key, ()))
+        states = list(self._states.get(zone_key, ()))
         for index, state in enumerate(states):
             if serial in state.soas:
                 return tuple(_difference_sequences(states[index:], state.soas[serial]))
@@ -120,27 +120,27 @@ def serial_of(soa: Rrset) -> int:
 
 
 def _difference_sequences(states: Sequence[_State], soa: Rrset) -> Iterator[Rrset]:
-    if len(states) == 1 and states[0].last != soa:
-        yield from (soa, states[0].last)  # the same records under a later serial
+    if len(states) == 1 and states[0].latest_soa != soa:
+        yield from (soa, states[0].latest_soa)  # the same records under a later serial
     for state, following in pairwise(states):
-        assert state.next is not None
-        yield from (soa, *state.next.removed, following.last, *state.next.added)
-        soa = following.last
+        assert state.delta_to_next is not None
+        yield from (soa, *state.delta_to_next.removed, following.latest_soa, *state.delta_to_next.added)
+        soa = following.latest_soa
 
 
 def _size(states: deque[_State]) -> int:
-    return sum(state.next.size for state in states if state.next is not None)
+    return sum(state.delta_to_next.size for state in states if state.delta_to_next is not None)
 
 
-def zone_delta(key: bytes, table: AnswerTable, before: AnswerTable | None) -> ZoneDelta | None:
+def zone_delta(zone_key: bytes, table: AnswerTable, previous: AnswerTable | None) -> ZoneDelta | None:
     """Return a zone's changes between two tables, or None if there is no comparable version."""
-    zone = table.zones[key]
+    zone = table.zones[zone_key]
     old_zone: ZoneTable | None = (
-        before.zones.get(key) if before is not None and not before.not_ready else None
+        previous.zones.get(zone_key) if previous is not None and not previous.not_ready else None
     )
-    if before is None or old_zone is None or old_zone.transfer is None or zone.transfer is None:
+    if previous is None or old_zone is None or old_zone.transfer is None or zone.transfer is None:
         return None
-    if zone is old_zone or table.digest == before.digest:  # usually only the serial changed
+    if zone is old_zone or table.digest == previous.digest:  # usually only the serial changed
         return ZoneDelta((), ())
     names = changed_names(zone, old_zone)
     if old_zone.transfer.locality != zone.transfer.locality:
@@ -149,7 +149,7 @@ def zone_delta(key: bytes, table: AnswerTable, before: AnswerTable | None) -> Zo
     added: list[Rrset] = []
     for name in sorted(names):
         old, new = old_zone.nodes.get(name), zone.nodes.get(name)
-        old_rrsets = list(records_of(before, name, old, old_zone.transfer.locality)) if old else []
+        old_rrsets = list(records_of(previous, name, old, old_zone.transfer.locality)) if old else []
         new_rrsets = list(records_of(table, name, new, zone.transfer.locality)) if new else []
         removed += [rrset for rrset in old_rrsets if rrset not in new_rrsets]
         added += [rrset for rrset in new_rrsets if rrset not in old_rrsets]

@@ -41,8 +41,8 @@ class Notifier:
     Messages leave from one of `sources`, because secondaries accept them only from their primaries.
     """
 
-    def __init__(self, registry: CollectorRegistry, sources: Sequence[str] = ()) -> None:
-        self._sources = [ip_address(source) for source in sources if is_address(source)]
+    def __init__(self, registry: CollectorRegistry, source_addresses: Sequence[str] = ()) -> None:
+        self._sources = [ip_address(source) for source in source_addresses if is_address(source)]
         self._rejections: dict[tuple[bytes, Target], str] = {}
         self._targets: dict[bytes, tuple[Target, ...]] = {}
         self._journal = Journal()
@@ -79,17 +79,17 @@ class Notifier:
                 for target in rule.notify:
                     self._start(zone_key, target)
 
-    def repeat(self, key: bytes, server: tuple[str, int]) -> None:
+    def repeat(self, zone_key: bytes, server: tuple[str, int]) -> None:
         """Notify a secondary again, unless an earlier NOTIFY is still being retried."""
-        for target in self._targets.get(key, ()):
-            task = self._tasks.get((key, target))
-            if target[:2] == server and key in self._soas and (task is None or task.done()):
-                self._start(key, target)
+        for target in self._targets.get(zone_key, ()):
+            task = self._tasks.get((zone_key, target))
+            if target[:2] == server and zone_key in self._soas and (task is None or task.done()):
+                self._start(zone_key, target)
 
-    def rejection(self, key: bytes, server: tuple[str, int]) -> str:
+    def rejection(self, zone_key: bytes, server: tuple[str, int]) -> str:
         """Return why a secondary did not accept the zone's last NOTIFY, or ""."""
-        targets = (target for target in self._targets.get(key, ()) if target[:2] == server)
-        return next((self._rejections.get((key, target), "") for target in targets), "")
+        targets = (target for target in self._targets.get(zone_key, ()) if target[:2] == server)
+        return next((self._rejections.get((zone_key, target), "") for target in targets), "")
 
     def source_for(self, server: tuple[str, int]) -> str | None:
         """Return the local address for messages to `server`, or None to leave the choice to the kernel."""
@@ -119,10 +119,10 @@ class Notifier:
 
     async def _changed_zones(self, table: AnswerTable) -> frozenset[bytes]:
         """Return the changed zones. Comparing transferable zones is slow, so it runs in a thread."""
-        if self._journal.holds() or any(zone.transfer is not None for zone in table.zones.values()):
+        if self._journal.has_zones() or any(zone.transfer is not None for zone in table.zones.values()):
             loop = asyncio.get_running_loop()
-            return await loop.run_in_executor(self._thread, self._journal.note, table)
-        return self._journal.note(table)
+            return await loop.run_in_executor(self._thread, self._journal.record_table, table)
+        return self._journal.record_table(table)
 
     async def close(self) -> None:
         await cancel_and_wait(*self._tasks.values())
@@ -146,7 +146,7 @@ class Notifier:
             try:
                 async with asyncio.timeout(wait_s):
                     message = self._message(zone_key, soa, tsig_key_name)
-                    reply, _ = await exchange((host, port), message, transport="udp", source=source)
+                    reply, _ = await exchange((host, port), message, transport="udp", source_address=source)
                 rcode = reply[3] & 0xF
                 outcome = "heard" if rcode == Rcode.NOERROR else f"rcode-{rcode}"
                 if rcode != Rcode.NOERROR:

@@ -15,12 +15,12 @@ _CONFLICTS, _CONFLICT_WINDOW_S = 3, 300.0
 class Poll:
     """A secondary's serial, or the `error` that kept it from giving one.
 
-    `differing` is a steered name for which the secondary has other records than this node.
+    `differing_name` is a steered name for which the secondary has other records than this node.
     """
 
     serial: int = 0
     error: str = ""
-    differing: str = ""
+    differing_name: str = ""
 
 
 @dataclass(slots=True)
@@ -34,29 +34,31 @@ class SecondaryState:
     _compared_changes: int | None = None
     _conflicts: deque[float] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
 
-    def observe(self, poll: Poll, own: ZoneVersion, now: float, *, outdated: bool = False) -> int | None:
+    def observe(
+        self, poll: Poll, local_version: ZoneVersion, now: float, *, is_outdated: bool = False
+    ) -> int | None:
         """Record a poll at monotonic time `now`, and return the serial that this node must reach, if any.
 
-        A node whose state is `outdated` never overrules another node.
+        A node whose state is `is_outdated` never overrules another node.
         """
         min_serial = None
         if poll.error:
             problem = poll.error
-        elif poll.serial != own.serial and not is_after(poll.serial, own.serial):
-            problem = f"lags: it has serial {poll.serial}, and this node has {own.serial}"
+        elif poll.serial != local_version.serial and not is_after(poll.serial, local_version.serial):
+            problem = f"lags: it has serial {poll.serial}, and this node has {local_version.serial}"
             if poll.serial == self._awaited_serial or is_after(poll.serial, self._awaited_serial):
                 self._unsynced_at = None  # it follows a zone that keeps changing
-        elif outdated:
-            problem = _ahead(poll) if poll.differing else ""
+        elif is_outdated:
+            problem = _ahead(poll) if poll.differing_name else ""
         else:
-            min_serial = self._resolve(poll, own, now)
+            min_serial = self._resolve(poll, local_version, now)
             problem = _ahead(poll) if min_serial not in (None, poll.serial) else ""
         self.is_synced = not problem
         if not problem:
             self._unsynced_at = None
         elif self._unsynced_at is None:
             self._unsynced_at = now
-            self._awaited_serial = own.serial if min_serial is None else min_serial
+            self._awaited_serial = local_version.serial if min_serial is None else min_serial
         if len(self._conflicts) == _CONFLICTS and now - self._conflicts[0] < _CONFLICT_WINDOW_S:
             self.problem = "keeps getting ahead with other records, so another primary disagrees"
         else:
@@ -67,11 +69,11 @@ class SecondaryState:
     def _resolve(self, poll: Poll, local_version: ZoneVersion, now: float) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
         is_ahead = poll.serial != local_version.serial
-        has_local_changes = self._compared_changes != local_version.changes
-        self._compared_changes = local_version.changes
+        has_local_changes = self._compared_changes != local_version.change_count
+        self._compared_changes = local_version.change_count
         if is_ahead and has_local_changes:
             return next_serial(poll.serial)  # it may have ignored this node's last change
-        if poll.differing:
+        if poll.differing_name:
             self._conflicts.append(now)
             return next_serial(poll.serial)
         # Secondaries let a zone expire if every primary that they reach has a lower serial.
@@ -79,5 +81,5 @@ class SecondaryState:
 
 
 def _ahead(poll: Poll) -> str:
-    records = f" and other records for {poll.differing}" if poll.differing else ""
+    records = f" and other records for {poll.differing_name}" if poll.differing_name else ""
     return f"is ahead: it has serial {poll.serial}{records}, which did not come from this node"

@@ -41,12 +41,12 @@ def later_serial(serial: int, other: int) -> int:
 class ZoneVersion:
     """A zone's serial, and the hour in which it was last checked.
 
-    `changes` counts this process's changes to the zone's content. Renewed signatures do not count.
+    `change_count` counts this process's changes to the zone's content. Renewed signatures do not count.
     """
 
     serial: int
     hour: int | None
-    changes: int
+    change_count: int
 
 
 class ZoneSerials:
@@ -60,31 +60,31 @@ class ZoneSerials:
         }
 
     def assign(
-        self, table: AnswerTable, now: float, minimums: Mapping[bytes, int], *, outdated: bool = False
+        self, table: AnswerTable, now: float, min_serials: Mapping[bytes, int], *, is_outdated: bool = False
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `minimums` holds the serials that zones must reach. A node whose state is `outdated` stays an hour
+        `min_serials` holds the serials that zones must reach. A node whose state is `is_outdated` stays an hour
         behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}
         for key, zone in table.zones.items():
             if zone.transfer is None:
                 continue
-            version = self._advance(key, table, now, outdated=outdated)
-            serial = later_serial(version.serial, minimums.get(key, version.serial))
-            versions[key] = ZoneVersion(serial, version.hour, version.changes)
+            version = self._advance(key, table, now, is_outdated=is_outdated)
+            serial = later_serial(version.serial, min_serials.get(key, version.serial))
+            versions[key] = ZoneVersion(serial, version.hour, version.change_count)
             zones[key] = self._reuse(key, zone, serial) or _with_serial(zone, serial)
         served = table.with_zones(zones, self._served) if zones else table
         self._source, self._served, self.versions = table, served, versions
         return served
 
-    def _advance(self, key: bytes, table: AnswerTable, now: float, *, outdated: bool) -> ZoneVersion:
+    def _advance(self, key: bytes, table: AnswerTable, now: float, *, is_outdated: bool) -> ZoneVersion:
         zone, hour, previous = table.zones[key], hour_of(now), self.versions.get(key)
         compiled_serial = serial_of(table.soas[key])
         if not zone.serial_derived:
             change_serial = hour_serial = compiled_serial  # the zone file's serial
-        elif outdated:
+        elif is_outdated:
             change_serial = hour_serial = hour - STEP_S
         else:
             change_serial, hour_serial = int(now), hour
@@ -95,11 +95,11 @@ class ZoneSerials:
             return ZoneVersion(change_serial % _MODULUS, hour, 0)
         if self._has_changed(key, table):
             return ZoneVersion(
-                later_serial(next_serial(previous.serial), change_serial), hour, previous.changes + 1
+                later_serial(next_serial(previous.serial), change_serial), hour, previous.change_count + 1
             )
         is_renewed = zone.signing is not None and hour != previous.hour
         serial = next_serial(previous.serial) if is_renewed else previous.serial
-        return ZoneVersion(later_serial(serial, hour_serial), hour, previous.changes)
+        return ZoneVersion(later_serial(serial, hour_serial), hour, previous.change_count)
 
     def _has_changed(self, key: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""

@@ -57,7 +57,10 @@ def transfer(
         return None
     try:
         signed_query = read_tsig(query)
-        if signed_query is not None and verify_tsig(signed_query, secrets.keys, now) is not TsigError.NOERROR:
+        if (
+            signed_query is not None
+            and verify_tsig(signed_query, secrets.tsig_keys, now) is not TsigError.NOERROR
+        ):
             return None
         request = _request_from_wire(
             query[:2] + signed_query.message[2:] if signed_query is not None else query
@@ -70,7 +73,7 @@ def transfer(
     if (
         zone is None
         or rules is None
-        or not rules.allows(client, signed_query.key if signed_query is not None else b"")
+        or not rules.allows(client, signed_query.key_name if signed_query is not None else b"")
     ):
         return None
     if zone.signing is not None and not _can_sign(zone.signing, secrets.signer):
@@ -82,14 +85,16 @@ def transfer(
         _axfr_records(table, zone, rules.locality, secrets.signer) if ixfr_records is None else ixfr_records
     )
     signer = (
-        TsigSigner(secrets.keys[signed_query.key], signed_query.mac) if signed_query is not None else None
+        TsigSigner(secrets.tsig_keys[signed_query.key_name], signed_query.mac)
+        if signed_query is not None
+        else None
     )
     opt = write_opt(request.edns, nsid=secrets.nsid) if request.edns is not None else b""
 
     def messages() -> Iterator[bytes]:
         yield from _messages(rrsets, request.question, query[:2], opt, signer, now)
         if ixfr_records is None or len(ixfr_records) > 1:
-            journal.note_transfer(key, serial_of(table.soas[key]), client)
+            journal.record_transfer(key, serial_of(table.soas[key]), client)
 
     return messages()
 
@@ -105,7 +110,7 @@ def _request_from_wire(message: bytes) -> _Request:
     ]
     if counts[2] != 1 or question.qclass != CLASS_IN or end != len(message):
         raise MalformedMessageError("not a query with exactly one question")
-    if edns is not None and (edns.fault or edns.version):
+    if edns is not None and (edns.error or edns.version):
         raise MalformedMessageError("invalid EDNS options")
     if question.qtype == Type.AXFR:
         return _Request(question, edns, None)
@@ -146,7 +151,7 @@ def _ixfr_records(
     zone = table.zones[key]
     if zone.transfer and zone.transfer.node_serials and not journal.has_transferred(key, serial, client):
         return None  # another node may have sent it other records under that serial
-    changes = journal.since(key, serial)
+    changes = journal.changes_since(key, serial)
     if changes is None or len(changes) > len(zone.nodes) + 8 or zone.signing is not None:
         return None
     return (soa, *changes, soa)
@@ -162,7 +167,7 @@ def _messages(
 ) -> Iterator[bytes]:
     """Pack RRsets into messages. Only the first has the question and OPT (RFC 5936 section 2.2)."""
     writer, count, is_first = MessageWriter(question), 0, True
-    reserved_size = (tsig.room if tsig is not None else 0) + len(opt)
+    reserved_size = (tsig.signature_size if tsig is not None else 0) + len(opt)
 
     def finished() -> bytes:
         opt_wire = opt if is_first else b""

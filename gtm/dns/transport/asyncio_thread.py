@@ -25,7 +25,7 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.entry import QueryLabels, decision_of, query_labels
 from gtm.dns.config import TcpLimits
 from gtm.dns.transport.https import HttpsConnection
-from gtm.dns.transport.quic import IDLE_S, MOST_OCTETS, quic_server
+from gtm.dns.transport.quic import IDLE_S, MAX_STREAM_BYTES, quic_server
 from gtm.dns.transport.tcp import ConnectionLimiter
 from gtm.dns.transport.tls import pad_response
 from gtm.files.changes import WatchedFiles
@@ -38,18 +38,18 @@ class AsyncioTransportThread:
 
     def __init__(
         self,
-        quic: Sequence[socket.socket],
-        https: Sequence[socket.socket],
-        certificate: tuple[str, str],
+        quic_sockets: Sequence[socket.socket],
+        https_sockets: Sequence[socket.socket],
+        certificate_and_key: tuple[str, str],
         limits: TcpLimits,
     ) -> None:
-        self._quic, self._https = quic, https
-        self._paths = (Path(certificate[0]), Path(certificate[1]))
+        self._quic, self._https = quic_sockets, https_sockets
+        self._paths = (Path(certificate_and_key[0]), Path(certificate_and_key[1]))
         self._limiter = ConnectionLimiter(limits.per_client, limits.connections)
         self._files = WatchedFiles(*self._paths)
         self._files.needs_reload()
         self._configuration = QuicConfiguration(
-            is_client=False, alpn_protocols=["doq"], idle_timeout=IDLE_S, max_stream_data=MOST_OCTETS
+            is_client=False, alpn_protocols=["doq"], idle_timeout=IDLE_S, max_stream_data=MAX_STREAM_BYTES
         )
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.set_alpn_protocols(["h2"])
@@ -65,7 +65,7 @@ class AsyncioTransportThread:
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._open(), self._loop).result()
 
-    def use(self, table: AnswerTable, secrets: Secrets) -> None:
+    def set_table(self, table: AnswerTable, secrets: Secrets) -> None:
         """Switch to this table, and reload a changed certificate for new connections."""
         self._state = (table, secrets)
         if self._files.needs_reload():

@@ -45,9 +45,9 @@ class _Request:
 class HttpsConnection(asyncio.Protocol):
     """One client connection. Reading pauses while the client does not read its responses."""
 
-    def __init__(self, answer: Answer, clients: ConnectionLimiter) -> None:
+    def __init__(self, answer: Answer, limiter: ConnectionLimiter) -> None:
         self._answer = answer
-        self._limiter = clients
+        self._limiter = limiter
         self._is_counted = False
         self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
         self._requests: dict[int, _Request] = {}
@@ -58,7 +58,7 @@ class HttpsConnection(asyncio.Protocol):
         """Apply the connection limits and send the HTTP/2 preface."""
         self._transport = cast("asyncio.Transport", transport)
         self._host = str((transport.get_extra_info("peername") or ("",))[0])
-        self._is_counted = bool(self._host) and self._limiter.enter(self._host)
+        self._is_counted = bool(self._host) and self._limiter.acquire(self._host)
         if not self._is_counted:
             self._transport.abort()
             return
@@ -69,7 +69,7 @@ class HttpsConnection(asyncio.Protocol):
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         if self._is_counted:
-            self._limiter.leave(self._host)
+            self._limiter.release(self._host)
 
     def pause_writing(self) -> None:
         """Stop reading while the write buffer is full."""

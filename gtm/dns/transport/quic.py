@@ -21,7 +21,7 @@ from gtm.dns.protocol.edns import KEEPALIVE, has_option
 from gtm.dns.transport.tcp import ConnectionLimiter
 
 _PROTOCOL_ERROR, _EXCESSIVE_LOAD = 0x2, 0x4
-MOST_OCTETS = 2 + 65535
+MAX_STREAM_BYTES = 2 + 65535
 _MAX_STREAMS = 256
 
 Answer = Callable[[bytes, str], bytes | None]
@@ -30,14 +30,14 @@ IDLE_S = 30.0
 
 
 async def quic_server(
-    answer: Answer, configuration: QuicConfiguration, sock: socket.socket, clients: ConnectionLimiter
+    answer: Answer, configuration: QuicConfiguration, sock: socket.socket, limiter: ConnectionLimiter
 ) -> None:
     """Serve on `sock` until the event loop stops. Client addresses are validated with a Retry packet before
     the handshake (RFC 9000 section 8.1.2).
     """
 
     def connection(quic: QuicConnection, stream_handler: QuicStreamHandler | None = None) -> _Connection:
-        return _Connection(answer, clients, quic, stream_handler)
+        return _Connection(answer, limiter, quic, stream_handler)
 
     await asyncio.get_running_loop().create_datagram_endpoint(
         lambda: QuicServer(configuration=configuration, create_protocol=connection, retry=True), sock=sock
@@ -73,12 +73,12 @@ class _Connection(QuicConnectionProtocol):
         elif isinstance(event, StreamReset):
             self._stream_buffers.pop(event.stream_id, None)
         elif isinstance(event, HandshakeCompleted):
-            if self._limiter.enter(self._host):
+            if self._limiter.acquire(self._host):
                 self._counted_host = self._host
             else:
                 self._close_with_error(_EXCESSIVE_LOAD)
         elif isinstance(event, ConnectionTerminated) and self._counted_host:
-            self._limiter.leave(self._counted_host)
+            self._limiter.release(self._counted_host)
             self._counted_host = ""
 
     def _buffer_stream_data(self, event: StreamDataReceived) -> None:
@@ -86,7 +86,7 @@ class _Connection(QuicConnectionProtocol):
         received += event.data
         if len(self._stream_buffers) > _MAX_STREAMS:
             self._close_with_error(_EXCESSIVE_LOAD)
-        elif len(received) > MOST_OCTETS:
+        elif len(received) > MAX_STREAM_BYTES:
             self._close_with_error(_PROTOCOL_ERROR)
         elif event.end_stream:
             del self._stream_buffers[event.stream_id]

@@ -58,12 +58,12 @@ class CloseReason(StrEnum):
 class ConnectionLimiter:
     """Limits the connections of each IPv4 address or IPv6 /64, and their total."""
 
-    def __init__(self, most: int, together: int) -> None:
-        self._max_per_client = most
-        self._remaining = together
+    def __init__(self, max_per_client: int, max_total: int) -> None:
+        self._max_per_client = max_per_client
+        self._remaining = max_total
         self._counts: Counter[str] = Counter()
 
-    def enter(self, host: str) -> bool:
+    def acquire(self, host: str) -> bool:
         """Count a new connection. Return False if a limit is reached."""
         client = _client_of(host)
         if not self._remaining or self._counts.get(client, 0) >= self._max_per_client:
@@ -72,7 +72,7 @@ class ConnectionLimiter:
         self._counts[client] += 1
         return True
 
-    def leave(self, host: str) -> None:
+    def release(self, host: str) -> None:
         client = _client_of(host)
         self._remaining += 1
         self._counts[client] -= 1
@@ -82,11 +82,20 @@ class ConnectionLimiter:
 
 class _Connection:
     """One connection. `client` is the address for connection limits, empty until the PROXY header arrives.
-    `used_at` is the last activity. `begun_at` is when a partial query began, or None.
+    `used_at` is the last activity. `query_started_at` is when a partial query began, or None.
     """
 
     __slots__ = (
-        "begun_at", "client", "ended", "host", "offloaded", "output", "proxied", "received", "rest", "sock",
+        "awaits_proxy_header",
+        "client",
+        "host",
+        "is_input_closed",
+        "is_offloaded",
+        "output",
+        "query_started_at",
+        "received",
+        "sock",
+        "transfer_messages",
         "used_at",
     )  # fmt: skip
 
@@ -95,33 +104,33 @@ class _Connection:
         self.host = host
         self.client = client
         self.used_at = now
-        self.begun_at: float | None = None
+        self.query_started_at: float | None = None
         self.received = bytearray()
         self.output = bytearray()
-        self.rest: Iterator[bytes] | None = None
-        self.ended = False
-        self.proxied = False
-        self.offloaded = False
+        self.transfer_messages: Iterator[bytes] | None = None
+        self.is_input_closed = False
+        self.awaits_proxy_header = False
+        self.is_offloaded = False
 
     @property
-    def secure(self) -> SecureSocket | None:
+    def tls_socket(self) -> SecureSocket | None:
         """The TLS socket, or None for plain TCP."""
         return self.sock if isinstance(self.sock, SecureSocket) else None
 
     @property
-    def blocked(self) -> bool:
+    def tls_wants_write(self) -> bool:
         """Whether TLS must write before anything can be read."""
-        return self.secure is not None and self.secure.blocked
+        return self.tls_socket is not None and self.tls_socket.wants_write
 
     def can_offload(self) -> bool:
         """Return whether the next bytes on the socket start a query, and nothing is waiting to be sent."""
-        pending = self.received or self.output or self.rest is not None
-        return not (pending or self.ended or self.proxied or self.secure)
+        pending = self.received or self.output or self.transfer_messages is not None
+        return not (pending or self.is_input_closed or self.awaits_proxy_header or self.tls_socket)
 
-    def whole(self) -> bool:
+    def has_pending_work(self) -> bool:
         """Return whether a complete query or the rest of a transfer is pending."""
-        if self.rest is not None or self.proxied:
-            return not self.proxied
+        if self.transfer_messages is not None or self.awaits_proxy_header:
+            return not self.awaits_proxy_header
         received = self.received
         return len(received) >= 2 and len(received) - 2 >= ((received[0] << 8) | received[1])
 
@@ -141,7 +150,7 @@ class TcpConnections:
         # One extra connection exists just before an eviction.
         self._limiter = ConnectionLimiter(limits.per_client, limits.connections + 1)
         self.accepted = 0
-        self.endings: Counter[CloseReason] = Counter()
+        self.close_counts: Counter[CloseReason] = Counter()
 
     def __contains__(self, fd: int) -> bool:
         return fd in self._connections
@@ -154,9 +163,9 @@ class TcpConnections:
         listener: socket.socket,
         now: float,
         certificate: Certificate | None = None,
-        balancers: TrustedProxies | None = None,
+        trusted_proxies: TrustedProxies | None = None,
     ) -> None:
-        """Accept pending connections within the limits. `certificate` enables TLS. With `balancers`,
+        """Accept pending connections within the limits. `certificate` enables TLS. With `trusted_proxies`,
         connections must come from them and start with a PROXY header.
         """
         for _ in range(16):
@@ -166,22 +175,22 @@ class TcpConnections:
                 if error.errno in (errno.EMFILE, errno.ENFILE) and self._connections:
                     self._close_with_reason(next(iter(self._connections)), CloseReason.MADE_ROOM)
                 return
-            if balancers is not None and not balancers.trusts(peer[0]):
+            if trusted_proxies is not None and not trusted_proxies.trusts(peer[0]):
                 sock.close()
                 continue
-            if balancers is None and not self._limiter.enter(peer[0]):
-                self.endings[CloseReason.TOO_MANY] += 1
+            if trusted_proxies is None and not self._limiter.acquire(peer[0]):
+                self.close_counts[CloseReason.TOO_MANY] += 1
                 sock.close()
                 continue
             if len(self._connections) >= self._limits.connections:
                 self._close_with_reason(next(iter(self._connections)), CloseReason.MADE_ROOM)
-            client = "" if balancers is not None else peer[0]
+            client = "" if trusted_proxies is not None else peer[0]
             self._register(sock, certificate, _Connection(sock, peer[0], client, now))
 
     def _register(
         self, sock: socket.socket, certificate: Certificate | None, connection: _Connection
     ) -> None:
-        connection.proxied = not connection.client
+        connection.awaits_proxy_header = not connection.client
         sock.setblocking(False)
         try:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -190,7 +199,7 @@ class TcpConnections:
         except OSError:  # the client reset the connection, or no certificate is loaded
             sock.close()
             if connection.client:
-                self._limiter.leave(connection.client)
+                self._limiter.release(connection.client)
             return
         fd = connection.sock.fileno()
         self._connections[fd] = connection
@@ -199,9 +208,9 @@ class TcpConnections:
         self._set_offloaded(fd, connection, connection.can_offload())
 
     def _set_offloaded(self, fd: int, connection: _Connection, offloaded: bool) -> None:
-        if self._offload is None or offloaded == connection.offloaded:
+        if self._offload is None or offloaded == connection.is_offloaded:
             return
-        connection.offloaded = offloaded
+        connection.is_offloaded = offloaded
         if offloaded:
             self._offload.add(fd, connection.host)
         else:
@@ -230,8 +239,8 @@ class TcpConnections:
             self._close(fd)
             return
         try:
-            readable = events & _READ_EVENTS or connection.blocked
-            if readable and not connection.ended and len(connection.received) < _MAX_INPUT:
+            readable = events & _READ_EVENTS or connection.tls_wants_write
+            if readable and not connection.is_input_closed and len(connection.received) < _MAX_INPUT:
                 self._read(connection)
             self._serve(connection, now)
             self._flush(connection)
@@ -240,7 +249,7 @@ class TcpConnections:
         except OSError:
             self._close(fd)
             return
-        if connection.ended and not connection.output and not connection.whole():
+        if connection.is_input_closed and not connection.output and not connection.has_pending_work():
             self._close(fd)
         else:
             self._rearm(connection)
@@ -251,7 +260,10 @@ class TcpConnections:
         for fd, connection in list(self._connections.items()):
             if now - connection.used_at > self._limits.idle_s:
                 self._close_with_reason(fd, CloseReason.IDLE)
-            elif connection.begun_at is not None and now - connection.begun_at > self._limits.query_s:
+            elif (
+                connection.query_started_at is not None
+                and now - connection.query_started_at > self._limits.query_s
+            ):
                 self._close_with_reason(fd, CloseReason.SLOW)
 
     def finish(self, now: float) -> None:
@@ -267,9 +279,9 @@ class TcpConnections:
         except BlockingIOError:
             return
         if not data:
-            connection.ended = True  # half-closed: answers still go out
+            connection.is_input_closed = True  # half-closed: answers still go out
         connection.received += data
-        if connection.proxied:
+        if connection.awaits_proxy_header:
             self._consume_proxy_header(connection)
 
     def _consume_proxy_header(self, connection: _Connection) -> None:
@@ -281,10 +293,10 @@ class TcpConnections:
         if header is None:
             return
         connection.host, size = header
-        connection.proxied = False
+        connection.awaits_proxy_header = False
         del connection.received[:size]
-        if not self._limiter.enter(connection.host):
-            self.endings[CloseReason.TOO_MANY] += 1
+        if not self._limiter.acquire(connection.host):
+            self.close_counts[CloseReason.TOO_MANY] += 1
             raise ConnectionAbortedError("too many connections from one client")
         connection.client = connection.host
 
@@ -298,7 +310,7 @@ class TcpConnections:
             and len(output) < _MAX_OUTPUT
             and served < _MAX_QUERIES_PER_ITERATION
         ):
-            if connection.rest is not None or connection.proxied:
+            if connection.transfer_messages is not None or connection.awaits_proxy_header:
                 break
             length = (received[position] << 8) | received[position + 1]
             if len(received) - position - 2 < length:
@@ -307,34 +319,34 @@ class TcpConnections:
             position += 2 + length
             served += 1
             if reply is None:  # not a DNS query, so the rest of the stream is unusable
-                self.endings[CloseReason.NO_QUERY] += 1
-                connection.ended = True
+                self.close_counts[CloseReason.NO_QUERY] += 1
+                connection.is_input_closed = True
                 received.clear()
                 return
             if isinstance(reply, bytes):
-                if connection.secure:
+                if connection.tls_socket:
                     reply = pad_response(bytes(received[position - length : position]), reply)
                 output += len(reply).to_bytes(2, "big") + reply
             else:
-                connection.rest = reply
+                connection.transfer_messages = reply
         if served:
             del received[:position]
             connection.used_at = now
-            connection.begun_at = None
+            connection.query_started_at = None
             fd = connection.sock.fileno()
             self._connections[fd] = self._connections.pop(fd)
-        if not received or connection.whole():
-            connection.begun_at = None
-        elif connection.begun_at is None:
-            connection.begun_at = now
+        if not received or connection.has_pending_work():
+            connection.query_started_at = None
+        elif connection.query_started_at is None:
+            connection.query_started_at = now
 
     def _continue_transfer(self, connection: _Connection, now: float) -> None:
         """Queue one message of a transfer per iteration, so that other connections are not starved."""
-        if connection.output or connection.rest is None:
+        if connection.output or connection.transfer_messages is None:
             return
-        message = next(connection.rest, None)
+        message = next(connection.transfer_messages, None)
         if message is None:
-            connection.rest = None
+            connection.transfer_messages = None
             return
         connection.used_at = now
         connection.output += len(message).to_bytes(2, "big") + message
@@ -346,20 +358,28 @@ class TcpConnections:
 
     def _rearm(self, connection: _Connection) -> None:
         """Update the epoll mask: stop reading under backpressure, and wake up for pending queries."""
-        mask = select.EPOLLOUT if connection.output or connection.whole() or connection.blocked else 0
-        if len(connection.output) < _MAX_OUTPUT and not connection.ended and not connection.whole():
+        mask = (
+            select.EPOLLOUT
+            if connection.output or connection.has_pending_work() or connection.tls_wants_write
+            else 0
+        )
+        if (
+            len(connection.output) < _MAX_OUTPUT
+            and not connection.is_input_closed
+            and not connection.has_pending_work()
+        ):
             mask |= _READ_EVENTS
         self._poller.modify(connection.sock.fileno(), mask)
 
     def _close_with_reason(self, fd: int, reason: CloseReason) -> None:
-        self.endings[reason] += 1
+        self.close_counts[reason] += 1
         self._close(fd)
 
     def _close(self, fd: int) -> None:
         connection = self._connections.pop(fd)
         self._set_offloaded(fd, connection, False)
         if connection.client:
-            self._limiter.leave(connection.client)
+            self._limiter.release(connection.client)
         with contextlib.suppress(OSError):
             self._poller.unregister(fd)
         connection.sock.close()

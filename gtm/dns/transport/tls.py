@@ -21,12 +21,12 @@ _PADDING_BLOCK_BYTES = 468
 class SecureSocket:
     """A server-side TLS socket whose `recv` and `send` raise BlockingIOError like a plain socket's.
 
-    `recv` performs the handshake. `blocked` means that TLS must write before it can read.
+    `recv` performs the handshake. `wants_write` means that TLS must write before it can read.
     """
 
     def __init__(self, sock: ssl.SSLSocket) -> None:
         self._sock = sock
-        self.blocked = False
+        self.wants_write = False
 
     def recv(self, size: int) -> bytes:
         """Return received data, or b"" at EOF. Drain the TLS buffer, because epoll cannot see it."""
@@ -35,12 +35,12 @@ class SecureSocket:
             while pending_bytes := self._sock.pending():
                 data += self._sock.recv(pending_bytes)
         except ssl.SSLWantReadError as error:
-            self.blocked = False
+            self.wants_write = False
             raise BlockingIOError from error
         except ssl.SSLWantWriteError as error:
-            self.blocked = True
+            self.wants_write = True
             raise BlockingIOError from error
-        self.blocked = False
+        self.wants_write = False
         return data
 
     def send(self, data: bytearray) -> int:
@@ -59,13 +59,13 @@ class SecureSocket:
 
 
 class Certificate:
-    """A reloadable certificate and key. `fault` says why the current files are unusable, or is ""."""
+    """A reloadable certificate and key. `error` says why the current files are unusable, or is ""."""
 
-    def __init__(self, certificate: str, key: str) -> None:
-        self._paths: Sequence[Path] = (Path(certificate), Path(key))
+    def __init__(self, certificate_file: str, key_file: str) -> None:
+        self._paths: Sequence[Path] = (Path(certificate_file), Path(key_file))
         self._files = WatchedFiles(*self._paths)
         self._context: ssl.SSLContext | None = None
-        self.fault = ""
+        self.error = ""
         self.refresh()
 
     def refresh(self) -> None:
@@ -74,14 +74,14 @@ class Certificate:
             return
         try:
             self._context = self._load()
-            self.fault = ""
+            self.error = ""
         except ConfigError as error:
-            self.fault = str(error)
+            self.error = str(error)
 
     def wrap(self, sock: socket.socket) -> SecureSocket:
         """Wrap a newly accepted non-blocking socket. Raises OSError, also if no certificate is loaded."""
         if self._context is None:
-            raise ConnectionAbortedError(self.fault)
+            raise ConnectionAbortedError(self.error)
         sock.getpeername()  # fail early if the client has already disconnected
         return SecureSocket(self._context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False))
 

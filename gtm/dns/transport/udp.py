@@ -85,12 +85,12 @@ _RECEIVE_BUFFER = 4 * 1024 * 1024
 _SO_RCVBUFFORCE = 33
 
 
-def bind_shared_socket(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
+def bind_shared_socket(host: str, port: int, socket_type: socket.SocketKind) -> socket.socket:
     """Bind a non-blocking socket that shares its address with the other workers."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    sock = socket.socket(family, kind)
+    sock = socket.socket(family, socket_type)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-    if kind == socket.SOCK_STREAM:
+    if socket_type == socket.SOCK_STREAM:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     else:
         try:  # buffer bursts during a table swap instead of dropping them

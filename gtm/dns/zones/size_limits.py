@@ -15,11 +15,11 @@ MAX_APPLY_RECORDS = 1_000_000
 MAX_APPLY_CHARACTERS = 64 * 1024 * 1024
 
 
-def check_zone_sizes(documents: Iterable[Document]) -> None:
+def check_zone_sizes(resources: Iterable[Document]) -> None:
     """Raises ConfigError if a DnsZone, or all of them together, would expand beyond the limits."""
     errors = []
     records = characters = 0
-    for zone in (resource for resource in documents if isinstance(resource, DnsZone)):
+    for zone in (resource for resource in resources if isinstance(resource, DnsZone)):
         size = measure(zone.spec.zone_file)
         count = size.records + sum(len(record.values) for record in zone.spec.records)
         records += count

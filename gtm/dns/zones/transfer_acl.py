@@ -20,10 +20,11 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
     locality: int = 0
     node_serials: bool = False
 
-    def allows(self, client: IPAddress, key: bytes) -> bool:
-        """Return whether a client may transfer the zone. `key` names the TSIG key that signed its query."""
+    def allows(self, client: IPAddress, tsig_key_name: bytes) -> bool:
+        """Return whether a client may transfer the zone. `tsig_key_name` names the TSIG key that signed its query."""
         address = unmapped(client)
         return any(
-            (not required_key or required_key == key) and (not network or address in ip_network(network))
+            (not required_key or required_key == tsig_key_name)
+            and (not network or address in ip_network(network))
             for network, required_key in self.allow
         )

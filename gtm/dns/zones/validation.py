@@ -31,7 +31,7 @@ Sets = Mapping[bytes, Mapping[int, RecordSet]]
 
 def record_message(record: ZoneRecord, reason: str) -> str:
     """Format a message about one record, prefixed with its line number if known."""
-    location = f"{record.place}: " if record.place else ""
+    location = f"{record.location}: " if record.location else ""
     return f"{location}{name_to_text(record.owner)} {type_name(record.rtype)}: {reason}"
 
 
@@ -40,24 +40,24 @@ def served_ttl(ttl: int) -> int:
     return ttl if ttl <= MAX_TTL else 0
 
 
-def zone_errors(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> list[str]:
+def zone_errors(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> list[str]:
     """Return every error that makes the zone invalid. `apex` must be lowercase."""
     return [
-        *_apex_errors(records, sets, apex),
-        *_cname_errors(records, sets, apex),
-        *_alias_errors(sets),
-        *_dname_errors(records, sets, apex),
+        *_apex_errors(records, rrsets, apex),
+        *_cname_errors(records, rrsets, apex),
+        *_alias_errors(rrsets),
+        *_dname_errors(records, rrsets, apex),
     ]
 
 
-def zone_warnings(records: Sequence[ZoneRecord], sets: Sets, apex: bytes) -> list[str]:
+def zone_warnings(records: Sequence[ZoneRecord], rrsets: Sets, apex: bytes) -> list[str]:
     """Return warnings about records that are served but are probably mistakes."""
     return [
-        *_repairs(records, sets),
-        *_server_warnings(records, sets, apex),
-        *_target_warnings(records, sets),
-        *_loop_warnings(sets),
-        *_delegation_warnings(sets, apex),
+        *_repairs(records, rrsets),
+        *_server_warnings(records, rrsets, apex),
+        *_target_warnings(records, rrsets),
+        *_loop_warnings(rrsets),
+        *_delegation_warnings(rrsets, apex),
     ]
 
 

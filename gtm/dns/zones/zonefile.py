@@ -46,12 +46,12 @@ class ZoneTooLarge(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ZoneRecord:
-    """One parsed record. `place` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the
+    """One parsed record. `location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the
     32-bit value as written, or None if neither the record nor an earlier line sets one.
     `inherits_ttl` means that it comes from an earlier record. `comment` is the comment on its last line.
     """
 
-    place: str
+    location: str
     owner: bytes
     rtype: int
     ttl: int | None
@@ -62,12 +62,12 @@ class ZoneRecord:
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """A logical line. If it cannot be parsed, `fault` says why and `tokens` is empty."""
+    """A logical line. If it cannot be parsed, `error` says why and `tokens` is empty."""
 
     line: int
-    blank_owner: bool = False
+    has_blank_owner: bool = False
     tokens: tuple[Token, ...] = ()
-    fault: str = ""
+    error: str = ""
     comment: str = ""
 
 
@@ -93,16 +93,16 @@ class _Context:
     stated_ttl: int | None = None
     owner: bytes | None = None
     records: list[ZoneRecord] = field(default_factory=list)
-    faults: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
     included: list[str] = field(default_factory=list)
 
-    def place(self, line: int) -> str:
+    def location(self, line: int) -> str:
         return f"{self.file} line {line}" if self.file else f"line {line}"
 
-    def fail(self, line: int, fault: Exception) -> None:
+    def fail(self, line: int, error: Exception) -> None:
         """Record an error. Bytes that are not valid UTF-8 are shown as hexadecimal escapes."""
-        text = str(fault).encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-        self.faults.append(f"{self.place(line)}: {text}")
+        text = str(error).encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+        self.errors.append(f"{self.location(line)}: {text}")
 
 
 def read_records(
@@ -125,7 +125,7 @@ def read_records(
         )
     context = _Context(origin, files.take if files else None)
     _read(text, context)
-    return context.records, context.faults
+    return context.records, context.errors
 
 
 class _ReadAhead:
@@ -178,7 +178,7 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
     for index, line in enumerate(lines):
         if line[:1] == "$":
             entry = next(
-                _logical_lines(lines[index : index + _MAX_DIRECTIVE_LINES], 0, owner_ends=False),
+                _logical_lines(lines[index : index + _MAX_DIRECTIVE_LINES], 0, stop_at_owner=False),
                 _Entry(index),
             )
             name = entry.tokens[0].text.upper() if entry.tokens else ""
@@ -201,8 +201,8 @@ def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
 def _read(text: str, context: _Context) -> None:
     for entry in _entries(text):
         try:
-            if entry.fault:
-                raise _ZoneSyntaxError(entry.fault)
+            if entry.error:
+                raise _ZoneSyntaxError(entry.error)
             _parse_entry(entry, context)
         except (_ZoneSyntaxError, InvalidNameError, RdataError, GenerateError, IncludeError) as error:
             context.fail(entry.line, error)
@@ -212,40 +212,40 @@ def split_fields(text: str) -> tuple[Token, ...]:
     """Split the RDATA of a record in a DnsZone resource into fields. Raises RdataError."""
     entries = list(_entries(text))
     for entry in entries:
-        if entry.fault:
-            raise RdataError(entry.fault)
+        if entry.error:
+            raise RdataError(entry.error)
     return tuple(token for entry in entries for token in entry.tokens)
 
 
 def _entries(text: str) -> Iterator[_Entry]:
     """Yield logical lines, joining the lines within parentheses. An invalid line carries its error."""
     lines = text.split("\n")
-    unclosed_index = yield from _logical_lines(lines, 0, owner_ends=False)
+    unclosed_index = yield from _logical_lines(lines, 0, stop_at_owner=False)
     if unclosed_index is None:
         return
-    yield _Entry(unclosed_index + 1, fault=_UNCLOSED)
+    yield _Entry(unclosed_index + 1, error=_UNCLOSED)
     # The intended end of the record is unknown, so resume at the next line that has an owner name.
     owner_lines = (
         index for index in range(unclosed_index + 1, len(lines)) if _starts_with_owner(lines[index])
     )
-    last = yield from _logical_lines(lines, next(owner_lines, len(lines)), owner_ends=True)
+    last = yield from _logical_lines(lines, next(owner_lines, len(lines)), stop_at_owner=True)
     if last is not None:
-        yield _Entry(last + 1, fault=_UNCLOSED)
+        yield _Entry(last + 1, error=_UNCLOSED)
 
 
 def _logical_lines(
-    lines: Sequence[str], start: int, *, owner_ends: bool
+    lines: Sequence[str], start: int, *, stop_at_owner: bool
 ) -> Generator[_Entry, None, int | None]:
     """Yield logical lines from index `start`. Return the index of the line left unclosed, if any.
 
-    With `owner_ends`, a line that has an owner name ends an open parenthesis with an error.
+    With `stop_at_owner`, a line that has an owner name ends an open parenthesis with an error.
     """
     tokens: list[Token] = []
     depth, first_index = 0, start
     invalid_entry: _Entry | None = None
     for index in range(start, len(lines)):
-        if depth and owner_ends and _starts_with_owner(lines[index]):
-            yield _Entry(first_index + 1, fault=_UNCLOSED)
+        if depth and stop_at_owner and _starts_with_owner(lines[index]):
+            yield _Entry(first_index + 1, error=_UNCLOSED)
             depth = 0
         if not depth:
             tokens, first_index, invalid_entry = [], index, None
@@ -259,7 +259,7 @@ def _logical_lines(
                     raise _ZoneSyntaxError("a closing parenthesis without an opening one")
         except _ZoneSyntaxError as error:
             depth = max(depth, 0)
-            invalid_entry = invalid_entry or _Entry(index + 1, fault=str(error))
+            invalid_entry = invalid_entry or _Entry(index + 1, error=str(error))
         if not depth and (invalid_entry or tokens):
             comment = _COMMENT.match(lines[index]) if ";" in lines[index] else None
             yield invalid_entry or _Entry(
@@ -311,13 +311,13 @@ def _find_end(line: str, position: int, stop_chars: str) -> int:
     return min(position, len(line))
 
 
-def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -> None:
+def _parse_entry(entry: _Entry, context: _Context, *, is_generated: bool = False) -> None:
     first_token = entry.tokens[0].text
-    if first_token.startswith("$") and not entry.tokens[0].quoted and not entry.blank_owner:
+    if first_token.startswith("$") and not entry.tokens[0].quoted and not entry.has_blank_owner:
         _directive(first_token.upper(), entry, context)
         return
     tokens = list(entry.tokens)
-    if not entry.blank_owner:
+    if not entry.has_blank_owner:
         context.owner = None  # after an invalid owner, don't inherit the previous one
         context.owner = name_from_text(tokens.pop(0).text, context.origin).lower()
     if context.owner is None:
@@ -326,7 +326,7 @@ def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -
     if not tokens:
         raise _ZoneSyntaxError(f"{name_to_text(context.owner)} has neither a type nor data")
     rtype = type_number(tokens[0].text)
-    rdata = encode_rdata(rtype, _unquote(rtype, tokens[1:]) if generated else tokens[1:], context.origin)
+    rdata = encode_rdata(rtype, _unquote(rtype, tokens[1:]) if is_generated else tokens[1:], context.origin)
     inherits_ttl = ttl is None and context.default_ttl is None and context.stated_ttl is not None
     if ttl is not None:
         context.stated_ttl = ttl
@@ -337,7 +337,9 @@ def _parse_entry(entry: _Entry, context: _Context, *, generated: bool = False) -
     if len(context.records) >= _MAX_RECORDS:
         raise ZoneTooLarge(f"the zone has more than {_MAX_RECORDS} records")
     context.records.append(
-        ZoneRecord(context.place(entry.line), context.owner, rtype, ttl, rdata, inherits_ttl, entry.comment)
+        ZoneRecord(
+            context.location(entry.line), context.owner, rtype, ttl, rdata, inherits_ttl, entry.comment
+        )
     )
 
 
@@ -355,7 +357,7 @@ def _directive(name: str, entry: _Entry, context: _Context) -> None:
         _include(arguments, context)
     elif name == "$GENERATE":
         for tokens in expand(arguments):
-            _parse_entry(_Entry(entry.line, False, tokens), context, generated=True)
+            _parse_entry(_Entry(entry.line, False, tokens), context, is_generated=True)
     elif name not in ("$ORIGIN", "$TTL"):
         raise _ZoneSyntaxError(f"{name} is not a directive; use $ORIGIN, $TTL, $INCLUDE or $GENERATE")
     elif len(arguments) != 1:

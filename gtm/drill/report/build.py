@@ -40,56 +40,62 @@ class DrillObservations(msgspec.Struct, frozen=True, kw_only=True):
     """Each gateway's request counts over all phases."""
 
 
-def build_drill_report(course: DrillObservations, outcome: Outcome, why: str) -> Report:
+def build_drill_report(observations: DrillObservations, outcome: Outcome, reason: str) -> Report:
     """Build the report. A passing drill fails here if it missed an expectation or was not restored."""
-    state = course.state
-    spec = course.spec
-    mark_times_s = [mark.at_s for mark in phase_marks(course.events)]
-    first_fault = min([course.fault_at, *(course.began + at_s for at_s in mark_times_s)])
-    samples_since_fault = [sample for sample in course.samples if first_fault and sample.at >= first_fault]
-    times = _measure_times(course)
+    state = observations.state
+    spec = observations.spec
+    mark_times_s = [mark.at_s for mark in phase_marks(observations.events)]
+    first_fault = min([observations.fault_at, *(observations.began + at_s for at_s in mark_times_s)])
+    samples_since_fault = [
+        sample for sample in observations.samples if first_fault and sample.at >= first_fault
+    ]
+    times = _measure_times(observations)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
-    settled_at = course.fault_at + _settled_after(times, course.before, forecast)
+    settled_at = observations.fault_at + _settled_after(times, observations.before, forecast)
     settled_samples = [
-        sample for sample in samples_since_fault if settled_at <= sample.at < course.held_until
+        sample for sample in samples_since_fault if settled_at <= sample.at < observations.held_until
     ]
     error = measurements.forecast_error(settled_samples, forecast)
     requests = measurements.count(samples_since_fault)
     expectations = (
-        evaluate_expectations(spec.expect, times, requests, error, _counts_after_shift(course, times))
+        evaluate_expectations(spec.expect, times, requests, error, _counts_after_shift(observations, times))
         if outcome is Outcome.PASSED
         else ()
     )
     if not all(expectation.holds for expectation in expectations):
         outcome = Outcome.FAILED
     elif outcome is Outcome.PASSED and times.restored is None:
-        outcome, why = Outcome.FAILED, course.amiss
+        outcome, reason = Outcome.FAILED, observations.amiss
     return Report(
         id=state.id,
         title=state.title,
         owner=state.owner,
         reason=state.reason,
         wall_time_s=state.wall_time_s,
-        lasted_s=round(course.ended - course.began, 1),
+        lasted_s=round(observations.ended - observations.began, 1),
         outcome=outcome,
-        why=why,
+        why=reason,
         approved_by=state.approved_by,
         overruled=state.overruled,
         clusters=spec.clusters,
         forecast=msgspec.convert(state.forecast, type=Impact) if "moved" in state.forecast else None,
         times=times,
         requests=requests,
-        envoy=dict(course.envoy),
+        envoy=dict(observations.envoy),
         shares=measurements.shares(settled_samples),
         calls=measurements.calls(settled_samples),
         forecast_shares=forecast,
         forecast_error=error,
         expectations=expectations,
-        events=tuple(course.events),
+        events=tuple(observations.events),
         seconds=measurements.by_second(
-            course.samples, course.began, spec.clusters, mark_times_s, _affected_services(course)
+            observations.samples,
+            observations.began,
+            spec.clusters,
+            mark_times_s,
+            _affected_services(observations),
         ),
-        services=_affected_services(course),
+        services=_affected_services(observations),
         scenario=state.scenario,
     )
 

@@ -3,7 +3,7 @@
 
 import msgspec
 
-from gtm.drill.report.markdown_junit import TIMES
+from gtm.drill.report.markdown_junit import TIME_LABELS
 from gtm.drill.report.result import Outcome, Report
 
 _TOLERANCE, _SLACK_S = 0.25, 1.0
@@ -33,7 +33,7 @@ def compare(before: Report, after: Report) -> list[Compared]:
         Compared("title", before.title, after.title),
         Compared("outcome", before.outcome.value, after.outcome.value, stopped_passing),
     ]
-    for name, label in TIMES.items():
+    for name, label in TIME_LABELS.items():
         before_s = getattr(before.times, name)
         after_s = getattr(after.times, name)
         if before_s is not None or after_s is not None:

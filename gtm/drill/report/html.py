@@ -10,14 +10,14 @@ from itertools import pairwise
 
 from gtm.drill.records import Event
 from gtm.drill.report.markdown_junit import (
-    PHASE_HEAD,
+    PHASE_HEADERS,
     forecast_rows,
+    format_owner,
+    format_start_time,
     phase_rows,
     request_rows,
     share_rows,
     time_rows,
-    when,
-    who,
 )
 from gtm.drill.report.result import Outcome, Report, phase_marks
 
@@ -51,13 +51,13 @@ def page(report: Report) -> str:
     sections = [
         f"<h1>{escape(report.title)}</h1>",
         (
-            f"<p>{verdict}{reason}. {when(report)}, {report.lasted_s:.0f} s, by {escape(who(report))}: "
+            f"<p>{verdict}{reason}. {format_start_time(report)}, {report.lasted_s:.0f} s, by {escape(format_owner(report))}: "
             f"{escape(report.reason)}. <code>{escape(report.id)}</code></p>"
         ),
         table_section("Expectations", ("expected", "wanted", "measured", "holds"), expectation_rows),
         table_section("Forecast", ("what", "during the fault"), forecast_rows(report)),
         _charts(report),
-        table_section("Requests by phase", PHASE_HEAD, phase_rows(report)),
+        table_section("Requests by phase", PHASE_HEADERS, phase_rows(report)),
         table_section("After the fault", ("what", "time"), time_rows(report)),
         table_section(
             "Requests since the first phase",
@@ -72,22 +72,22 @@ def page(report: Report) -> str:
     return html_document(f"{report.title}: {report.outcome.value}", sections)
 
 
-def html_document(title: str, parts: Iterable[str]) -> str:
+def html_document(title: str, fragments: Iterable[str]) -> str:
     """Wrap HTML fragments in a page with the report's styles."""
     return (
         '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
         f"<title>{escape(title)}</title><style>{_STYLE}</style></head>\n"
-        f"<body><main>{''.join(parts)}</main></body></html>\n"
+        f"<body><main>{''.join(fragments)}</main></body></html>\n"
     )
 
 
-def table_section(title: str, head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+def table_section(title: str, headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Render a table with a heading, or nothing if there are no rows."""
     lines = "".join(f"<tr>{''.join(_cell(cell) for cell in row)}</tr>" for row in rows)
     if not lines:
         return ""
-    header_cells = "".join(f'<th scope="col">{escape(header)}</th>' for header in head)
+    header_cells = "".join(f'<th scope="col">{escape(header)}</th>' for header in headers)
     scroll_container = f'<div tabindex="0" role="region" aria-label="{escape(title)}">'
     return f"<h2>{escape(title)}</h2>{scroll_container}<table><tr>{header_cells}</tr>{lines}</table></div>\n"
 
@@ -102,32 +102,32 @@ def _charts(report: Report) -> str:
     if len(seconds) < 2:
         return ""
     marks = phase_marks(report.events)
-    end = max(report.lasted_s, seconds[-1].begins + 1)
+    end = max(report.lasted_s, seconds[-1].offset_s + 1)
     charts = []
     if report.clusters:
         scope = f" for {', '.join(report.services)}" if report.services else ""
         title = f"Requests{scope} served by {', '.join(report.clusters)} (%)"
         charts.append(
             step_chart(
-                title, [(second.begins, second.on_target) for second in seconds], marks, end, "var(--mark)"
+                title, [(second.offset_s, second.on_target) for second in seconds], marks, end, "var(--mark)"
             )
         )
     title = f"Lost or failed requests (count per interval of about {end / len(seconds):.0f} s)"
     charts.append(
-        step_chart(title, [(second.begins, second.failed) for second in seconds], marks, end, "var(--bad)")
+        step_chart(title, [(second.offset_s, second.failed) for second in seconds], marks, end, "var(--bad)")
     )
     return f"<h2>Over time</h2><p>Dashed lines mark each phase and the rollback.</p>{''.join(charts)}"
 
 
 def step_chart(
-    title: str, values: Sequence[tuple[float, float]], marks: Sequence[Event], end: float, colour: str
+    title: str, points: Sequence[tuple[float, float]], marks: Sequence[Event], end_s: float, colour: str
 ) -> str:
     """Render a step chart, scaled to its maximum. Each value lasts from its time until the next one."""
-    top = max(1.0, *(value for _, value in values))
+    top = max(1.0, *(value for _, value in points))
     bottom = _HEIGHT - _MARGIN_BOTTOM
 
     def x_of(at_s: float) -> float:
-        return _MARGIN_LEFT + (_WIDTH - _MARGIN_LEFT) * at_s / end
+        return _MARGIN_LEFT + (_WIDTH - _MARGIN_LEFT) * at_s / end_s
 
     def polyline(vertices: Iterable[tuple[float, float]], style: str) -> str:
         coordinates = (
@@ -136,7 +136,7 @@ def step_chart(
         )
         return f'<polyline points="{" ".join(coordinates)}" fill="none" {style}/>'
 
-    axis = polyline([(0, 0), (end, 0)], 'stroke="var(--line)"')
+    axis = polyline([(0, 0), (end_s, 0)], 'stroke="var(--line)"')
     dashed = "".join(
         polyline([(mark.at_s, 0), (mark.at_s, top)], 'stroke="currentColor" stroke-dasharray="4"')
         + f'<text x="{x_of(mark.at_s):.1f}" y="{_MARGIN_TOP - 6}" text-anchor="middle">'
@@ -144,7 +144,7 @@ def step_chart(
         for mark in marks
     )
     steps = [
-        (at, value) for (begin, value), (until, _) in pairwise([*values, (end, 0)]) for at in (begin, until)
+        (at, value) for (begin, value), (until, _) in pairwise([*points, (end_s, 0)]) for at in (begin, until)
     ]
     curve = polyline(steps, f'stroke="{colour}" stroke-width="2"')
     return (
@@ -152,7 +152,7 @@ def step_chart(
         f'<svg viewBox="0 0 {_WIDTH} {_HEIGHT}" role="img" aria-label="{escape(title)}">'
         f'<text x="0" y="{_MARGIN_TOP + 5}">{top:g}</text><text x="0" y="{bottom}">0</text>'
         f'<text x="{_MARGIN_LEFT}" y="{_HEIGHT - 4}">0 s</text>'
-        f'<text x="{_WIDTH}" y="{_HEIGHT - 4}" text-anchor="end">{end:.0f} s</text>'
+        f'<text x="{_WIDTH}" y="{_HEIGHT - 4}" text-anchor="end">{end_s:.0f} s</text>'
         f"{axis}{dashed}{curve}</svg></figure>\n"
     )
 

@@ -13,7 +13,7 @@ from gtm.drill.report.result import Outcome, Report, phase_marks
 from gtm.model.impact import describe_impact
 from gtm.model.syntax.printable import escape_controls
 
-TIMES = {
+TIME_LABELS = {
     "detected": "detected by a manager",
     "decided": "new plan",
     "dns": "removed from DNS",
@@ -24,15 +24,15 @@ TIMES = {
 }
 _MARKUP = re.compile(r"[\\`*|\[\]~]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])")
 """Characters that start Markdown's inline markup. An underscore inside a word starts none."""
-PHASE_HEAD = ("period", "from", "requests", "lost or failed", "served by the target")
+PHASE_HEADERS = ("period", "from", "requests", "lost or failed", "served by the target")
 
 
-def when(report: Report) -> str:
+def format_start_time(report: Report) -> str:
     """Format the start time in UTC."""
     return dt.datetime.fromtimestamp(report.wall_time_s, dt.UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
-def who(report: Report) -> str:
+def format_owner(report: Report) -> str:
     """Format the owner and approver. The result is untrusted text."""
     return report.owner + (f", approved by {report.approved_by}" if report.approved_by else "")
 
@@ -48,7 +48,7 @@ def forecast_rows(report: Report) -> list[tuple[str, str]]:
 
 def time_rows(report: Report) -> list[tuple[str, str]]:
     """Return a row for each measured duration."""
-    durations = [(text, getattr(report.times, name)) for name, text in TIMES.items()]
+    durations = [(text, getattr(report.times, name)) for name, text in TIME_LABELS.items()]
     durations += [(f"gateway {name} updated", seconds) for name, seconds in report.times.gateways.items()]
     return [(text, f"{seconds:.2f} s") for text, seconds in durations if seconds is not None]
 
@@ -67,7 +67,7 @@ def phase_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
     rows = []
     marks = [Event(0.0, "before the fault"), *phase_marks(report.events), Event(inf, "")]
     for mark, following in pairwise(marks):
-        seconds = [second for second in report.seconds if mark.at_s <= second.begins < following.at_s]
+        seconds = [second for second in report.seconds if mark.at_s <= second.offset_s < following.at_s]
         if total := sum(second.total for second in seconds):
             failed = sum(second.failed for second in seconds)
             on_target = sum(second.on_target * second.total for second in seconds) / total
@@ -94,7 +94,7 @@ def markdown(report: Report) -> str:
     sections = [
         f"# {_cell(report.title)}",
         (
-            f"{verdict}. {when(report)}, {report.lasted_s:.0f} s, by {_cell(who(report))}: "
+            f"{verdict}. {format_start_time(report)}, {report.lasted_s:.0f} s, by {_cell(format_owner(report))}: "
             f"{_cell(report.reason)}. `{report.id}`"
         ),
         _table(
@@ -110,7 +110,7 @@ def markdown(report: Report) -> str:
             ],
         ),
         _table(("forecast", "during the fault"), forecast_rows(report)),
-        _table(PHASE_HEAD, phase_rows(report)),
+        _table(PHASE_HEADERS, phase_rows(report)),
         _table(("after the fault", "time"), time_rows(report)),
         _table(("counted by", "requests", "lost", "failed", "slow"), request_rows(report)),
         _table(("source", "forecast", "measured", "calls"), share_rows(report)),

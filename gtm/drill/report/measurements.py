@@ -13,9 +13,9 @@ from math import sqrt
 import msgspec
 
 SLOW_MS = 1000.0
-SERVED = frozenset({"call", "visit"})
+SERVED_KINDS = frozenset({"call", "visit"})
 """Sample kinds for in-cluster callers and for clients routed by DNS."""
-ENOUGH = 20
+MIN_SAMPLES = 20
 """The minimum sample size for estimating a share."""
 MAX_INTERVALS = 3600
 """A longer drill is charted in intervals of more than a second."""
@@ -72,7 +72,7 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
     start_s: float | None = None
 
     @property
-    def begins(self) -> float:
+    def offset_s(self) -> float:
         """Seconds from the start of the drill. Older reports have only whole seconds."""
         return self.at_s if self.start_s is None else self.start_s
 
@@ -90,12 +90,12 @@ def count(samples: Iterable[Sample]) -> Counts:
 
 def moved_after(
     samples: Sequence[Sample],
-    fault: float,
+    fault_at: float,
     clusters: Collection[str],
-    part: float,
-    kinds: Collection[str] = SERVED,
+    fraction: float,
+    kinds: Collection[str] = SERVED_KINDS,
 ) -> float | None:
-    """Return the seconds from the fault until `part` of the clusters' traffic was served elsewhere.
+    """Return the seconds from the fault until `fraction` of the clusters' traffic was served elsewhere.
 
     Return None if that never happened, the clusters had no traffic, or there are too few samples.
     """
@@ -103,33 +103,35 @@ def moved_after(
         (sample for sample in samples if sample.kind in kinds and sample.clusters),
         key=lambda sample: sample.at,
     )
-    before = [sample for sample in served if sample.at < fault]
-    after = [sample for sample in served if sample.at >= fault]
+    before = [sample for sample in served if sample.at < fault_at]
+    after = [sample for sample in served if sample.at >= fault_at]
     usual_share = _share(before, clusters)
-    if len(before) < ENOUGH or len(after) < ENOUGH or not usual_share:
+    if len(before) < MIN_SAMPLES or len(after) < MIN_SAMPLES or not usual_share:
         return None
     still_on_clusters = sum(_is_on(sample, clusters) for sample in after)
     for index, sample in enumerate(after):
         remaining = len(after) - index
-        if remaining < ENOUGH:
+        if remaining < MIN_SAMPLES:
             return None
-        if still_on_clusters <= (1 - part) * usual_share * remaining:
-            return round(sample.at - fault, 3)
+        if still_on_clusters <= (1 - fraction) * usual_share * remaining:
+            return round(sample.at - fault_at, 3)
         still_on_clusters -= _is_on(sample, clusters)
     return None
 
 
-def shifted_after(samples: Sequence[Sample], fault: float, clusters: Collection[str]) -> float | None:
+def shifted_after(samples: Sequence[Sample], fault_at: float, clusters: Collection[str]) -> float | None:
     """Return the seconds from the fault until 90 % of the requests and of the DNS answers had moved.
 
     Return None unless both did. Traffic without DNS queries is evaluated by its requests alone.
     """
-    kind_groups = [SERVED, {"dns"}] if any(sample.kind == "dns" for sample in samples) else [SERVED]
-    times = [moved_after(samples, fault, clusters, 0.9, kinds) for kinds in kind_groups]
+    kind_groups = (
+        [SERVED_KINDS, {"dns"}] if any(sample.kind == "dns" for sample in samples) else [SERVED_KINDS]
+    )
+    times = [moved_after(samples, fault_at, clusters, 0.9, kinds) for kinds in kind_groups]
     return None if None in times else max(seconds or 0.0 for seconds in times)
 
 
-def dns_changed_after(samples: Iterable[Sample], fault: float, clusters: Collection[str]) -> float | None:
+def dns_changed_after(samples: Iterable[Sample], fault_at: float, clusters: Collection[str]) -> float | None:
     """Return the seconds from the fault to the first DNS answer after the last that included `clusters`.
 
     Return None if no answer included them.
@@ -141,9 +143,9 @@ def dns_changed_after(samples: Iterable[Sample], fault: float, clusters: Collect
     new_answer_times = [
         answer.at
         for answer in answers
-        if old_answer_times and answer.at > old_answer_times[-1] and answer.at >= fault
+        if old_answer_times and answer.at > old_answer_times[-1] and answer.at >= fault_at
     ]
-    return round(new_answer_times[0] - fault, 3) if new_answer_times else None
+    return round(new_answer_times[0] - fault_at, 3) if new_answer_times else None
 
 
 def shares(samples: Iterable[Sample]) -> dict[str, dict[str, float]]:
@@ -174,7 +176,7 @@ def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str
     counted = [
         sample for sample in samples if sample.kind == "call" and sample.clusters and sample.label in forecast
     ]
-    if len(counted) < 5 * ENOUGH:
+    if len(counted) < 5 * MIN_SAMPLES:
         return None
     measured = Counter(sample.clusters[0] for sample in counted)
     expected: dict[str, float] = dict.fromkeys(measured, 0.0)
@@ -192,26 +194,26 @@ def forecast_error(samples: Iterable[Sample], forecast: Mapping[str, Mapping[str
 
 def by_second(
     samples: Iterable[Sample],
-    start: float,
+    started_at: float,
     clusters: Collection[str],
-    marks: Iterable[float] = (),
+    mark_times_s: Iterable[float] = (),
     services: Collection[str] = (),
 ) -> tuple[Second, ...]:
-    """Aggregate the requests for charts. No interval spans one of `marks` (seconds after `start`).
+    """Aggregate the requests for charts. No interval spans one of `mark_times_s` (seconds after `started_at`).
 
     If `services` are given, `on_target` covers only their requests.
     """
     requests = sorted(
-        (sample for sample in samples if sample.kind != "dns" and sample.at >= start),
+        (sample for sample in samples if sample.kind != "dns" and sample.at >= started_at),
         key=lambda sample: sample.at,
     )
     if not requests:
         return ()
-    times = [round(request.at - start, 6) for request in requests]
+    times = [round(request.at - started_at, 6) for request in requests]
     end = times[-1] + 0.001
     width = max(1.0, end / MAX_INTERVALS)
     edges = []
-    for begin, until in pairwise(sorted({0.0, end, *(at for at in marks if at < end)})):
+    for begin, until in pairwise(sorted({0.0, end, *(at for at in mark_times_s if at < end)})):
         # Equal parts leave no short remainder, whose few requests would give an extreme share.
         interval_count = max(1, int((until - begin) / width))
         edges += [

@@ -19,7 +19,7 @@ from gtm.settings.yaml_parser import Raw
 EXTENSION = "gtm"
 Reader = Callable[[dict[str, Raw]], dict[str, Raw] | str]
 """Converts an activity, or returns the reason why it is unsupported."""
-STATUS: dict[str, object] = {
+STATUS_PROBE: dict[str, object] = {
     "type": "probe",
     "name": "gtm has no alarm",
     "tolerance": 0,
@@ -37,31 +37,33 @@ _CHAOS_TOOLKIT_KEYS = frozenset(
 )
 
 
-def is_experiment(value: Mapping[str, Raw]) -> bool:
-    """Return whether `value` is a Chaos Toolkit experiment and not a gtm scenario."""
-    if _CHAOS_TOOLKIT_KEYS & value.keys():
+def is_experiment(document: Mapping[str, Raw]) -> bool:
+    """Return whether `document` is a Chaos Toolkit experiment and not a gtm scenario."""
+    if _CHAOS_TOOLKIT_KEYS & document.keys():
         return True
-    return any(_provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(value))
+    return any(
+        _provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(document)
+    )
 
 
-def read_experiment(value: Mapping[str, Raw]) -> tuple[dict[str, Raw], list[str]]:
+def read_experiment(experiment: Mapping[str, Raw]) -> tuple[dict[str, Raw], list[str]]:
     """Return the unvalidated scenario, and each skipped part with its reason."""
-    for extension in _dicts(value.get("extensions")):
+    for extension in _dicts(experiment.get("extensions")):
         embedded = extension.get("scenario")
         if extension.get("name") == EXTENSION and isinstance(embedded, dict):
             return embedded, []
     skipped: list[str] = []
-    scenario: dict[str, Raw] = {key: value[key] for key in _COPIED_KEYS if key in value}
-    hypothesis = value.get("steady-state-hypothesis")
+    scenario: dict[str, Raw] = {key: experiment[key] for key in _COPIED_KEYS if key in experiment}
+    hypothesis = experiment.get("steady-state-hypothesis")
     if isinstance(hypothesis, dict):
         probes = _convert_activities(_dicts(hypothesis.get("probes")), skipped, _convert_probe)
         scenario["steady-state-hypothesis"] = {"title": str(hypothesis.get("title", "")), "probes": probes}
-    method = [activity for activity in _dicts(value.get("method")) if _is_action(activity, skipped)]
+    method = [activity for activity in _dicts(experiment.get("method")) if _is_action(activity, skipped)]
     scenario["method"] = _convert_activities(method, skipped, _convert_action)
-    rollbacks = [activity for activity in _dicts(value.get("rollbacks")) if not _is_undrain(activity)]
+    rollbacks = [activity for activity in _dicts(experiment.get("rollbacks")) if not _is_undrain(activity)]
     scenario["rollbacks"] = _convert_activities(rollbacks, skipped, _convert_rollback)
     known_keys = {*_COPIED_KEYS, "steady-state-hypothesis", "method", "rollbacks", "version", "extensions"}
-    skipped += [f"{key}: has no equivalent in gtm" for key in value if key not in known_keys]
+    skipped += [f"{key}: has no equivalent in gtm" for key in experiment if key not in known_keys]
     return scenario, skipped
 
 
@@ -87,7 +89,7 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
         "tags": list(spec.tags),
         "steady-state-hypothesis": {
             "title": hypothesis.title or "Steady state",
-            "probes": [STATUS, *(_export_probe(probe) for probe in http_probes)],
+            "probes": [STATUS_PROBE, *(_export_probe(probe) for probe in http_probes)],
         },
         "method": [drill],
         "rollbacks": [],

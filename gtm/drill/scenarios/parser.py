@@ -23,31 +23,34 @@ class ParsedScenario:
     """A parsed scenario and the parts of its input that were ignored."""
 
     spec: DrillPlanSpec
-    left_out: tuple[str, ...] = ()
+    ignored_parts: tuple[str, ...] = ()
 
 
-def read_scenario(text: str, where: str = "scenario") -> ParsedScenario:
+def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     """Parse the single scenario in `text`. Raise ConfigError with every error and its source."""
     documents, syntax_errors = read_text(text)
     if syntax_errors:
         raise ConfigError(
-            [f"{where}: {syntax_error.reason} ({syntax_error.remedy})" for syntax_error in syntax_errors]
+            [
+                f"{source_name}: {syntax_error.reason} ({syntax_error.remedy})"
+                for syntax_error in syntax_errors
+            ]
         )
     if len(documents) != 1 or not isinstance(documents[0].value, dict):
-        raise ConfigError([f"{where}: contains {len(documents)} documents; write one scenario"])
+        raise ConfigError([f"{source_name}: contains {len(documents)} documents; write one scenario"])
     value = documents[0].value
     if "kind" in value or "apiVersion" in value:
-        return _read_document(text, where)
+        return _read_document(text, source_name)
     if chaos_toolkit.is_experiment(value):
         converted, left_out = chaos_toolkit.read_experiment(value)
         try:
-            spec = _validate(TextDocument(value=converted), where)
+            spec = _validate(TextDocument(value=converted), source_name)
         except ConfigError as error:  # the ignored parts may explain why the rest is invalid
             raise ConfigError(
-                [*error.faults, *(f"{where}: left out: {description}" for description in left_out)]
+                [*error.faults, *(f"{source_name}: left out: {description}" for description in left_out)]
             ) from error
-        return ParsedScenario(spec=spec, left_out=tuple(left_out))
-    return ParsedScenario(spec=_validate(documents[0], where))
+        return ParsedScenario(spec=spec, ignored_parts=tuple(left_out))
+    return ParsedScenario(spec=_validate(documents[0], source_name))
 
 
 def check_dates(spec: DrillPlanSpec, today: dt.date) -> list[str]:

@@ -22,11 +22,11 @@ _MAX_AGE_DIVISOR = 10
 """HTTP caches may keep a response for the refresh interval divided by this number."""
 
 
-def bundle_application(bundles: Callable[[], Mapping[str, Bundle]]) -> web.Application:
+def bundle_application(current_bundles: Callable[[], Mapping[str, Bundle]]) -> web.Application:
     """Build the app for `GET /<trust domain>`, with HEAD and ETag support. Unknown domains get 404."""
 
     async def serve_bundle(request: web.Request) -> web.Response:
-        bundle = bundles().get(request.match_info["trust_domain"])
+        bundle = current_bundles().get(request.match_info["trust_domain"])
         if bundle is None:
             raise web.HTTPNotFound(text="no bundle is published here for this trust domain\n")
         etag = f'"{bundle.sequence}"'
@@ -52,16 +52,16 @@ class ReloadingWebContext(ssl.SSLContext):
     _watched: WatchedFiles
     _latest: ssl.SSLContext
 
-    def __new__(cls, certificate: Path, key: Path) -> Self:
+    def __new__(cls, certificate_path: Path, key_path: Path) -> Self:
         """Load the certificate and key. Raises ConfigError if they are unusable."""
         self = super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
-        self._files = (certificate, key)
-        self._watched = WatchedFiles(certificate, key)
+        self._files = (certificate_path, key_path)
+        self._watched = WatchedFiles(certificate_path, key_path)
         self._watched.needs_reload()
         try:
             self._latest = self._load()
         except OSError as error:
-            raise ConfigError([f"{certificate}: can't be used with {key}: {error}"]) from error
+            raise ConfigError([f"{certificate_path}: can't be used with {key_path}: {error}"]) from error
         return self
 
     def wrap_bio(

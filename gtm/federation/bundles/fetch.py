@@ -45,17 +45,17 @@ class BundleEndpointConfig:
 
 async def fetch_bundle(
     endpoint: BundleEndpointConfig,
-    proof: Bundle | None = None,
+    endpoint_bundle: Bundle | None = None,
     *,
-    web: ssl.SSLContext | None = None,
+    web_context: ssl.SSLContext | None = None,
     timeout_s: float = TIMEOUT_S,
 ) -> Bundle:
     """Fetch the endpoint's current bundle. Raises FetchFailed.
 
-    https_spiffe requires `proof`, the current bundle of the trust domain in the endpoint's SPIFFE ID. `web`
+    https_spiffe requires `endpoint_bundle`, the current bundle of the trust domain in the endpoint's SPIFFE ID. `web_context`
     is the TLS context for https_web; the default uses the system's trust store.
     """
-    context = _context(endpoint, proof, web)
+    context = _context(endpoint, endpoint_bundle, web_context)
     url = endpoint.url
     try:
         async with asyncio.timeout(timeout_s):

@@ -27,12 +27,12 @@ class StoredBundle:
     bundle: Bundle
     source: str
     fetched_at: float
-    seed: str = ""
+    seed_digest: str = ""
 
 
 def render_stored_bundle(stored: StoredBundle) -> str:
     document = json.loads(render_bundle(stored.bundle))
-    document[_MEMBER] = {"source": stored.source, "fetched_at": stored.fetched_at, "seed": stored.seed}
+    document[_MEMBER] = {"source": stored.source, "fetched_at": stored.fetched_at, "seed": stored.seed_digest}
     return json.dumps(document, indent=1) + "\n"
 
 
@@ -60,5 +60,5 @@ def parse_stored_bundle(text: str, trust_domain: str) -> StoredBundle | None:
         bundle=bundle,
         source=str(metadata.get("source", "")),
         fetched_at=float(fetched_at) if isinstance(fetched_at, int | float) else 0.0,
-        seed=str(metadata.get("seed", "")),
+        seed_digest=str(metadata.get("seed", "")),
     )

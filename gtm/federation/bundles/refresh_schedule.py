@@ -27,7 +27,7 @@ class BundleRefreshResult:
     """The bundle to store and an alert for the operator (empty if there is none)."""
 
     stored: StoredBundle
-    alarm: str = ""
+    alert: str = ""
 
 
 def interval_s(bundle: Bundle, now: datetime) -> float:
@@ -40,38 +40,46 @@ def interval_s(bundle: Bundle, now: datetime) -> float:
     return min(float(bundle.refresh_s), max(limit_s, MIN_REFRESH_S))
 
 
-def wait_s(interval: float, failures: int, draw: float, retry_after_s: float | None = None) -> float:
+def wait_s(
+    refresh_interval_s: float, failures: int, random_fraction: float, retry_after_s: float | None = None
+) -> float:
     """Return the delay before the next fetch, after `failures` failures in a row.
 
-    `draw` in [0, 1) varies the delay by a tenth either way. `retry_after_s` is the endpoint's `Retry-After`.
+    `random_fraction` in [0, 1) varies the delay by a tenth either way. `retry_after_s` is the endpoint's `Retry-After`.
     """
-    wait = Backoff(FIRST_RETRY_S, interval, jitter=0).delay_s(failures - 1) if failures else interval
-    requested = min(retry_after_s or 0.0, max(interval, MAX_RETRY_AFTER_S))
-    return max(wait * (1 + JITTER * (2 * draw - 1)), requested)
+    wait = (
+        Backoff(FIRST_RETRY_S, refresh_interval_s, jitter=0).delay_s(failures - 1)
+        if failures
+        else refresh_interval_s
+    )
+    requested = min(retry_after_s or 0.0, max(refresh_interval_s, MAX_RETRY_AFTER_S))
+    return max(wait * (1 + JITTER * (2 * random_fraction - 1)), requested)
 
 
-def seed_digest(text: str | None) -> str:
+def seed_digest(spec_bundle: str | None) -> str:
     """Return the digest that is used to detect a change to `spec.bundle`."""
-    return hashlib.sha256(text.encode()).hexdigest()[:16] if text else ""
+    return hashlib.sha256(spec_bundle.encode()).hexdigest()[:16] if spec_bundle else ""
 
 
-def must_seed(stored: StoredBundle | None, text: str | None) -> bool:
+def must_seed(stored: StoredBundle | None, spec_bundle: str | None) -> bool:
     """Return whether to store `spec.bundle`, because no bundle is stored or the field has changed.
 
     An unchanged `spec.bundle` never overwrites a fetched bundle, which authenticates the next fetch.
     """
-    return text is not None and (stored is None or stored.seed != seed_digest(text))
+    return spec_bundle is not None and (stored is None or stored.seed_digest != seed_digest(spec_bundle))
 
 
-def manual_bundle_record(bundle: Bundle, text: str, now: float) -> StoredBundle:
+def manual_bundle_record(bundle: Bundle, spec_bundle: str, now: float) -> StoredBundle:
     """Build the record for a bundle supplied in `spec.bundle`."""
-    return StoredBundle(bundle=bundle, source=SOURCE_MANUAL, fetched_at=now, seed=seed_digest(text))
+    return StoredBundle(
+        bundle=bundle, source=SOURCE_MANUAL, fetched_at=now, seed_digest=seed_digest(spec_bundle)
+    )
 
 
 def apply_fetched_bundle(
-    stored: StoredBundle | None, fetched: Bundle, source: str, now: float
+    stored: StoredBundle | None, fetched: Bundle, source_url: str, now: float
 ) -> BundleRefreshResult:
-    """Decide what to store after a successful fetch from `source` at plan time `now`.
+    """Decide what to store after a successful fetch from `source_url` at plan time `now`.
 
     Raises WireError if a CA certificate names another trust domain, which suggests the wrong endpoint.
     """
@@ -85,11 +93,11 @@ def apply_fetched_bundle(
             f"sequence {fetched.sequence} is older than {stored.bundle.sequence}, which is kept; "
             "if the publisher reset its sequence, put the new bundle in `spec.bundle`"
         )
-        return BundleRefreshResult(stored=stored, alarm=alert)
-    seed = stored.seed if stored else ""
-    record = StoredBundle(bundle=fetched, source=source, fetched_at=now, seed=seed)
+        return BundleRefreshResult(stored=stored, alert=alert)
+    seed = stored.seed_digest if stored else ""
+    record = StoredBundle(bundle=fetched, source=source_url, fetched_at=now, seed_digest=seed)
     if update is BundleUpdate.REPLACE_AND_ALARM:
         return BundleRefreshResult(
-            stored=record, alarm=f"the bundle changed but still has sequence {fetched.sequence}"
+            stored=record, alert=f"the bundle changed but still has sequence {fetched.sequence}"
         )
     return BundleRefreshResult(stored=record)

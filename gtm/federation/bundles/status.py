@@ -54,7 +54,7 @@ class TrustBundleStatus:
     last_end: datetime | None = None
 
     @property
-    def alarm(self) -> str:
+    def alert(self) -> str:
         """The alert text, or an empty string if the bundle is healthy."""
         name = f"Federation {self.federation}" if self.federation else f"trust domain {self.trust_domain}"
         owner = "their" if self.federation else "our"
@@ -85,7 +85,7 @@ class TrustBundleStatus:
         return {
             **{field.name: getattr(self, field.name) for field in fields(self)},
             **{name: expiry.isoformat() if expiry else None for name, expiry in expiries.items()},
-            "alarm": self.alarm,
+            "alarm": self.alert,
         }
 
 
@@ -98,8 +98,8 @@ def trust_bundle_statuses(world: World, control_domain: str, now: datetime) -> l
     return [*local, *(_federated_status(federation, world, now) for federation in world.federations())]
 
 
-def trust_bundle_alerts(found: list[TrustBundleStatus]) -> Iterator[str]:
-    return (status.alarm for status in found if status.alarm)
+def trust_bundle_alerts(statuses: list[TrustBundleStatus]) -> Iterator[str]:
+    return (status.alert for status in statuses if status.alert)
 
 
 def _federated_status(federation: Federation, world: World, now: datetime) -> TrustBundleStatus:
@@ -113,23 +113,23 @@ def _federated_status(federation: Federation, world: World, now: datetime) -> Tr
     age_s = max(0.0, world.clock - stored.fetched_at)
     is_polled = federation.spec.bundle_endpoint is not None
     is_stale = is_polled and age_s > STALE_INTERVALS * stored.bundle.refresh_s
-    return trust_bundle_status(domain, stored.bundle, now, name, stored.source, age_s, stale=is_stale)
+    return trust_bundle_status(domain, stored.bundle, now, name, stored.source, age_s, is_stale=is_stale)
 
 
 def trust_bundle_status(
-    domain: str,
+    trust_domain: str,
     bundle: Bundle,
     now: datetime,
     federation: str = "",
     source: str = "",
     age_s: float | None = None,
     *,
-    stale: bool = False,
+    is_stale: bool = False,
 ) -> TrustBundleStatus:
-    """Return the status of one bundle. `stale` means that it has not been refreshed for too long."""
+    """Return the status of one bundle. `is_stale` means that it has not been refreshed for too long."""
     periods = [_validity_period(der) for der in bundle.x509_authorities]
     last = max(periods, key=lambda period: period[1], default=None)
-    state = TrustBundleState.STALE if stale else TrustBundleState.GOOD
+    state = TrustBundleState.STALE if is_stale else TrustBundleState.GOOD
     if last is None:
         state = TrustBundleState.REVOKED
     elif last[1] <= now:
@@ -137,7 +137,7 @@ def trust_bundle_status(
     elif last[1] - now < _expiry_warning_period(last[1] - last[0]):
         state = TrustBundleState.EXPIRING
     return TrustBundleStatus(
-        trust_domain=domain,
+        trust_domain=trust_domain,
         state=state,
         federation=federation,
         source=source,

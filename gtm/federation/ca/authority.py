@@ -50,20 +50,20 @@ class IssuedSvid:
 class Authority:
     """The CA of one trust domain. Several processes can share its directory."""
 
-    def __init__(self, vault: CaKeyStore) -> None:
-        self._key_store = vault
+    def __init__(self, key_store: CaKeyStore) -> None:
+        self._key_store = key_store
 
     @classmethod
     def create(
         cls,
-        folder: Path,
+        directory: Path,
         trust_domain: str,
         *,
         root_lifetime_s: float = ROOT_LIFETIME_S,
         intermediate_lifetime_s: float = INTERMEDIATE_LIFETIME_S,
         refresh_hint_s: int = DEFAULT_REFRESH_HINT_S,
     ) -> Self:
-        """Create a CA in `folder`, with mode 0700. Raises ConfigError if one already exists."""
+        """Create a CA in `directory`, with mode 0700. Raises ConfigError if one already exists."""
         domain_id = _domain_id(trust_domain)
         now = _now()
         root = new_root(domain_id, now, now + timedelta(seconds=root_lifetime_s))
@@ -72,12 +72,12 @@ class Authority:
         state = AuthorityState(
             trust_domain=trust_domain, refresh_hint_s=refresh_hint_s, longest_ttl_s=DEFAULT_TTL_S
         )
-        return cls(CaKeyStore.create(folder, state, root, intermediate))
+        return cls(CaKeyStore.create(directory, state, root, intermediate))
 
     @classmethod
-    def open(cls, folder: Path) -> Self:
-        """Open the CA in `folder`. Raises ConfigError if a file is missing, corrupt or not private."""
-        return cls(CaKeyStore.open(folder))
+    def open(cls, directory: Path) -> Self:
+        """Open the CA in `directory`. Raises ConfigError if a file is missing, corrupt or not private."""
+        return cls(CaKeyStore.open(directory))
 
     @property
     def trust_domain(self) -> str:
@@ -85,8 +85,8 @@ class Authority:
         return self._key_store.state.trust_domain
 
     @property
-    def folder(self) -> Path:
-        return self._key_store.folder
+    def directory(self) -> Path:
+        return self._key_store.directory
 
     def bundle(self) -> Bundle:
         """Return the trust bundle to publish. It has two roots during a root rotation."""
@@ -112,7 +112,7 @@ class Authority:
         """
         self._check_request(spiffe_id, common_name, ttl_s)
         if ttl_s > self._key_store.state.longest_ttl_s:
-            with self._key_store.changing():
+            with self._key_store.locked():
                 self._key_store.save(msgspec.structs.replace(self._key_store.state, longest_ttl_s=ttl_s))
         self._advance_rotation()
         self._renew_intermediate(ttl_s)
@@ -139,7 +139,7 @@ class Authority:
 
     def renew_intermediate(self) -> None:
         """Replace the intermediate CA. Certificates signed by the old one stay valid until they expire."""
-        with self._key_store.changing():
+        with self._key_store.locked():
             self._replace_intermediate()
 
     def change_root(self, wait_s: float | None = None) -> datetime:
@@ -151,12 +151,12 @@ class Authority:
         """
         store = self._key_store
         now = _now()
-        with store.changing():
+        with store.locked():
             if store.state.turn is not None:
                 raise ConfigError(
                     [
                         (
-                            f"{store.folder}: {describe_root_rotation(store.state.turn)}; wait "
+                            f"{store.directory}: {describe_root_rotation(store.state.turn)}; wait "
                             "for this rotation to finish"
                         )
                     ]
@@ -171,9 +171,9 @@ class Authority:
     def _advance_rotation(self) -> None:
         """Run the root rotation steps that are due. State is saved last, so a step can be repeated."""
         store = self._key_store
-        store.follow()
+        store.reload_if_changed()
         while root_rotation.is_rotation_step_due(store.state, _now().timestamp()):
-            with store.changing():
+            with store.locked():
                 state = store.state
                 now_s = _now().timestamp()
                 if state.turn is None or not root_rotation.is_rotation_step_due(state, now_s):
@@ -183,12 +183,12 @@ class Authority:
                     store.promote_next_root()
                     self._replace_intermediate()
                 store.save(root_rotation.advance_rotation(state, now_s))
-                store.forget(next_root=starts_signing)
+                store.delete_rotation_files(next_root=starts_signing)
 
     def _check_request(self, spiffe_id: SpiffeId, common_name: str, ttl_s: float) -> None:
         errors = []
         if spiffe_id.trust_domain != self.trust_domain:
-            errors.append(f"{spiffe_id}: {self._key_store.folder} signs for {self.trust_domain} only")
+            errors.append(f"{spiffe_id}: {self._key_store.directory} signs for {self.trust_domain} only")
         if not spiffe_id.path:
             errors.append(f"{spiffe_id}: names a trust domain, not a workload; add a path")
         if len(common_name) > 64:
@@ -204,13 +204,13 @@ class Authority:
             raise ConfigError(
                 [
                     (
-                        f"{self._key_store.folder}: the root CA has expired; create a new trust domain with "
+                        f"{self._key_store.directory}: the root CA has expired; create a new trust domain with "
                         "`gtm ca init`"
                     )
                 ]
             )
         if self._is_intermediate_due(ttl_s):
-            with self._key_store.changing():
+            with self._key_store.locked():
                 if self._is_intermediate_due(ttl_s):
                     self._replace_intermediate()
 
@@ -233,12 +233,12 @@ class Authority:
         self._key_store.put_intermediate(new_intermediate(domain_id, self._key_store.root, _now(), end))
 
 
-def describe_root_rotation(turn: RootRotation) -> str:
+def describe_root_rotation(rotation: RootRotation) -> str:
     """Describe a root rotation in progress, in one clause."""
-    signs_at = f"{datetime.fromtimestamp(turn.signs_at, UTC):%Y-%m-%d %H:%M} UTC"
-    if turn.retires_at is None:
+    signs_at = f"{datetime.fromtimestamp(rotation.signs_at, UTC):%Y-%m-%d %H:%M} UTC"
+    if rotation.retires_at is None:
         return f"a new root is published and starts signing at {signs_at}"
-    retires_at = f"{datetime.fromtimestamp(turn.retires_at, UTC):%Y-%m-%d %H:%M} UTC"
+    retires_at = f"{datetime.fromtimestamp(rotation.retires_at, UTC):%Y-%m-%d %H:%M} UTC"
     return f"a new root is signing, and the old root will be removed at {retires_at}"
 
 
@@ -258,24 +258,24 @@ class IdentityPem(Protocol):
         """The trust bundle of the SVID's trust domain."""
 
 
-def write_identity(folder: Path, issued: IdentityPem) -> None:
-    """Atomically replace `svid.pem`, `key.pem` (0600) and `bundle.pem` in `folder`. Raises ConfigError.
+def write_identity(directory: Path, identity: IdentityPem) -> None:
+    """Atomically replace `svid.pem`, `key.pem` (0600) and `bundle.pem` in `directory`. Raises ConfigError.
 
     As in a Kubernetes Secret volume, the files are symlinks into a directory that is swapped by a rename. The
     previous directory is kept until the next write, for concurrent readers.
     """
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_files_atomically(
-            folder,
+            directory,
             {
-                "bundle.pem": (issued.bundle_pem, 0o644),
-                "key.pem": (issued.key_pem, 0o600),
-                "svid.pem": (issued.chain_pem, 0o644),
+                "bundle.pem": (identity.bundle_pem, 0o644),
+                "key.pem": (identity.key_pem, 0o600),
+                "svid.pem": (identity.chain_pem, 0o644),
             },
         )
     except OSError as error:
-        raise ConfigError([f"{folder}: the identity can't be written: {error}"]) from error
+        raise ConfigError([f"{directory}: the identity can't be written: {error}"]) from error
 
 
 def _now() -> datetime:

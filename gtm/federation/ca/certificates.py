@@ -31,18 +31,18 @@ class CertificateKeyPair:
         return self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-def new_root(own: SpiffeId, now: datetime, not_after: datetime) -> CertificateKeyPair:
-    """Create a self-signed root CA for the trust domain whose SPIFFE ID is `own`."""
+def new_root(domain_id: SpiffeId, now: datetime, not_after: datetime) -> CertificateKeyPair:
+    """Create a self-signed root CA for the trust domain whose SPIFFE ID is `domain_id`."""
     subject = build_subject(f"gtm root {token_hex(4)}")
-    builder = _authority_builder(subject, own, path_length=1).issuer_name(subject)
+    builder = _authority_builder(subject, domain_id, path_length=1).issuer_name(subject)
     return _sign(builder, None, now - timedelta(seconds=BACKDATE_S), not_after)
 
 
 def new_intermediate(
-    own: SpiffeId, root: CertificateKeyPair, now: datetime, not_after: datetime
+    domain_id: SpiffeId, root: CertificateKeyPair, now: datetime, not_after: datetime
 ) -> CertificateKeyPair:
     """Create an intermediate CA under `root` that can sign only leaf certificates."""
-    builder = _authority_builder(build_subject(f"gtm intermediate {token_hex(4)}"), own, path_length=0)
+    builder = _authority_builder(build_subject(f"gtm intermediate {token_hex(4)}"), domain_id, path_length=0)
     return _sign(builder, root, now - timedelta(seconds=BACKDATE_S), not_after)
 
 

@@ -34,45 +34,53 @@ class CaKeyStore:
     """A CA directory as last read or written: the `root` and `intermediate` signers and the `bundle`."""
 
     def __init__(
-        self, folder: Path, state: AuthorityState, root: CertificateKeyPair, intermediate: CertificateKeyPair
+        self,
+        directory: Path,
+        state: AuthorityState,
+        root: CertificateKeyPair,
+        intermediate: CertificateKeyPair,
     ) -> None:
-        self.folder = folder
+        self.directory = directory
         self.state = state
         self.root = root
         self.intermediate = intermediate
         self.bundle = self._build_bundle()
-        self._state_stamp = file_change_stamp(folder / _STATE)
+        self._state_stamp = file_change_stamp(directory / _STATE)
 
     @classmethod
     def create(
-        cls, folder: Path, state: AuthorityState, root: CertificateKeyPair, intermediate: CertificateKeyPair
+        cls,
+        directory: Path,
+        state: AuthorityState,
+        root: CertificateKeyPair,
+        intermediate: CertificateKeyPair,
     ) -> Self:
-        """Write a new CA to `folder`, with mode 0700. Raises ConfigError if one already exists."""
-        if (folder / _STATE).exists() or (folder / "root.key").exists():
-            raise ConfigError([f"{folder}: a CA already exists; choose an empty directory"])
+        """Write a new CA to `directory`, with mode 0700. Raises ConfigError if one already exists."""
+        if (directory / _STATE).exists() or (directory / "root.key").exists():
+            raise ConfigError([f"{directory}: a CA already exists; choose an empty directory"])
         try:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise ConfigError([f"{folder}: can't be created: {error}"]) from error
-        require_private(folder, 0o700)
-        _write_signer(folder, "root", root)
-        _write_signer(folder, "intermediate", intermediate)
-        store = cls(folder, state, root, intermediate)
+            raise ConfigError([f"{directory}: can't be created: {error}"]) from error
+        require_private(directory, 0o700)
+        _write_signer(directory, "root", root)
+        _write_signer(directory, "intermediate", intermediate)
+        store = cls(directory, state, root, intermediate)
         store.save(state)
         return store
 
     @classmethod
-    def open(cls, folder: Path) -> Self:
+    def open(cls, directory: Path) -> Self:
         """Read the directory, and retry if a concurrent change makes the read fail.
 
         Raises ConfigError if a file is missing, corrupt or not private.
         """
         while True:
-            before = file_change_stamp(folder / _STATE)
+            before = file_change_stamp(directory / _STATE)
             try:
-                return cls._read(folder)
+                return cls._read(directory)
             except ConfigError:
-                if file_change_stamp(folder / _STATE) == before:
+                if file_change_stamp(directory / _STATE) == before:
                     raise
 
     @classmethod
@@ -88,58 +96,58 @@ class CaKeyStore:
         return cls(directory, state, _read_signer(directory, "root"), _read_signer(directory, "intermediate"))
 
     @contextmanager
-    def changing(self) -> Iterator[None]:
+    def locked(self) -> Iterator[None]:
         """Hold the directory's exclusive lock, after reloading changes made by other processes."""
-        with lock_directory(self.folder):
-            reloaded = type(self).open(self.folder)
+        with lock_directory(self.directory):
+            reloaded = type(self).open(self.directory)
             self.state = reloaded.state
             self.root = reloaded.root
             self.intermediate = reloaded.intermediate
             self.bundle = reloaded.bundle
-            self._state_stamp = file_change_stamp(self.folder / _STATE)
+            self._state_stamp = file_change_stamp(self.directory / _STATE)
             yield
 
-    def follow(self) -> None:
+    def reload_if_changed(self) -> None:
         """Reload the directory if another process has changed it."""
-        if file_change_stamp(self.folder / _STATE) != self._state_stamp:
-            with self.changing():
+        if file_change_stamp(self.directory / _STATE) != self._state_stamp:
+            with self.locked():
                 pass
 
     def save(self, state: AuthorityState) -> None:
         """Write a new state and rebuild the bundle."""
-        replace_file(self.folder / _STATE, msgspec.json.encode(state), 0o600)
+        replace_file(self.directory / _STATE, msgspec.json.encode(state), 0o600)
         self.state = state
         self.bundle = self._build_bundle()
-        self._state_stamp = file_change_stamp(self.folder / _STATE)
+        self._state_stamp = file_change_stamp(self.directory / _STATE)
 
     def put_intermediate(self, signer: CertificateKeyPair) -> None:
-        _write_signer(self.folder, "intermediate", signer)
+        _write_signer(self.directory, "intermediate", signer)
         self.intermediate = signer
 
     def prepare_root(self, signer: CertificateKeyPair) -> None:
         """Store the next root alongside the current one."""
-        _write_signer(self.folder, "next-root", signer)
+        _write_signer(self.directory, "next-root", signer)
 
     def promote_next_root(self) -> None:
         """Promote the next root, keeping only the old root's certificate. Idempotent."""
-        next_root = _read_signer(self.folder, "next-root")
+        next_root = _read_signer(self.directory, "next-root")
         if self.root.certificate != next_root.certificate:
             former = self.root.certificate.public_bytes(Encoding.PEM)
-            replace_file(self.folder / _FORMER_ROOT_FILE, former, 0o644)
-            _write_signer(self.folder, "root", next_root)
+            replace_file(self.directory / _FORMER_ROOT_FILE, former, 0o644)
+            _write_signer(self.directory, "root", next_root)
             self.root = next_root
 
-    def forget(self, *, next_root: bool) -> None:
+    def delete_rotation_files(self, *, next_root: bool) -> None:
         """Delete the `next-root` files if `next_root` is true, or else the old root's certificate."""
         names = ("next-root.key", "next-root.pem") if next_root else (_FORMER_ROOT_FILE,)
         for name in names:
-            (self.folder / name).unlink(missing_ok=True)
+            (self.directory / name).unlink(missing_ok=True)
 
     def _build_bundle(self) -> Bundle:
         state = self.state
         pem = self.root.certificate.public_bytes(Encoding.PEM)
         if state.turn is not None:
-            second_root = self.folder / (
+            second_root = self.directory / (
                 "next-root.pem" if state.turn.retires_at is None else _FORMER_ROOT_FILE
             )
             try:

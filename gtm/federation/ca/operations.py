@@ -26,7 +26,7 @@ _WORKLOAD_NAME = re.compile(rf"{_NAME.pattern}/[a-z0-9]([a-z0-9.-]{{0,251}}[a-z0
 class IdentityRequest:
     """The names and TTL of an SVID to issue, and the directory to write it to."""
 
-    folder: Path
+    directory: Path
     spiffe_id: SpiffeId
     common_name: str = ""
     dns_names: tuple[str, ...] = ()
@@ -60,16 +60,16 @@ KINDS: dict[str, _Kind] = {
 }
 
 
-def init_trust_domain(folder: Path, trust_domain: str) -> Authority:
-    """Create a trust domain's CA in `folder`. Raises ConfigError if one already exists."""
-    return Authority.create(folder, trust_domain)
+def init_trust_domain(directory: Path, trust_domain: str) -> Authority:
+    """Create a trust domain's CA in `directory`. Raises ConfigError if one already exists."""
+    return Authority.create(directory, trust_domain)
 
 
 def identity_request(
     trust_domain: str,
     kind: str,
     name: str,
-    folder: Path,
+    directory: Path,
     *,
     dns_names: Sequence[str] = (),
     ip_addresses: Sequence[str] = (),
@@ -96,7 +96,7 @@ def identity_request(
             [f"{name!r}: a name has up to 63 characters of a-z, 0-9 and '-', no '-' at the ends"]
         )
     return IdentityRequest(
-        folder=folder,
+        directory=directory,
         spiffe_id=spiffe_id,
         common_name=defaults.user.format(name=name),
         dns_names=tuple(dict.fromkeys((*defaults.dns_names, *dns_names))),
@@ -114,28 +114,34 @@ def issue_request(authority: Authority, request: IdentityRequest) -> IssuedSvid:
         ip_addresses=request.ip_addresses,
         ttl_s=request.ttl_s,
     )
-    write_identity(request.folder, issued)
+    write_identity(request.directory, issued)
     return issued
 
 
 def issue_identity(
-    folder: Path,
+    ca_directory: Path,
     kind: str,
     name: str,
-    out: Path,
+    output_directory: Path,
     *,
     dns_names: Sequence[str] = (),
     ip_addresses: Sequence[str] = (),
     ttl_s: float = DEFAULT_TTL_S,
 ) -> IssuedSvid:
-    """Issue an SVID from the CA in `folder` and write it to `out` (see `identity_request`)."""
-    authority = Authority.open(folder)
+    """Issue an SVID from the CA in `ca_directory` and write it to `output_directory` (see `identity_request`)."""
+    authority = Authority.open(ca_directory)
     request = identity_request(
-        authority.trust_domain, kind, name, out, dns_names=dns_names, ip_addresses=ip_addresses, ttl_s=ttl_s
+        authority.trust_domain,
+        kind,
+        name,
+        output_directory,
+        dns_names=dns_names,
+        ip_addresses=ip_addresses,
+        ttl_s=ttl_s,
     )
     return issue_request(authority, request)
 
 
-def bundle_json(folder: Path) -> str:
-    """Return the trust bundle of the CA in `folder`, in SPIFFE JSON format."""
-    return Authority.open(folder).bundle_json()
+def bundle_json(ca_directory: Path) -> str:
+    """Return the trust bundle of the CA in `ca_directory`, in SPIFFE JSON format."""
+    return Authority.open(ca_directory).bundle_json()

@@ -41,11 +41,11 @@ class IdentityMetrics:
             registry=registry,
         )
 
-    def show(self, files: IdentityFiles, identity: Identity) -> None:
-        self._expires.labels(str(files.folder)).set(identity.not_after.timestamp())
+    def record(self, files: IdentityFiles, identity: Identity) -> None:
+        self._expires.labels(str(files.directory)).set(identity.not_after.timestamp())
         lifetime = identity.not_after - identity.not_before
-        self._lifetime.labels(str(files.folder)).set(lifetime.total_seconds())
-        self._failures.labels(str(files.folder)).set(files.failures)
+        self._lifetime.labels(str(files.directory)).set(lifetime.total_seconds())
+        self._failures.labels(str(files.directory)).set(files.failures)
 
 
 async def watch_identity(
@@ -68,14 +68,14 @@ async def watch_identity(
         if identity is None:
             continue
         if metrics is not None:
-            metrics.show(files, identity)
+            metrics.record(files, identity)
         if identity is not previous:
             previous = identity
             log.info("identity_changed", spiffe_id=str(identity.spiffe_id), expires=str(identity.not_after))
             on_change(identity)
         if identity is not alerted and _about_to_expire(identity):
             alerted = identity
-            log.error("identity_expires_soon", folder=str(files.folder), expires=str(identity.not_after))
+            log.error("identity_expires_soon", folder=str(files.directory), expires=str(identity.not_after))
 
 
 def _read(files: IdentityFiles) -> Identity | None:

@@ -31,11 +31,11 @@ class RenewalResult:
     """The result of one renewal pass: issued SVIDs, errors, and seconds until the next renewal."""
 
     issued: tuple[IdentityRequest, ...]
-    faults: tuple[str, ...]
+    errors: tuple[str, ...]
     next_due_s: float
 
 
-def renew_due(authority_folder: Path, requests: Sequence[IdentityRequest]) -> RenewalResult:
+def renew_due(ca_directory: Path, requests: Sequence[IdentityRequest]) -> RenewalResult:
     """Reissue each SVID that is missing, invalid, past half of its lifetime or has the wrong SPIFFE ID."""
     authority: Authority | None = None
     issued: list[IdentityRequest] = []
@@ -45,7 +45,7 @@ def renew_due(authority_folder: Path, requests: Sequence[IdentityRequest]) -> Re
         due_in_s = _due_in_s(request)
         if due_in_s <= 0:
             try:
-                authority = authority or Authority.open(authority_folder)
+                authority = authority or Authority.open(ca_directory)
                 svid = issue_request(authority, request)
             except ConfigError as error:
                 errors += error.faults
@@ -57,7 +57,7 @@ def renew_due(authority_folder: Path, requests: Sequence[IdentityRequest]) -> Re
 
 
 async def renew_identities(
-    authority_folder: Path,
+    ca_directory: Path,
     requests: Sequence[IdentityRequest],
     *,
     on_renewed: Callable[[IdentityRequest], None] = lambda _: None,
@@ -69,14 +69,14 @@ async def renew_identities(
     """
     backoff = Backoff(RETRY_S, MAX_RETRY_S)
     while True:
-        renewed = await asyncio.to_thread(renew_due, authority_folder, requests)
+        renewed = await asyncio.to_thread(renew_due, ca_directory, requests)
         for request in renewed.issued:
-            log.info("identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.folder))
+            log.info("identity_renewed", spiffe_id=str(request.spiffe_id), folder=str(request.directory))
             on_renewed(request)
         wait_s = renewed.next_due_s
-        if renewed.faults:
+        if renewed.errors:
             wait_s = min(wait_s, backoff.next_s())
-            log.error("identity_renewal_failed", faults=renewed.faults, retry_s=round(wait_s, 1))
+            log.error("identity_renewal_failed", faults=renewed.errors, retry_s=round(wait_s, 1))
         else:
             backoff.reset()
         await asyncio.sleep(wait_s)
@@ -84,7 +84,7 @@ async def renew_identities(
 
 def _due_in_s(request: IdentityRequest) -> float:
     try:
-        identity = IdentityFiles(request.folder).load()
+        identity = IdentityFiles(request.directory).load()
     except ConfigError:
         return 0.0
     if identity.spiffe_id != request.spiffe_id:

@@ -58,35 +58,35 @@ class Identity:
 class IdentityFiles:
     """The directory of one SVID. Thread-safe, because gRPC calls it from its own threads."""
 
-    def __init__(self, folder: Path | str) -> None:
-        self.folder = Path(folder)
+    def __init__(self, directory: Path | str) -> None:
+        self.directory = Path(directory)
         self._lock = threading.Lock()
         self._last_stamp: Stamp | None = None
         self._current: Identity | None = None
         self.failures = 0
-        self.fault = ""
+        self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
 
     @property
     def _names(self) -> tuple[str, str, str]:
-        is_secret_volume = (self.folder / SECRET_NAMES[0]).exists() and not (
-            self.folder / SVID_FILE_NAMES[0]
+        is_secret_volume = (self.directory / SECRET_NAMES[0]).exists() and not (
+            self.directory / SVID_FILE_NAMES[0]
         ).exists()
         return SECRET_NAMES if is_secret_volume else SVID_FILE_NAMES
 
     @property
     def svid_path(self) -> Path:
         """The file with the leaf certificate and its intermediates."""
-        return self.folder / self._names[0]
+        return self.directory / self._names[0]
 
     @property
     def key_path(self) -> Path:
-        return self.folder / self._names[1]
+        return self.directory / self._names[1]
 
     @property
     def bundle_path(self) -> Path:
         """The file with the trust domain's CA certificates."""
-        return self.folder / self._names[2]
+        return self.directory / self._names[2]
 
     def load(self) -> Identity:
         """Read and validate the files.
@@ -122,14 +122,17 @@ class IdentityFiles:
         try:
             loaded = self.load()
             self._current = previous if loaded == previous else loaded
-            self.fault = ""
+            self.last_error = ""
         except ConfigError as error:
             self.failures += 1
-            self.fault = error.faults[0]
+            self.last_error = error.faults[0]
             import structlog
 
             structlog.get_logger().warning(
-                "identity_kept", folder=str(self.folder), faults=error.faults, expires=str(previous.not_after)
+                "identity_kept",
+                folder=str(self.directory),
+                faults=error.faults,
+                expires=str(previous.not_after),
             )
 
     def _stamp(self) -> Stamp:
@@ -138,7 +141,7 @@ class IdentityFiles:
     def _read(self) -> Identity:
         errors: list[str] = []
         names = self._names
-        data_directory = resolve_data_directory(self.folder, names)
+        data_directory = resolve_data_directory(self.directory, names)
         chain_pem = self._read_file(data_directory, names[0], errors)
         bundle_pem = self._read_file(data_directory, names[2], errors)
         try:
@@ -155,10 +158,10 @@ class IdentityFiles:
             return (data_directory / name).read_bytes()
         except FileNotFoundError:
             errors.append(
-                f"{self.folder / name}: missing; issue the identity with `gtm ca issue` or mount it"
+                f"{self.directory / name}: missing; issue the identity with `gtm ca issue` or mount it"
             )
         except OSError as error:
-            errors.append(f"{self.folder / name}: can't be read: {error.strerror}")
+            errors.append(f"{self.directory / name}: can't be read: {error.strerror}")
         return b""
 
     def _validate(

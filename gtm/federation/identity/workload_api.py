@@ -83,15 +83,17 @@ class WorkloadSvid:
 class WorkloadSource:
     """Keeps each directory updated with the first matching SVID from one Workload API socket."""
 
-    def __init__(self, socket: Path, folders: Mapping[Path, SvidMatcher], timeout_s: float = 30.0) -> None:
+    def __init__(
+        self, socket: Path, matchers_by_directory: Mapping[Path, SvidMatcher], timeout_s: float = 30.0
+    ) -> None:
         self._socket = socket
-        self._matchers = folders
+        self._matchers = matchers_by_directory
         self._timeout_s = timeout_s
         self._written: dict[Path, WorkloadSvid] = {}
         self._complete = asyncio.Event()
         self._reason = "no response"
 
-    async def first(self) -> None:
+    async def wait_for_svids(self) -> None:
         """Wait until every directory has a valid SVID, from an earlier run or from the socket.
 
         Raises ConfigError with the reason after `timeout_s`.

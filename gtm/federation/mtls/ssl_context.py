@@ -49,30 +49,30 @@ def peer_spiffe_id_from_ssl(ssl_object: TlsObject) -> SpiffeId:
         raise PermissionError(f"the peer's certificate is not a valid X509-SVID: {error}") from error
 
 
-def check_peer(ssl_object: TlsObject, allowed: PeerAuthorizer) -> SpiffeId:
-    """Return the peer's SPIFFE ID. Raises PermissionError unless `allowed` accepts it."""
+def check_peer(ssl_object: TlsObject, authorizer: PeerAuthorizer) -> SpiffeId:
+    """Return the peer's SPIFFE ID. Raises PermissionError unless `authorizer` accepts it."""
     peer = peer_spiffe_id_from_ssl(ssl_object)
-    if not allowed(peer):
+    if not authorizer(peer):
         raise PermissionError(f"{peer} is not allowed here")
     return peer
 
 
 def server_ssl_context(
-    files: IdentityFiles, require_client: bool = True, *, allowed: PeerAuthorizer | None = None
+    files: IdentityFiles, require_client_certificate: bool = True, *, authorizer: PeerAuthorizer | None = None
 ) -> ssl.SSLContext:
     """Return an asyncio or aiohttp server context that accepts clients from the local trust domain.
 
-    `allowed` restricts clients further. It runs during the handshake, so a rejected client never reaches a
-    handler. If `require_client` is false, a client certificate is optional but must be valid if presented.
+    `authorizer` restricts clients further. It runs during the handshake, so a rejected client never reaches a
+    handler. If `require_client_certificate` is false, a client certificate is optional but must be valid if presented.
     Each handshake uses the current SVID files. Raises ConfigError for invalid files.
     """
-    verify = ssl.CERT_REQUIRED if require_client else ssl.CERT_OPTIONAL
+    verify = ssl.CERT_REQUIRED if require_client_certificate else ssl.CERT_OPTIONAL
     return _RotatingContext(
-        files, lambda identity: _context(identity, _new_server_context(), identity.bundle, allowed, verify)
+        files, lambda identity: _context(identity, _new_server_context(), identity.bundle, authorizer, verify)
     )
 
 
-def client_ssl_context(files: IdentityFiles, *, allowed: PeerAuthorizer | None = None) -> ssl.SSLContext:
+def client_ssl_context(files: IdentityFiles, *, authorizer: PeerAuthorizer | None = None) -> ssl.SSLContext:
     """Return an asyncio or aiohttp client context that accepts servers from the local trust domain.
 
     Works like `server_ssl_context`. The host name in the URL is sent as SNI and otherwise ignored.
@@ -80,7 +80,7 @@ def client_ssl_context(files: IdentityFiles, *, allowed: PeerAuthorizer | None =
     return _RotatingContext(
         files,
         lambda identity: _context(
-            identity, _new_client_context(), identity.bundle, allowed, ssl.CERT_REQUIRED
+            identity, _new_client_context(), identity.bundle, authorizer, ssl.CERT_REQUIRED
         ),
     )
 
@@ -175,7 +175,7 @@ class _RotatingContext(_CheckedContext):
         try:
             self._latest = build(self._identity)
         except (ssl.SSLError, OSError) as error:
-            raise ConfigError([f"{files.folder}: TLS can't use the identity: {error}"]) from error
+            raise ConfigError([f"{files.directory}: TLS can't use the identity: {error}"]) from error
         return self
 
     def wrap_bio(
@@ -194,7 +194,7 @@ class _RotatingContext(_CheckedContext):
                 import structlog
 
                 structlog.get_logger().warning(
-                    "tls_context_kept", folder=str(self._files.folder), reason=str(error)
+                    "tls_context_kept", folder=str(self._files.directory), reason=str(error)
                 )
         return self._latest.wrap_bio(incoming, outgoing, server_side, server_hostname, session)
 

@@ -23,7 +23,7 @@ RETURN_WITHIN_S = 90.0
 TRICKLE_PERCENT = 5
 MAX_SHARE = 0.15
 """The largest measured share that counts as a trickle. It leaves room for sampling error."""
-MAX_FAILED = 0.05
+MAX_FAILED_SHARE = 0.05
 _WAIT_S = 240.0
 _SAMPLE_S = 12.0
 _WARM_UP_S = 6.0
@@ -40,7 +40,7 @@ class CallerView:
     """The web requests and DNS queries of one cluster's callers and clients. Shares are fractions."""
 
     requests: int
-    failed: float
+    failed_share: float
     median_ms: float
     gateway_share: float
     dns_share: float
@@ -57,11 +57,11 @@ class GrayFailureResult:
     detected_s: float
     shifted_s: float | None
     returned_s: float | None
-    during: CallerView
+    during_fault: CallerView
 
 
-def caller_view(records: Sequence[Request], cluster: str, gateways: Collection[str]) -> CallerView:
-    """Summarize the traffic from `cluster`, whose gateways have the addresses `gateways`."""
+def caller_view(records: Sequence[Request], cluster: str, gateway_addresses: Collection[str]) -> CallerView:
+    """Summarize the traffic from `cluster`, whose gateways have the addresses `gateway_addresses`."""
     cluster_records = [
         record for record in records if record.source == cluster and record.target.startswith("web.")
     ]
@@ -72,14 +72,14 @@ def caller_view(records: Sequence[Request], cluster: str, gateways: Collection[s
 
     return CallerView(
         requests=len(requests),
-        failed=share([not request.ok for request in requests]),
+        failed_share=share([not request.ok for request in requests]),
         median_ms=statistics.median([request.took_ms for request in requests] or [0.0]),
         gateway_share=share(
             [record.cluster == cluster for record in cluster_records if record.kind == "egress"]
         ),
         dns_share=share(
             [
-                any(address in gateways for address in record.answers)
+                any(address in gateway_addresses for address in record.answers)
                 for record in cluster_records
                 if record.kind == "dns"
             ]
@@ -99,14 +99,14 @@ async def measure_gray_failure(
     gateways = [gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways]
 
     async def is_impaired() -> bool:
-        return cluster in (await stage.ask("plan"))["services"][WEB].get("impaired", {})
+        return cluster in (await stage.api_get("plan"))["services"][WEB].get("impaired", {})
 
     async def shares() -> list[int]:
         sources = (f"cluster:{cluster}", f"clients:{cluster}")
         return [(await stage.weights(WEB, source)).get(cluster, 0) for source in sources]
 
     async def is_trickle() -> bool:
-        record = (await stage.ask("plan"))["services"][WEB].get("impaired", {}).get(cluster, {})
+        record = (await stage.api_get("plan"))["services"][WEB].get("impaired", {}).get(cluster, {})
         # At a low request rate, gtm raises the trickle.
         trickle: int = max(TRICKLE_PERCENT, record.get("trickle", 0))
         return max(await shares()) <= trickle
@@ -126,32 +126,36 @@ async def measure_gray_failure(
                 await stage.hold(max(0.0, SHIFT_WITHIN_S - detected_s))
             start = time.monotonic() + _TTL_S
             await stage.hold(_TTL_S + _SAMPLE_S + 1)  # The last requests need time to complete.
-            during = caller_view(stage.seen.between(start, start + _SAMPLE_S), cluster, gateways)
+            during = caller_view(stage.observations.between(start, start + _SAMPLE_S), cluster, gateways)
         returned_s = None
         if await_return:
             returned_s = await stage.until(f"{cluster} has its whole share again", is_back, within_s=_WAIT_S)
-    return GrayFailureResult(detected_s=detected_s, shifted_s=shifted_s, returned_s=returned_s, during=during)
+    return GrayFailureResult(
+        detected_s=detected_s, shifted_s=shifted_s, returned_s=returned_s, during_fault=during
+    )
 
 
-def evaluate_shift(result: StepResult, found: GrayFailureResult) -> None:
+def evaluate_shift(result: StepResult, measured: GrayFailureResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
-    during = found.during
-    shifted_s = found.shifted_s or 0.0
-    result.detect_ms = round(found.detected_s * 1000, 1)
+    during = measured.during_fault
+    shifted_s = measured.shifted_s or 0.0
+    result.detect_ms = round(measured.detected_s * 1000, 1)
     result.notes += [
         f"down to a trickle after {shifted_s:.1f} s",
         (
             f"then in {during.gateway_share:.1%} of gateway requests and {during.dns_share:.1%} of DNS "
-            f"answers; {during.failed:.1%} of {during.requests} requests failed, "
+            f"answers; {during.failed_share:.1%} of {during.requests} requests failed, "
             f"median {during.median_ms:.0f} ms"
         ),
     ]
-    if found.returned_s is not None:
-        result.notes.append(f"the return took {found.returned_s:.1f} s from the end of the fault")
+    if measured.returned_s is not None:
+        result.notes.append(f"the return took {measured.returned_s:.1f} s from the end of the fault")
     result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
     result.expect(during.gateway_share <= MAX_SHARE, "gateways still sent more than a trickle")
     result.expect(during.dns_share <= MAX_SHARE, "DNS still sent more than a trickle")
-    result.expect(during.failed < MAX_FAILED, f"{MAX_FAILED:.0%} or more of the requests still failed")
+    result.expect(
+        during.failed_share < MAX_FAILED_SHARE, f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed"
+    )
 
 
 async def gray_errors(stage: Stage, *, await_return: bool = True) -> StepResult:
@@ -184,7 +188,7 @@ async def gray_latency(stage: Stage) -> StepResult:
 @asynccontextmanager
 async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]:
     """Set the web service's `grayFailure.action` for the duration of the block."""
-    documents = yaml.safe_load_all(stage.lab.folder.documents.read_text())
+    documents = yaml.safe_load_all(stage.lab.paths.documents.read_text())
     web: dict[str, Any] = next(document for document in documents if document["metadata"]["name"] == "web")
     original = yaml.safe_dump(web)
     web["spec"]["routing"]["grayFailure"] = {"action": action}
@@ -199,7 +203,7 @@ async def _gray_failure_action(stage: Stage, action: str) -> AsyncIterator[None]
 @asynccontextmanager
 async def _backend_fault(stage: Stage, cluster: str, fields: Mapping[str, object]) -> AsyncIterator[None]:
     """Apply a fault to the web service in one cluster, or in all, for the duration of the block."""
-    faults = LabFaults(stage.lab.folder.faults)
+    faults = LabFaults(stage.lab.paths.faults)
     fault = {"fault": "backend", "service": WEB, "cluster": cluster or None, **fields}
     try:
         await faults.inject(BackendFault.model_validate(fault))

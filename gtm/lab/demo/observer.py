@@ -37,7 +37,7 @@ class Seen:
     """An etcd change or a manager's event, observed at `at`. The key is the etcd key or manager name."""
 
     at: float
-    what: str
+    key: str
     value: Any = None
 
 
@@ -60,19 +60,19 @@ class Observations:
         self.worst_lag_s = self.worst_commit_s = 0.0
 
 
-def first_after(seen: Iterable[Seen], start: float, matches: Callable[[Seen], bool]) -> float | None:
-    """When the first match after `start` was seen."""
-    return next((event.at for event in seen if event.at >= start and matches(event)), None)
+def first_after(events: Iterable[Seen], since: float, matches: Callable[[Seen], bool]) -> float | None:
+    """When the first match after `since` was seen."""
+    return next((event.at for event in events if event.at >= since and matches(event)), None)
 
 
 class Observer:
     """Feeds `Observations` until cancelled."""
 
-    def __init__(self, folder: LabFolder, topology: Topology) -> None:
-        self.seen = Observations()
-        self._paths = folder
+    def __init__(self, paths: LabFolder, topology: Topology) -> None:
+        self.observations = Observations()
+        self._paths = paths
         self._topology = topology
-        root = folder.operator
+        root = paths.operator
         files = TlsFiles(ca=root / "bundle.pem", certificate=root / "svid.pem", key=root / "key.pem")
         self._options = EtcdOptions(
             endpoints=tuple(topology.etcd_endpoints), tls=files, request_timeout_s=2.0
@@ -99,21 +99,21 @@ class Observer:
             while True:
                 data = partial_line + file.read()
                 *lines, partial_line = data.split(b"\n")
-                self.seen.requests += [msgspec.json.decode(line, type=Request) for line in lines]
+                self.observations.requests += [msgspec.json.decode(line, type=Request) for line in lines]
                 await asyncio.sleep(_LINES_EVERY_S)
 
     async def _follow_store(self, store: EtcdStore) -> None:
         async for event in store.follow():
             if isinstance(event, Batch):
                 now = time.monotonic()
-                self.seen.changes += [Seen(now, change.key, change.value) for change in event.changes]
+                self.observations.changes += [Seen(now, change.key, change.value) for change in event.changes]
 
     async def _follow_plans(self, name: str, address: str) -> None:
         while True:
             try:
                 async with ApiClient([address], self._paths.operator) as api:
                     async for event in api.events():
-                        self.seen.plans.append(Seen(time.monotonic(), name, event))
+                        self.observations.plans.append(Seen(time.monotonic(), name, event))
             except GtmError:
                 pass  # the manager is down, which may be the point of the step
             await asyncio.sleep(_METER_EVERY_S)
@@ -123,7 +123,9 @@ class Observer:
             started = time.monotonic()
             with suppress(GtmError):
                 await store.commit([], [Put(METER_KEY, b"1")])
-            self.seen.worst_commit_s = max(self.seen.worst_commit_s, time.monotonic() - started)
+            self.observations.worst_commit_s = max(
+                self.observations.worst_commit_s, time.monotonic() - started
+            )
             await asyncio.sleep(_METER_EVERY_S)
 
     async def _meter_loop(self) -> None:
@@ -131,4 +133,4 @@ class Observer:
             started = time.monotonic()
             await asyncio.sleep(_LAG_EVERY_S)
             lag_s = time.monotonic() - started - _LAG_EVERY_S
-            self.seen.worst_lag_s = max(self.seen.worst_lag_s, lag_s)
+            self.observations.worst_lag_s = max(self.observations.worst_lag_s, lag_s)

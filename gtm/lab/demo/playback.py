@@ -15,14 +15,14 @@ async def play(stage: Stage, chapter: DemoStep) -> StepResult:
 
     A stall is a delay of over a second in the event loop, or in a commit to a healthy etcd.
     """
-    result = await chapter.act(stage)
+    result = await chapter.run(stage)
     result.name = chapter.name
     stall = _describe_stall(stage, chapter)
-    if result.ok or not stall or not chapter.repeatable:
+    if result.ok or not stall or not chapter.is_repeatable:
         return result
-    stage.say(f"The step failed while {stall}, so it is repeated.")
+    stage.on_progress(f"The step failed while {stall}, so it is repeated.")
     await chapter.undo(stage)
-    second_result = await chapter.act(stage)
+    second_result = await chapter.run(stage)
     second_result.name = chapter.name
     second_result.notes.append(
         f"repeated because {stall}; the first attempt failed: {'; '.join(result.faults)}"
@@ -30,19 +30,19 @@ async def play(stage: Stage, chapter: DemoStep) -> StepResult:
     return second_result
 
 
-async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Task[None]) -> StepResult:
+async def play_to_result(stage: Stage, chapter: DemoStep, observer_task: asyncio.Task[None]) -> StepResult:
     """Like `play`, but a step that cannot go on returns a failed result with its real request counts.
 
     After a failure, `stage.lab.explanation` describes the moment of the failure, if a manager responded.
     """
     lab = stage.lab
-    stage.current = None
+    stage.current_step = None
     step_task = asyncio.create_task(play(stage, chapter))
     try:
-        while not (step_task.done() or observing.done() or lab.processes.unexpected_exits):
+        while not (step_task.done() or observer_task.done() or lab.processes.unexpected_exits):
             await asyncio.wait({step_task}, timeout=POLL_S)
-        if observing.done():
-            observing.result()
+        if observer_task.done():
+            observer_task.result()
         if lab.processes.unexpected_exits:
             result = stage.abort("\n".join(map(str, lab.processes.unexpected_exits)))
         else:
@@ -64,8 +64,8 @@ async def play_to_result(stage: Stage, chapter: DemoStep, observing: asyncio.Tas
 
 def _describe_stall(stage: Stage, chapter: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
-    lag_s = stage.seen.worst_lag_s
-    commit_s = stage.seen.worst_commit_s
-    if lag_s > STALL_S or (chapter.etcd_well and commit_s > STALL_S):
+    lag_s = stage.observations.worst_lag_s
+    commit_s = stage.observations.worst_commit_s
+    if lag_s > STALL_S or (chapter.is_etcd_healthy and commit_s > STALL_S):
         return f"this machine stalled (event loop {lag_s:.1f} s, etcd commit {commit_s:.1f} s)"
     return ""

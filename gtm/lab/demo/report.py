@@ -11,7 +11,7 @@ from gtm.lab.demo.results import DemoResult
 from gtm.lab.load import Request
 
 FAILED = "failed"
-TABLE_HEAD = ("step", "detect", "decide", "DNS", "xDS", "requests", "failed", "hop", "ok")
+TABLE_HEADERS = ("step", "detect", "decide", "DNS", "xDS", "requests", "failed", "hop", "ok")
 TABLE_LEGEND = (
     "Times are in ms after the fault. xDS: the first request served elsewhere.",
     "hop: requests whose first hop was the process being killed.",
@@ -108,7 +108,7 @@ def html_report(result: DemoResult, timeline: Timeline) -> str:
     notes = [(step.name, note) for step in result.steps for note in (*step.notes, *step.faults)]
     sections = [
         f"<h1>{title}</h1>",
-        table_section("Steps", TABLE_HEAD, table_rows(result)),
+        table_section("Steps", TABLE_HEADERS, table_rows(result)),
         f"<p>{' '.join(TABLE_LEGEND)}</p>",
         "<h2>Traffic by cluster</h2><p>Dashed lines mark the start of each step.</p>",
         *charts,

@@ -39,11 +39,11 @@ class StepResult(msgspec.Struct, kw_only=True):
     """A message for each failed check."""
     notes: list[str] = []
 
-    def expect(self, holds: bool, fault: str) -> None:
-        """Record `fault` as a failure unless `holds` is true."""
-        if not holds:
+    def expect(self, condition: bool, message: str) -> None:
+        """Record `message` as a failure unless `condition` is true."""
+        if not condition:
             self.ok = False
-            self.faults = [*self.faults, fault]
+            self.faults = [*self.faults, message]
 
 
 class DemoResult(msgspec.Struct, kw_only=True):
@@ -54,8 +54,10 @@ class DemoResult(msgspec.Struct, kw_only=True):
     versions: dict[str, str]
 
 
-def count_requests(result: StepResult, requests: Sequence[Request], killed: Collection[str]) -> None:
-    """Fill in the counters. `killed` are addresses (host) of processes killed in this step."""
+def count_requests(
+    result: StepResult, requests: Sequence[Request], killed_addresses: Collection[str]
+) -> None:
+    """Fill in the counters. `killed_addresses` are addresses (host) of processes killed in this step."""
     web = [request for request in requests if request.kind != "dns"]
     dns = [request for request in requests if request.kind == "dns"]
     result.requests = len(web)
@@ -64,7 +66,7 @@ def count_requests(result: StepResult, requests: Sequence[Request], killed: Coll
         1
         for request in web
         if request.hops
-        and urlsplit(request.hops[0]).hostname in killed
+        and urlsplit(request.hops[0]).hostname in killed_addresses
         and (len(request.hops) > 1 or not request.ok)
     )
     result.dns_queries = len(dns)

@@ -30,7 +30,7 @@ from gtm.lab.topology import ClusterSite
 from gtm.model.errors import GtmError
 
 STALL_S = 1.0
-FOLLOW_S = 1000.0
+FOLLOW_WITHIN_MS = 1000.0
 SEEN_WITHIN_MS = 200.0  # how far this observer may lag behind a DNS node
 WAIT_S = 60.0
 DNS_CYCLE_QUERIES = 200  # a multiple of every cycle of a weight that divides 100
@@ -47,23 +47,23 @@ class StepFailed(GtmError):
 
 @dataclass(kw_only=True)
 class Moves:
-    """Describes how to recognize a fault's effects. `keys` are the etcd key prefixes that report it.
+    """Describes how to recognize a fault's effects. `etcd_key_prefixes` are the etcd key prefixes that report it.
 
-    `gone` are the addresses that must leave DNS answers for `source`. `leaves` are the clusters that its
-    requests must leave, or None if only gateways change. With `entirely`, some traffic had already left, so
+    `removed_addresses` are the addresses that must leave DNS answers for `source`. `left_clusters` are the clusters that its
+    requests must leave, or None if only gateways change. With `had_partly_moved`, some traffic had already left, so
     the time is that of the first new answer or request after the last old one. With `may_lose_quorum`, DNS
-    nodes may act on their own checks before the report. With `partly`, only some of the traffic moves at
+    nodes may act on their own checks before the report. With `moves_gradually`, only some of the traffic moves at
     first, so several samples can miss the change.
     """
 
-    keys: tuple[str, ...]
-    gone: Collection[str]
+    etcd_key_prefixes: tuple[str, ...]
+    removed_addresses: Collection[str]
     source: str = "eu"
-    leaves: Collection[str] | None = ("eu",)
-    says: Callable[[Seen], bool] = lambda _change: True
-    entirely: bool = False
+    left_clusters: Collection[str] | None = ("eu",)
+    is_report: Callable[[Seen], bool] = lambda _change: True
+    had_partly_moved: bool = False
     may_lose_quorum: bool = False
-    partly: bool = False
+    moves_gradually: bool = False
 
 
 @dataclass(kw_only=True)
@@ -71,11 +71,11 @@ class MeasuredStep:
     """One step under measurement: begun by `Stage.begin`, filled in by `Stage.finish`."""
 
     result: StepResult
-    start: float
-    fault: float = 0.0
-    killed: tuple[str, ...] = ()
-    plan_before: str = ""
-    first_request: int = 0
+    started_at: float
+    fault_at: float = 0.0
+    killed_addresses: tuple[str, ...] = ()
+    plan_digest_before: str = ""
+    first_request_index: int = 0
     """The index of the step's first record in `Observations.requests`."""
 
 
@@ -85,39 +85,41 @@ class Stage:
     `slack` multiplies the limits on how soon DNS and the gateways must follow a report.
     """
 
-    def __init__(self, lab: Lab, seen: Observations, say: Say, *, slack: float = 1.0) -> None:
+    def __init__(
+        self, lab: Lab, observations: Observations, on_progress: Say, *, slack_factor: float = 1.0
+    ) -> None:
         self.lab = lab
-        self.seen = seen
-        self.say = say
-        self.current: MeasuredStep | None = None
+        self.observations = observations
+        self.on_progress = on_progress
+        self.current_step: MeasuredStep | None = None
         self.lost_processes: list[str] = []
         """The processes that died with their cluster, for the step that restarts them."""
-        self._slack_factor = slack
+        self._slack_factor = slack_factor
         self._checked_count = 0
 
     def skip_start(self) -> None:
         """Exclude the requests sent during lab startup."""
-        self._checked_count = len(self.seen.requests)
+        self._checked_count = len(self.observations.requests)
 
     async def begin(self, name: str) -> MeasuredStep:
         """Start a step, say what it shows, and record the current plan digest."""
-        self.seen.reset_meters()
+        self.observations.reset_meters()
         now = time.monotonic()
-        self.say(name)
-        plan_digest = _digest(self.seen.plans[-1]) if self.seen.plans else ""
-        self.current = MeasuredStep(
+        self.on_progress(name)
+        plan_digest = _digest(self.observations.plans[-1]) if self.observations.plans else ""
+        self.current_step = MeasuredStep(
             result=StepResult(name=name),
-            start=now,
-            fault=now,
-            plan_before=plan_digest,
-            first_request=self._checked_count,
+            started_at=now,
+            fault_at=now,
+            plan_digest_before=plan_digest,
+            first_request_index=self._checked_count,
         )
-        return self.current
+        return self.current_step
 
-    def strike(self, step: MeasuredStep, *killed_addresses: str) -> None:
+    def mark_fault(self, step: MeasuredStep, *killed_addresses: str) -> None:
         """Record the time of the fault and the addresses of the processes that it kills."""
-        step.fault = time.monotonic()
-        step.killed = (*step.killed, *killed_addresses)
+        step.fault_at = time.monotonic()
+        step.killed_addresses = (*step.killed_addresses, *killed_addresses)
 
     def finish(
         self,
@@ -131,10 +133,10 @@ class Stage:
         No DNS query may have failed. Each request counts in exactly one step, including those sent
         during recovery.
         """
-        requests = self.seen.requests[self._checked_count :]
+        requests = self.observations.requests[self._checked_count :]
         self._checked_count += len(requests)
         result = step.result
-        count_requests(result, requests, step.killed)
+        count_requests(result, requests, step.killed_addresses)
         if moves is not None:
             self._measure_times(step, moves)
         check_requests(result, requests, may_fail)
@@ -143,11 +145,11 @@ class Stage:
 
     def abort(self, reason: str) -> StepResult:
         """Return the result of a step that cannot go on, with the requests that it has seen so far."""
-        step = self.current
+        step = self.current_step
         result = step.result if step else StepResult(name="")
-        requests = self.seen.requests[step.first_request if step else self._checked_count :]
-        self._checked_count = len(self.seen.requests)
-        count_requests(result, requests, step.killed if step else ())
+        requests = self.observations.requests[step.first_request_index if step else self._checked_count :]
+        self._checked_count = len(self.observations.requests)
+        count_requests(result, requests, step.killed_addresses if step else ())
         result.measured = measured_shares(requests)
         result.stuck = True
         result.expect(False, reason)
@@ -155,53 +157,53 @@ class Stage:
 
     def _measure_times(self, step: MeasuredStep, moves: Moves) -> None:
         """Time the first etcd report, new plan, new DNS answer and rerouted request."""
-        observations = self.seen
+        observations = self.observations
         result = step.result
         detected = first_after(
             observations.changes,
-            step.fault,
-            lambda change: change.what.startswith(moves.keys) and moves.says(change),
+            step.fault_at,
+            lambda change: change.key.startswith(moves.etcd_key_prefixes) and moves.is_report(change),
         )
         new_plans = [
             plan.at
             for plan in observations.plans
-            if plan.at >= step.fault and _digest(plan) != step.plan_before
+            if plan.at >= step.fault_at and _digest(plan) != step.plan_digest_before
         ]
         # A manager's plan can reach the observer before the report that caused it.
         decided = next((at for at in new_plans if at >= (detected or 0.0)), max(new_plans, default=None))
         from_source = [
             record
             for record in observations.requests
-            if record.at >= step.fault and record.source == moves.source
+            if record.at >= step.fault_at and record.source == moves.source
         ]
         web = [record for record in from_source if record.ok and "web." in record.target]
         # Each sample holds a time, and whether the DNS answer was new or the request was rerouted.
         answers = [
             (
                 record.at + record.took_ms / 1000,
-                bool(record.answers) and not {*record.answers} & {*moves.gone},
+                bool(record.answers) and not {*record.answers} & {*moves.removed_addresses},
             )
             for record in web
             if record.kind == "dns"
         ]
         served = [
-            (record.at, record.cluster not in (moves.leaves or ()))
+            (record.at, record.cluster not in (moves.left_clusters or ()))
             for record in web
             if record.kind == "egress"
         ]
-        answered = _first_new_sample(moves, step.fault, answers)
-        moved = None if moves.leaves is None else _first_new_sample(moves, step.fault, served)
+        answered = _first_new_sample(moves, step.fault_at, answers)
+        moved = None if moves.left_clusters is None else _first_new_sample(moves, step.fault_at, served)
         for name, at in (
             ("detect_ms", detected),
             ("decide_ms", decided),
             ("dns_ms", answered),
             ("xds_ms", moved),
         ):
-            setattr(result, name, None if at is None else round((at - step.fault) * 1000, 1))
+            setattr(result, name, None if at is None else round((at - step.fault_at) * 1000, 1))
         result.expect(result.detect_ms is not None, "detect_ms: the fault was never reported in etcd")
         result.expect(result.decide_ms is not None, "decide_ms: the plan never changed")
-        limit_ms = FOLLOW_S * self._slack_factor + (SAMPLING_MS if moves.partly else 0.0)
-        timed_fields = ("dns_ms", "xds_ms") if moves.leaves is not None else ("dns_ms",)
+        limit_ms = FOLLOW_WITHIN_MS * self._slack_factor + (SAMPLING_MS if moves.moves_gradually else 0.0)
+        timed_fields = ("dns_ms", "xds_ms") if moves.left_clusters is not None else ("dns_ms",)
         for name in timed_fields:
             value = getattr(result, name)
             result.expect(value is not None, f"{name}: traffic never moved")
@@ -220,7 +222,7 @@ class Stage:
 
     # Querying and waiting.
 
-    async def ask(self, path: str) -> Any:
+    async def api_get(self, path: str) -> Any:
         async with self.api() as api:
             return await api.get(path)
 
@@ -229,29 +231,29 @@ class Stage:
         return self.lab.client()
 
     async def until(
-        self, what: str, holds: Callable[[], Awaitable[bool]], *, within_s: float = WAIT_S
+        self, description: str, condition: Callable[[], Awaitable[bool]], *, within_s: float = WAIT_S
     ) -> float:
-        """Poll until `holds` is true and return the elapsed seconds. Raise StepFailed after `within_s`."""
+        """Poll until `condition` is true and return the elapsed seconds. Raise StepFailed after `within_s`."""
         start = time.monotonic()
         reason = ""
         while time.monotonic() - start < within_s:
             try:
-                if await holds():
+                if await condition():
                     return time.monotonic() - start
             except GtmError as error:
                 reason = f" ({error})"
             await asyncio.sleep(POLL_S)
         await self.lab.explain()  # before the step undoes its fault
-        raise StepFailed(f"timed out after {within_s:.0f} s waiting for: {what}{reason}")
+        raise StepFailed(f"timed out after {within_s:.0f} s waiting for: {description}{reason}")
 
-    async def until_recorded(self, what: str, holds: Callable[[Sequence[Request]], bool]) -> None:
-        """Wait until `holds` accepts the records of the requests and queries that are sent from now on."""
+    async def until_recorded(self, description: str, condition: Callable[[Sequence[Request]], bool]) -> None:
+        """Wait until `condition` accepts the records of the requests and queries that are sent from now on."""
         start = time.monotonic()
 
         async def check() -> bool:
-            return holds(self.seen.between(start, time.monotonic()))
+            return condition(self.observations.between(start, time.monotonic()))
 
-        await self.until(what, check)
+        await self.until(description, check)
 
     async def until_dns_omits(self, source: str, addresses: Collection[str]) -> None:
         """Wait until the latest web answers for the clients in `source` have none of the addresses."""
@@ -273,7 +275,7 @@ class Stage:
 
     async def weights(self, service: str, source: str) -> dict[str, int]:
         """The plan's weights now; `source` as `cluster:eu` or `clients:eu`."""
-        plan: Api = await self.ask("plan")
+        plan: Api = await self.api_get("plan")
         return weights_for(plan["services"][service]["routes"], source)
 
     async def settled(self) -> bool:
@@ -288,18 +290,18 @@ class Stage:
         statuses = []
         for node in (*self.lab.topology.managers, *self.lab.topology.dns_nodes):
             if self.lab.processes.pid(node.name) is not None:
-                async with ApiClient([node.api], self.lab.folder.operator) as api:
+                async with ApiClient([node.api], self.lab.paths.operator) as api:
                     statuses.append(await api.get("status"))
         return statuses
 
     async def steady(self) -> bool:
         """Return whether everything is healthy and routed locally, with no ramp in progress."""
-        status: Api = await self.ask("status")
+        status: Api = await self.api_get("status")
         if not status["etcd_connected"]:
             return False
         all_fresh = all(row["liveness"] == "FRESH" and not row["sides_out"] for row in status["clusters"])
         all_witnesses_healthy = all(row["may_vote"] and not row["unreachable"] for row in status["witnesses"])
-        services: Api = (await self.ask("plan"))["services"]
+        services: Api = (await self.api_get("plan"))["services"]
         is_routed_locally = all(
             weights_for(services[WEB]["routes"], f"{kind}:{cluster.name}") == {cluster.name: 100}
             for cluster in self.lab.topology.clusters
@@ -324,16 +326,16 @@ class Stage:
             for cluster in self.lab.topology.clusters
         )
 
-    async def expect_shares(self, step: MeasuredStep, start: float) -> None:
-        """Wait for 1,000 gateway requests since `start`, and compare their shares with the plan's weights."""
-        predicted = plan_shares(await self.ask("plan"))
+    async def expect_shares(self, step: MeasuredStep, since: float) -> None:
+        """Wait for 1,000 gateway requests since `since`, and compare their shares with the plan's weights."""
+        predicted = plan_shares(await self.api_get("plan"))
 
         async def enough() -> bool:
-            counted, _ = share_error(self.seen.between(start, time.monotonic()), predicted)
+            counted, _ = share_error(self.observations.between(since, time.monotonic()), predicted)
             return counted >= MIN_GATEWAY_REQUESTS
 
         await self.until(f"{MIN_GATEWAY_REQUESTS} successful gateway requests", enough)
-        requests = self.seen.between(start, time.monotonic())
+        requests = self.observations.between(since, time.monotonic())
         counted, worst = share_error(requests, predicted)
         for mismatch in wrong_sources(requests, predicted):
             step.result.expect(False, mismatch)
@@ -343,7 +345,7 @@ class Stage:
 
     async def expect_dns_shares(self, step: MeasuredStep) -> None:
         """Compare the plan's weights with a run of answers from every DNS node to every locality."""
-        plan: Api = await self.ask("plan")
+        plan: Api = await self.api_get("plan")
         routes = plan["services"][CHECKOUT]["routes"]
         topology = self.lab.topology
         cluster_by_address = {
@@ -374,7 +376,7 @@ class Stage:
         await self.until_recorded("the load's records", bool)
         return answers + [
             query.answers
-            for query in self.seen.between(start, end)
+            for query in self.observations.between(start, end)
             if (query.source, query.target, query.hops[-1:]) == (cluster.name, CHECKOUT_HOST, [server])
         ]
 
@@ -401,6 +403,8 @@ def _digest(event: Seen) -> str:
 def _first_new_sample(moves: Moves, fault_at: float, samples: Sequence[tuple[float, bool]]) -> float | None:
     """Return the time of the first new sample; with `entirely`, the first after the last old one."""
     since = (
-        max((at for at, is_new in samples if not is_new), default=fault_at) if moves.entirely else fault_at
+        max((at for at, is_new in samples if not is_new), default=fault_at)
+        if moves.had_partly_moved
+        else fault_at
     )
     return min((at for at, is_new in samples if is_new and at >= since), default=None)

@@ -34,13 +34,13 @@ async def _no_undo(_stage: Stage) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoStep:
-    """One demo step. If `etcd_well` is set, a slow etcd commit during the step counts as a machine stall."""
+    """One demo step. If `is_etcd_healthy` is set, a slow etcd commit during the step counts as a machine stall."""
 
     name: str
-    act: Act
+    run: Act
     undo: Callable[[Stage], Awaitable[None]] = _no_undo
-    etcd_well: bool = True
-    repeatable: bool = True
+    is_etcd_healthy: bool = True
+    is_repeatable: bool = True
     """False if the step has no undo action, or if flap damping would change a second run."""
 
 
@@ -67,11 +67,18 @@ _EU_REPORT_KEYS = ("clusters/eu/services/shop/web",)
 async def zone_killed(stage: Stage) -> StepResult:
     """Kill half of eu's endpoints. Traffic beyond eu's capacity spills over to the next cluster."""
     step = await stage.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
-    stage.strike(step)
+    stage.mark_fault(step)
     await stage.lab.processes.kill(_eu(stage).backends[0].name)
     await stage.until("eu spills", lambda: _eu_share_matches(stage, lambda share: 0 < share < 100))
     await stage.hold(4)
-    return stage.finish(step, Moves(keys=_EU_REPORT_KEYS, gone=_gateway_addresses(stage, "eu"), partly=True))
+    return stage.finish(
+        step,
+        Moves(
+            etcd_key_prefixes=_EU_REPORT_KEYS,
+            removed_addresses=_gateway_addresses(stage, "eu"),
+            moves_gradually=True,
+        ),
+    )
 
 
 async def zone_restored(stage: Stage) -> None:
@@ -85,13 +92,18 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     step = await stage.begin(
         "All of eu's backends are killed, and its traffic fails over without a failed request."
     )
-    stage.strike(step)
+    stage.mark_fault(step)
     await stage.lab.processes.kill(*stage.lab.names(site="eu", role="backend"))
     await stage.until("eu is out of rotation", lambda: _eu_share_matches(stage, lambda share: share == 0))
     await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
     await stage.hold(_DNS_CACHE_S)
     return stage.finish(
-        step, Moves(keys=_EU_REPORT_KEYS, gone=_gateway_addresses(stage, "eu"), entirely=True)
+        step,
+        Moves(
+            etcd_key_prefixes=_EU_REPORT_KEYS,
+            removed_addresses=_gateway_addresses(stage, "eu"),
+            had_partly_moved=True,
+        ),
     )
 
 
@@ -108,7 +120,7 @@ async def backends_back(stage: Stage) -> StepResult:
     step = await stage.begin("eu's backends restart, and its traffic returns in steps.")
     if stage.lab.names(site="eu", role="backend"):
         raise StepFailed("eu's backends are running; run backends-killed before this step")
-    stage.strike(step)
+    stage.mark_fault(step)
     for backend in _eu(stage).backends:
         await stage.lab.start_backend(_eu(stage), backend)
     shares = await _watch_share(stage, "shop/web", "cluster:eu", "eu", lambda share: share == 100)
@@ -138,14 +150,14 @@ async def gateway_frozen(stage: Stage) -> StepResult:
 async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> StepResult:
     gateway = _eu(stage).gateways[0]
     step = await stage.begin(description)
-    stage.strike(step, gateway.address)
+    stage.mark_fault(step, gateway.address)
     if frozen:
         stage.freeze(gateway.name)
     else:
         await stage.lab.processes.kill(gateway.name)
 
     async def has_left_plan() -> bool:
-        plan: dict[str, Any] = await stage.ask("plan")
+        plan: dict[str, Any] = await stage.api_get("plan")
         cluster_plan = plan["services"]["shop/web"]["clusters"]["eu"]
         return gateway.name not in (
             *cluster_plan.get("public_gateways", ()),
@@ -156,7 +168,9 @@ async def _gateway_gone(stage: Stage, description: str, *, frozen: bool) -> Step
     await stage.hold(3)
     await gateway_restored(stage)
     keys = ("clusters/eu/services/shop/web", "ledger/eu")
-    return stage.finish(step, Moves(keys=keys, gone={gateway.address}, leaves=None))
+    return stage.finish(
+        step, Moves(etcd_key_prefixes=keys, removed_addresses={gateway.address}, left_clusters=None)
+    )
 
 
 async def gateway_restored(stage: Stage) -> None:
@@ -172,13 +186,13 @@ async def agent_stopped(stage: Stage) -> StepResult:
     """Kill eu's agent. Its last report stays in effect, traffic stays put, and the status explains why."""
     step = await stage.begin("eu's agent is killed, and a lost heartbeat alone moves no traffic.")
     before = await stage.weights("shop/web", "cluster:eu")
-    stage.strike(step)
+    stage.mark_fault(step)
     await stage.lab.processes.kill("agent-eu")
     await stage.until("eu is STALE", lambda: _has_liveness(stage, "eu", "STALE"))
-    step.result.detect_ms = round((time.monotonic() - step.fault) * 1000, 1)
+    step.result.detect_ms = round((time.monotonic() - step.fault_at) * 1000, 1)
     await stage.hold(4)
     after = await stage.weights("shop/web", "cluster:eu")
-    row = next(row for row in (await stage.ask("status"))["clusters"] if row["name"] == "eu")
+    row = next(row for row in (await stage.api_get("status"))["clusters"] if row["name"] == "eu")
     await agent_restarted(stage)
     result = stage.finish(step)
     result.notes.append(f"status: eu {row['liveness']}: {row['why']}")
@@ -199,13 +213,15 @@ async def etcd_leader_killed(stage: Stage) -> StepResult:
     """etcd elects a new leader, and routing does not change."""
     step = await stage.begin("etcd's leader is killed, and routing does not change.")
     leader = await stage.lab.etcd_leader()
-    plan_digest = (await stage.ask("status"))["digests"]["plan"]
-    stage.strike(step)
+    plan_digest = (await stage.api_get("status"))["digests"]["plan"]
+    stage.mark_fault(step)
     await stage.lab.processes.kill(leader)
     await stage.hold(6)
     await stage.lab.start_etcd(leader)
     await stage.until("steady state", stage.steady)
-    plan_digests = {event.value["digests"]["plan"] for event in stage.seen.plans if event.at >= step.fault}
+    plan_digests = {
+        event.value["digests"]["plan"] for event in stage.observations.plans if event.at >= step.fault_at
+    }
     result = stage.finish(step)
     result.notes.append(f"{leader} was the leader")
     result.expect(plan_digests <= {plan_digest}, f"the plan changed: {plan_digests}")
@@ -218,11 +234,11 @@ async def etcd_stopped(stage: Stage) -> StepResult:
         "All of etcd is killed, and eu keeps serving while its backends move and its gateways restart."
     )
     eu = _eu(stage)
-    stage.strike(step, *(gateway.address for gateway in eu.gateways))
+    stage.mark_fault(step, *(gateway.address for gateway in eu.gateways))
     await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd))
     await stage.until("managers notice", lambda: _etcd_connected(stage, connected=False))
-    await stage.lab.replace_backends(eu, replaced=True)
-    new_addresses = {address for backend in eu.replacements for address in backend.addresses}
+    await stage.lab.replace_backends(eu, use_replacements=True)
+    new_addresses = {address for backend in eu.replacement_backends for address in backend.addresses}
     await stage.until("eu serves from the new addresses", lambda: _served_by(stage, new_addresses))
     await stage.lab.processes.kill(*(backend.name for backend in eu.backends))
     for gateway in eu.gateways:
@@ -235,7 +251,7 @@ async def etcd_stopped(stage: Stage) -> StepResult:
     result = stage.finish(step)
     served = {
         request.endpoint
-        for request in stage.seen.between(time.monotonic() - 2, time.monotonic())
+        for request in stage.observations.between(time.monotonic() - 2, time.monotonic())
         if _is_successful_web_call(request, "eu")
     }
     result.expect(
@@ -246,19 +262,21 @@ async def etcd_stopped(stage: Stage) -> StepResult:
 
 async def etcd_back(stage: Stage) -> StepResult:
     """Restart etcd. No data is lost, and agents report the changes made during the outage."""
-    before: dict[str, Any] = await stage.ask("documents")
+    before: dict[str, Any] = await stage.api_get("documents")
     step = await stage.begin("etcd restarts, and no data is lost.")
     if stage.lab.names(role="etcd"):
         raise StepFailed("etcd is running; run etcd-stopped before this step")
-    stage.strike(step)
+    stage.mark_fault(step)
     for member in stage.lab.topology.etcd:
         await stage.lab.start_etcd(member.name)
     steady_s = await stage.until("steady state", stage.steady)
     await stage.hold(3)
     result = stage.finish(step)
     result.notes.append(f"steady after {steady_s:.1f} s")
-    result.expect(before == await stage.ask("documents"), "the resources differ from those before the outage")
-    result.expect(not (await stage.ask("status"))["held"], "a bulk deletion is pending")
+    result.expect(
+        before == await stage.api_get("documents"), "the resources differ from those before the outage"
+    )
+    result.expect(not (await stage.api_get("status"))["held"], "a bulk deletion is pending")
     return result
 
 
@@ -268,7 +286,7 @@ async def managers_killed(stage: Stage) -> StepResult:
         "Both managers are killed, and the gateways and DNS keep serving until they restart."
     )
     first, second = (manager.name for manager in stage.lab.topology.managers)
-    stage.strike(step)
+    stage.mark_fault(step)
     await stage.lab.processes.kill(first)
     await stage.hold(2)
     await stage.lab.processes.kill(second)
@@ -290,7 +308,7 @@ async def cluster_killed(stage: Stage) -> StepResult:
     """Kill every process in eu. A witness quorum removes it from DNS and the gateways."""
     step = await stage.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
     stage.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
-    stage.strike(step, *_gateway_addresses(stage, "eu"))
+    stage.mark_fault(step, *_gateway_addresses(stage, "eu"))
     stage.lost_processes = await stage.lab.kill_site("eu")
     await stage.until("eu is LOST", lambda: _has_liveness(stage, "eu", "LOST"))
     removed_at = time.monotonic()
@@ -302,15 +320,15 @@ async def cluster_killed(stage: Stage) -> StepResult:
     result = stage.finish(
         step,
         Moves(
-            keys=("ledger/eu",),
-            gone=_gateway_addresses(stage, "eu"),
-            leaves=None,
-            says=_withdraws_public_listener,
+            etcd_key_prefixes=("ledger/eu",),
+            removed_addresses=_gateway_addresses(stage, "eu"),
+            left_clusters=None,
+            is_report=_withdraws_public_listener,
             may_lose_quorum=True,
         ),
         may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
     )
-    result.notes.append(f"removed by witness quorum after {removed_at - step.fault:.1f} s")
+    result.notes.append(f"removed by witness quorum after {removed_at - step.fault_at:.1f} s")
     result.notes.append(
         f"requests may fail until {_DNS_CACHE_S:.0f} s after that, when cached DNS answers have expired"
     )
@@ -324,7 +342,7 @@ async def cluster_back(stage: Stage) -> StepResult:
         raise StepFailed("eu is running; run cluster-killed before this step")
     eu = _eu(stage)
     processes = stage.lab.processes
-    stage.strike(step, *_gateway_addresses(stage, "eu"))
+    stage.mark_fault(step, *_gateway_addresses(stage, "eu"))
     lost = stage.lost_processes
     stage.lost_processes = []
     backends = [name for name in lost if processes.specs[name].role == "backend"]
@@ -340,7 +358,7 @@ async def cluster_back(stage: Stage) -> StepResult:
         await stage.until(f"{gateway.name} serves", partial(stage.lab.gateway_serves, gateway))
     stage.lab.pause_callers("eu", paused=False)
     await stage.until("steady state", stage.steady)
-    steady_s = time.monotonic() - step.fault
+    steady_s = time.monotonic() - step.fault_at
     await stage.until_recorded(
         "eu serves its callers",
         lambda records: any(
@@ -348,7 +366,7 @@ async def cluster_back(stage: Stage) -> StepResult:
         ),
     )
     # Clients that were sent to eu before its removal may still be waiting when this step begins.
-    result = stage.finish(step, may_fail=lambda request: request.at < step.start)
+    result = stage.finish(step, may_fail=lambda request: request.at < step.started_at)
     result.notes.append(f"steady after {steady_s:.1f} s")
     return result
 
@@ -358,7 +376,7 @@ async def drained(stage: Stage) -> StepResult:
     step = await stage.begin(
         "An operator drains us, and its traffic leaves in steps without a failed request."
     )
-    stage.strike(step)
+    stage.mark_fault(step)
     async with stage.api() as api:
         body = {"cluster": "us", "action": "drain", "reason": "demo", "step": RAMP_STEP, "every_s": 2.0}
         await api.post("overrides", body)
@@ -369,12 +387,18 @@ async def drained(stage: Stage) -> StepResult:
     await stage.expect_dns_shares(step)
     await stage.expect_shares(step, drained_at)
     pinned = [
-        request for request in stage.seen.between(drained_at, time.monotonic()) if request.kind == "pinned"
+        request
+        for request in stage.observations.between(drained_at, time.monotonic())
+        if request.kind == "pinned"
     ]
     forwarded = [request for request in pinned if request.cluster not in ("us", "")]
     await undrained(stage)
     moves = Moves(
-        keys=("overrides/",), gone=_gateway_addresses(stage, "us"), source="us", leaves=("us",), partly=True
+        etcd_key_prefixes=("overrides/",),
+        removed_addresses=_gateway_addresses(stage, "us"),
+        source="us",
+        left_clusters=("us",),
+        moves_gradually=True,
     )
     result = stage.finish(step, moves)
     result.notes.append("us's share fell " + " -> ".join(f"{share} %" for share in shares))
@@ -396,32 +420,32 @@ async def undrained(stage: Stage) -> None:
 
 
 CHAPTERS: tuple[DemoStep, ...] = (
-    DemoStep(name="steady", act=steady_state),
-    DemoStep(name="surge", act=surge),
-    DemoStep(name="zone-killed", act=zone_killed, undo=zone_restored),
-    DemoStep(name="backends-killed", act=all_backends_killed, undo=one_zone_back),
-    DemoStep(name="backends-back", act=backends_back, repeatable=False),
-    DemoStep(name="gateway-killed", act=gateway_killed, undo=gateway_restored),
-    DemoStep(name="gateway-frozen", act=gateway_frozen, undo=gateway_restored),
-    DemoStep(name="agent-stopped", act=agent_stopped, undo=agent_restarted),
-    DemoStep(name="etcd-leader-killed", act=etcd_leader_killed, etcd_well=False),
-    DemoStep(name="etcd-stopped", act=etcd_stopped, etcd_well=False, repeatable=False),
-    DemoStep(name="etcd-back", act=etcd_back, etcd_well=False, repeatable=False),
-    DemoStep(name="managers-killed", act=managers_killed),
-    DemoStep(name="cluster-killed", act=cluster_killed, etcd_well=False, repeatable=False),
-    DemoStep(name="cluster-back", act=cluster_back, etcd_well=False, repeatable=False),
-    DemoStep(name="drain", act=drained, undo=undrained),
-    DemoStep(name="gray-errors", act=gray_errors, repeatable=False),
-    DemoStep(name="gray-latency", act=gray_latency, repeatable=False),
+    DemoStep(name="steady", run=steady_state),
+    DemoStep(name="surge", run=surge),
+    DemoStep(name="zone-killed", run=zone_killed, undo=zone_restored),
+    DemoStep(name="backends-killed", run=all_backends_killed, undo=one_zone_back),
+    DemoStep(name="backends-back", run=backends_back, is_repeatable=False),
+    DemoStep(name="gateway-killed", run=gateway_killed, undo=gateway_restored),
+    DemoStep(name="gateway-frozen", run=gateway_frozen, undo=gateway_restored),
+    DemoStep(name="agent-stopped", run=agent_stopped, undo=agent_restarted),
+    DemoStep(name="etcd-leader-killed", run=etcd_leader_killed, is_etcd_healthy=False),
+    DemoStep(name="etcd-stopped", run=etcd_stopped, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="etcd-back", run=etcd_back, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="managers-killed", run=managers_killed),
+    DemoStep(name="cluster-killed", run=cluster_killed, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="cluster-back", run=cluster_back, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="drain", run=drained, undo=undrained),
+    DemoStep(name="gray-errors", run=gray_errors, is_repeatable=False),
+    DemoStep(name="gray-latency", run=gray_latency, is_repeatable=False),
 )
 TOUR: tuple[DemoStep, ...] = (
-    DemoStep(name="steady", act=steady_state, repeatable=False),
-    DemoStep(name="backends-killed", act=all_backends_killed, repeatable=False),
-    DemoStep(name="backends-back", act=backends_back, repeatable=False),
-    DemoStep(name="cluster-killed", act=cluster_killed, etcd_well=False, repeatable=False),
-    DemoStep(name="cluster-back", act=cluster_back, etcd_well=False, repeatable=False),
-    DemoStep(name="drain", act=drained, repeatable=False),
-    DemoStep(name="gray-errors", act=partial(gray_errors, await_return=False), repeatable=False),
+    DemoStep(name="steady", run=steady_state, is_repeatable=False),
+    DemoStep(name="backends-killed", run=all_backends_killed, is_repeatable=False),
+    DemoStep(name="backends-back", run=backends_back, is_repeatable=False),
+    DemoStep(name="cluster-killed", run=cluster_killed, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="cluster-back", run=cluster_back, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="drain", run=drained, is_repeatable=False),
+    DemoStep(name="gray-errors", run=partial(gray_errors, await_return=False), is_repeatable=False),
 )
 TOUR_SLACK = 5.0
 """The tour also runs on busy machines, so traffic may take five times as long to follow a report."""
@@ -462,7 +486,7 @@ async def _watch_share(
 
 
 async def _has_liveness(stage: Stage, cluster: str, liveness: str) -> bool:
-    rows = await stage.ask("clusters")
+    rows = await stage.api_get("clusters")
     return any(row["name"] == cluster and row["liveness"] == liveness for row in rows)
 
 
@@ -478,7 +502,7 @@ async def _served_by(stage: Stage, addresses: set[str]) -> bool:
     now = time.monotonic()
     served = {
         request.endpoint
-        for request in stage.seen.between(now - 0.5, now)
+        for request in stage.observations.between(now - 0.5, now)
         if _is_successful_web_call(request, "eu")
     }
     return bool(served) and served <= addresses
@@ -488,6 +512,6 @@ async def _answered_by(stage: Stage, gateway_address: str, since: float) -> bool
     """Whether the gateway itself has answered a caller since then."""
     return any(
         request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
-        for request in stage.seen.between(since, time.monotonic())
+        for request in stage.observations.between(since, time.monotonic())
         if request.kind == "egress"
     )

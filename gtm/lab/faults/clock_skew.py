@@ -11,7 +11,7 @@ _LIBRARY = "faketime/libfaketime.so.1"
 _SHARED_MEMORY_DIR = Path("/dev") / "shm"
 
 
-def missing_for_clocks() -> str:
+def clock_skew_unsupported_reason() -> str:
     """Return the reason why this machine cannot skew clocks, or an empty string."""
     return "" if _library() else "libfaketime isn't installed (Debian: apt-get install faketime)"
 
@@ -21,9 +21,12 @@ def clock_environment(ahead_s: float) -> Mapping[str, str]:
     return {"LD_PRELOAD": str(_library()), "FAKETIME": f"+{ahead_s:g}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
-def sweep_clocks(shared: Path = _SHARED_MEMORY_DIR) -> None:
+def remove_faketime_leftovers(shared_memory_dir: Path = _SHARED_MEMORY_DIR) -> None:
     """Remove the shared memory that libfaketime leaves behind when a process is killed."""
-    for leftover in (*shared.glob("faketime_shm_*"), *shared.glob("sem.faketime_sem_*")):
+    for leftover in (
+        *shared_memory_dir.glob("faketime_shm_*"),
+        *shared_memory_dir.glob("sem.faketime_sem_*"),
+    ):
         if not Path("/proc", leftover.name.rpartition("_")[2]).exists():
             leftover.unlink(missing_ok=True)
 

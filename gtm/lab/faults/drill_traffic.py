@@ -24,12 +24,14 @@ class LabTraffic:
     The two mappings translate each record's host name to a service, and its DNS answers to clusters.
     """
 
-    def __init__(self, config: Path, services: Mapping[str, str], owners: Mapping[str, str]) -> None:
+    def __init__(
+        self, config_file: Path, service_by_host: Mapping[str, str], cluster_by_address: Mapping[str, str]
+    ) -> None:
         self.samples: list[Sample] = []
-        self._service_by_host = services
-        self._cluster_by_address = owners
+        self._service_by_host = service_by_host
+        self._cluster_by_address = cluster_by_address
         self._extra_loads: list[ExtraLoad] = []
-        lab_load = msgspec.json.decode(config.read_bytes(), type=LoadConfig)
+        lab_load = msgspec.json.decode(config_file.read_bytes(), type=LoadConfig)
         # Omit the pinned client: it always fails with its gateway, which says nothing about the drill.
         self._config = replace(
             lab_load,
@@ -59,7 +61,7 @@ class LabTraffic:
         for load in self._extra_loads:
             load.stop()
 
-    def take(self, request: Request) -> None:
+    def record(self, request: Request) -> None:
         """Record one line from the load generator."""
         service = self._service_by_host.get(request.target, request.target)
         source_kind = "cluster" if request.kind == "egress" else "clients"
@@ -88,5 +90,5 @@ class _RecordWriter(io.StringIO):
 
     def write(self, text: str) -> int:
         """Record one request. The load generator always writes whole lines."""
-        self._traffic.take(msgspec.json.decode(text, type=Request))
+        self._traffic.record(msgspec.json.decode(text, type=Request))
         return len(text)

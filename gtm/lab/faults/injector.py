@@ -22,11 +22,15 @@ import structlog
 from gtm.drill.report.measurements import GatewayCounts
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.lab.envoy_admin import count_requests
-from gtm.lab.faults.clock_skew import clock_environment, missing_for_clocks, sweep_clocks
+from gtm.lab.faults.clock_skew import (
+    clock_environment,
+    clock_skew_unsupported_reason,
+    remove_faketime_leftovers,
+)
 from gtm.lab.faults.drill_traffic import LabTraffic
 from gtm.lab.faults.network_partition import Links
 from gtm.lab.faults.overload import BackendControl
-from gtm.lab.faults.trust_bundles import put_anchors, wrong_anchors
+from gtm.lab.faults.trust_bundles import replace_trust_bundle, stale_trust_bundle
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
 from gtm.lab.setup.config_files import LabFolder
 from gtm.lab.topology import Topology
@@ -56,7 +60,7 @@ Undo = Callable[[], Awaitable[None]]
 class Host(Protocol):
     """The parts of the lab that fault injection uses."""
 
-    folder: LabFolder
+    paths: LabFolder
     topology: Topology
     processes: ProcessTable
     links: Links
@@ -89,7 +93,7 @@ class FaultServer:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._backends = BackendControl(host.folder, host.processes, host.topology)
+        self._backends = BackendControl(host.paths, host.processes, host.topology)
         self._server: asyncio.Server | None = None
         self._connection_tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
@@ -174,15 +178,15 @@ class FaultServer:
 
         async def thaw() -> None:
             for name in names:
-                processes.signal(name, signal.SIGCONT, whole=True)
+                processes.signal(name, signal.SIGCONT, with_descendants=True)
 
         if fault.fault == "kill":
             undo_steps.append(restart)
-            await processes.kill(*names, whole=True)
+            await processes.kill(*names, with_descendants=True)
             return f"killed {', '.join(names)}"
         undo_steps.append(thaw)
         for name in names:
-            processes.signal(name, signal.SIGSTOP, whole=True)
+            processes.signal(name, signal.SIGSTOP, with_descendants=True)
         return f"froze {', '.join(names)}"
 
     async def _degrade_backends(
@@ -225,7 +229,7 @@ class FaultServer:
         return names[:1] if fault.count == "one" else names
 
     async def _skew_clocks(self, fault: ClockFault, undo_steps: list[Undo], *, only_check: bool) -> str:
-        if missing := missing_for_clocks():
+        if missing := clock_skew_unsupported_reason():
             raise LabError(missing)
         names = self._selected_processes(fault)
         processes = self._host.processes
@@ -235,8 +239,8 @@ class FaultServer:
         skewed_specs = [replace(spec, environment=clock_environment(fault.ahead)) for spec in original_specs]
 
         async def start(specs: Sequence[ProcessSpec]) -> None:
-            await processes.kill(*names, whole=True)
-            sweep_clocks()
+            await processes.kill(*names, with_descendants=True)
+            remove_faketime_leftovers()
             for spec in specs:
                 await processes.start(spec)
 
@@ -267,21 +271,21 @@ class FaultServer:
             raise LabError(f"this lab has no site named {fault.cluster}")
         if only_check:
             return ""
-        paths = self._host.folder
+        paths = self._host.paths
         domain = sites[fault.cluster].trust_domain
         identity_dir = paths.identity(f"agent-{fault.cluster}") / "cluster"
         identity = IdentityFiles(identity_dir).load()
 
         async def write_bundle(bundle_pem: bytes) -> None:
-            await asyncio.to_thread(put_anchors, identity_dir, identity, bundle_pem)
+            await asyncio.to_thread(replace_trust_bundle, identity_dir, identity, bundle_pem)
 
         undo_steps.append(partial(write_bundle, identity.bundle_pem))
-        await write_bundle(wrong_anchors(paths.authority(domain), fault.anchors))
+        await write_bundle(stale_trust_bundle(paths.authority(domain), fault.anchors))
         return f"the agent of {fault.cluster} now has an {fault.anchors} trust bundle"
 
     async def _cut_links(self, fault: CutFault, undo_steps: list[Undo], *, only_check: bool) -> str:
-        if self._host.links.missing:
-            raise LabError(self._host.links.missing)
+        if self._host.links.unsupported_reason:
+            raise LabError(self._host.links.unsupported_reason)
         sites = [site.name for site in self._host.topology.clusters]
         peers = [fault.peer] if fault.peer else [name for name in sites if name != fault.cluster]
         unknown = {fault.cluster, *peers} - set(sites)
@@ -297,7 +301,7 @@ class FaultServer:
         all_gateways = (gateway for site in self._host.topology.clusters for gateway in site.gateways)
         gateways = [gateway for gateway in all_gateways if self._host.processes.pid(gateway.name) is not None]
         results = await asyncio.gather(
-            *(count_requests(f"{gateway.address}:{gateway.admin}") for gateway in gateways),
+            *(count_requests(f"{gateway.address}:{gateway.admin_port}") for gateway in gateways),
             return_exceptions=True,
         )
         pairs = zip(gateways, results, strict=True)
@@ -324,8 +328,8 @@ class LabFaults:
 
     lab = True
 
-    def __init__(self, path: Path, traffic: LabTraffic | None = None) -> None:
-        self._socket_path = path
+    def __init__(self, socket_path: Path, traffic: LabTraffic | None = None) -> None:
+        self._socket_path = socket_path
         self._traffic = traffic
         self._connection: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._unanswered = 0
@@ -335,7 +339,8 @@ class LabFaults:
         lab_faults = [
             fault
             for fault in faults
-            if not isinstance(fault, DrainFault | WithdrawFault) and agent_fault_name(fault, lab=True) is None
+            if not isinstance(fault, DrainFault | WithdrawFault)
+            and agent_fault_name(fault, in_lab=True) is None
         ]
         rejections = []
         for fault in lab_faults:

@@ -22,7 +22,7 @@ _FIRST_GROUP_ID = 1 << 24
 _NFT_TIMEOUT_S = 10.0
 
 
-def missing_for_cuts() -> str:
+def partition_unsupported_reason() -> str:
     """Return the reason why this machine cannot cut links, or an empty string."""
     if shutil.which("nft") is None:
         return "nftables isn't installed (Debian: apt-get install nftables)"
@@ -50,13 +50,13 @@ class Links:
         self._cut_count = 0
         first_group_id = _FIRST_GROUP_ID + (int(token[:6], 16) << 4)
         self._groups = {name: first_group_id + number for number, name in enumerate(self._sites)}
-        self.missing = missing_for_cuts()
+        self.unsupported_reason = partition_unsupported_reason()
 
     def group(self, site: str) -> int | None:
         """Return the group ID for a site's processes, or None if they keep the lab's group."""
-        return None if self.missing else self._groups.get(site)
+        return None if self.unsupported_reason else self._groups.get(site)
 
-    async def cut(self, name: str, peers: Collection[str]) -> Callable[[], Awaitable[None]]:
+    async def cut(self, cluster: str, peers: Collection[str]) -> Callable[[], Awaitable[None]]:
         """Cut a cluster's links to `peers` and return a function that restores them. Raise LabError."""
         self._cut_count += 1
         table = f"gtm_lab_{self._token}_{self._cut_count}"
@@ -75,7 +75,7 @@ class Links:
 
         try:
             async with asyncio.timeout(_NFT_TIMEOUT_S):
-                await _load_rules(process, table, self._rules(table, self._sites[name], peers))
+                await _load_rules(process, table, self._rules(table, self._sites[cluster], peers))
         except BaseException:
             await heal()
             raise
@@ -83,7 +83,7 @@ class Links:
 
     def _rules(self, table: str, site: ClusterSite, peers: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
-        nets = ", ".join(f"127.0.{self._sites[peer].net}.0/24" for peer in peers)
+        nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peers)
         groups = ", ".join(str(self._groups[peer]) for peer in peers)
         site_group = self._groups[site.name]
         drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
@@ -94,7 +94,7 @@ class Links:
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
             f"meta skgid {site_group} ip daddr {{ {nets} }} {drop_flow}; "
-            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.net}.0/24 {drop_flow}; "
+            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.subnet_octet}.0/24 {drop_flow}; "
             f"meta skgid {{ {site_group}, {groups} }} "
             f"ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
         )

@@ -23,8 +23,8 @@ _CONTROL_TIMEOUT_S = 10.0
 class BackendControl:
     """Applies faults to running backend processes through their control sockets."""
 
-    def __init__(self, folder: LabFolder, processes: ProcessTable, topology: Topology) -> None:
-        self._paths = folder
+    def __init__(self, paths: LabFolder, processes: ProcessTable, topology: Topology) -> None:
+        self._paths = paths
         self._processes = processes
         self._topology = topology
         # By name and PID, because a restarted backend has no faults.

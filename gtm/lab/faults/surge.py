@@ -34,9 +34,9 @@ async def surge(stage: Stage) -> StepResult:
     """Requests queue during the surge, none fails, and latency returns to normal afterwards."""
     step = await stage.begin("The load surges to 150 % of capacity, and the gateways add no retries to it.")
     lab = stage.lab
-    control = BackendControl(lab.folder, lab.processes, lab.topology)
+    control = BackendControl(lab.paths, lab.processes, lab.topology)
     backends = lab.names(role="backend")
-    lab_load = msgspec.json.decode(lab.folder.load_config.read_bytes(), type=LoadConfig)
+    lab_load = msgspec.json.decode(lab.paths.load_config.read_bytes(), type=LoadConfig)
 
     async def count_received() -> int:
         return sum([(await control.counters(name)).by_path.get(PATH, 0) for name in backends])
@@ -44,8 +44,8 @@ async def surge(stage: Stage) -> StepResult:
     before = await count_received()
     for name in backends:
         await control.add(name, _CAPACITY)
-    stage.strike(step)
-    with lab.folder.records.open("a") as records:
+    stage.mark_fault(step)
+    with lab.paths.records.open("a") as records:
         loads = [ExtraLoad(fault, lab_load, records) for fault in _LOADS]
         try:
             await asyncio.gather(*(load.wait() for load in loads))
@@ -56,23 +56,25 @@ async def surge(stage: Stage) -> StepResult:
     for name in backends:
         await control.remove(name, _CAPACITY)
     await stage.hold(0.5)  # The observer reads the last records.
-    requests = stage.seen.between(step.start, time.monotonic())
+    requests = stage.observations.between(step.started_at, time.monotonic())
     sent = [request for request in requests if request.hops and request.hops[0].endswith(PATH)]
     result = stage.finish(step)
     evaluate_surge(result, sent, await count_received() - before)
     return result
 
 
-def evaluate_surge(result: StepResult, sent: Sequence[Request], received: int) -> None:
+def evaluate_surge(result: StepResult, sent: Sequence[Request], received_count: int) -> None:
     """Check the requests that callers sent against the number that backends received."""
     result.expect(bool(sent), "no request was sent")
     if not sent:
         return
-    amplification = received / len(sent)
+    amplification = received_count / len(sent)
     end = max(request.at for request in sent)
     peak_s = max(request.took_ms for request in sent) / 1000
     last_s = max(request.took_ms for request in sent if request.at >= end - _FINAL_WINDOW_S) / 1000
-    result.notes.append(f"callers sent {len(sent)} requests, backends saw {received} ({amplification:.2f}x)")
+    result.notes.append(
+        f"callers sent {len(sent)} requests, backends saw {received_count} ({amplification:.2f}x)"
+    )
     result.notes.append(f"the slowest response took {peak_s:.1f} s in the surge, {last_s:.1f} s at the end")
     result.expect(amplification <= MAX_AMPLIFICATION, f"gateways multiplied the load by {amplification:.2f}")
     result.expect(peak_s >= MIN_QUEUEING_S, "the surge did not overload the backends")

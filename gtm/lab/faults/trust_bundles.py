@@ -20,14 +20,14 @@ from gtm.federation.identity.svid_files import Identity
 from gtm.federation.spiffe_id import SpiffeId
 
 
-def put_anchors(folder: Path, identity: Identity, anchors: bytes) -> None:
+def replace_trust_bundle(identity_dir: Path, identity: Identity, bundle_pem: bytes) -> None:
     """Atomically replace an identity's trust bundle."""
-    write_identity(folder, replace(identity, bundle_pem=anchors))
+    write_identity(identity_dir, replace(identity, bundle_pem=bundle_pem))
 
 
-def wrong_anchors(authority: Path, state: Literal["expired", "older"]) -> bytes:
+def stale_trust_bundle(ca_dir: Path, state: Literal["expired", "older"]) -> bytes:
     """Return the PEM of an expired copy of the CA's root, or of a root from before a rotation."""
-    key_store = CaKeyStore.open(authority)
+    key_store = CaKeyStore.open(ca_dir)
     now = datetime.now(UTC)
     if state == "older":
         root = new_root(SpiffeId(key_store.state.trust_domain), now, now + timedelta(days=1)).certificate

@@ -134,39 +134,39 @@ class FreePorts:
         raise OSError(f"{address}: no free port found")
 
 
-def write_lab(folder: LabFolder, topology: Topology, *, capacity: bool = False) -> None:
+def write_lab(paths: LabFolder, topology: Topology, *, with_capacity: bool = False) -> None:
     """Write all of the lab's files. The directory is private to this user."""
-    folder.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-    (folder.root / "config").mkdir()
-    folder.wasm_modules.mkdir()
-    _write_identities(folder, topology)
+    paths.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    (paths.root / "config").mkdir()
+    paths.wasm_modules.mkdir()
+    _write_identities(paths, topology)
     token, digest = new_token()
-    folder.token.write_text(token + "\n")
-    _write_yaml(folder.access, {"tokens": {"lab": {"role": "admin", "sha256": digest}}})
-    documents = manifests.render_documents(topology, capacity=capacity)
+    paths.token.write_text(token + "\n")
+    _write_yaml(paths.access, {"tokens": {"lab": {"role": "admin", "sha256": digest}}})
+    documents = manifests.render_documents(topology, with_capacity=with_capacity)
     if any(cluster.sidecars for cluster in topology.clusters):
         domain = sidecars.WORKLOAD_DOMAIN
-        documents += sidecars.render_manifests(topology, Authority.create(folder.authority(domain), domain))
-    folder.documents.write_text(documents)
+        documents += sidecars.render_manifests(topology, Authority.create(paths.authority(domain), domain))
+    paths.documents.write_text(documents)
     for cluster in topology.clusters:
-        folder.services(cluster.name).write_text(manifests.render_services(cluster))
-        settings = _agent_settings(folder, topology, cluster) | _write_sidecars(folder, cluster)
-        _write_yaml(folder.config(f"agent-{cluster.name}"), settings)
+        paths.services(cluster.name).write_text(manifests.render_services(cluster))
+        settings = _agent_settings(paths, topology, cluster) | _write_sidecars(paths, cluster)
+        _write_yaml(paths.config(f"agent-{cluster.name}"), settings)
     for node in (*topology.managers, *topology.dns_nodes):
-        _write_yaml(folder.config(node.name), _manager_settings(folder, topology, node))
-    folder.load_config.write_bytes(msgspec.json.encode(_load_config(folder, topology)))
+        _write_yaml(paths.config(node.name), _manager_settings(paths, topology, node))
+    paths.load_config.write_bytes(msgspec.json.encode(_load_config(paths, topology)))
 
 
-def replace_services(folder: LabFolder, cluster: ClusterSite, *, replaced: bool) -> None:
+def replace_services(paths: LabFolder, cluster: ClusterSite, *, use_replacements: bool) -> None:
     """Swap a cluster's services.yaml atomically for its other set of backends."""
-    temporary = folder.services(cluster.name).with_suffix(".new")
-    temporary.write_text(manifests.render_services(cluster, replaced=replaced))
-    temporary.replace(folder.services(cluster.name))
+    temporary = paths.services(cluster.name).with_suffix(".new")
+    temporary.write_text(manifests.render_services(cluster, use_replacements=use_replacements))
+    temporary.replace(paths.services(cluster.name))
 
 
-def etcd_command(folder: LabFolder, topology: Topology, member: EtcdSite) -> list[str]:
+def etcd_command(paths: LabFolder, topology: Topology, member: EtcdSite) -> list[str]:
     """Return an etcd member's command line, with mutual TLS and timings for one machine."""
-    identity = folder.identity(member.name)
+    identity = paths.identity(member.name)
     tls = [
         *(f"--{prefix}cert-file={identity / 'svid.pem'}" for prefix in ("", "peer-")),
         *(f"--{prefix}key-file={identity / 'key.pem'}" for prefix in ("", "peer-")),
@@ -175,22 +175,22 @@ def etcd_command(folder: LabFolder, topology: Topology, member: EtcdSite) -> lis
         "--peer-client-cert-auth=true",
     ]
     peers = ",".join(
-        f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer}"
+        f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer_port}"
         for peer_member in topology.etcd
     )
-    client = f"https://{member.address}:{member.client}"
-    peer = f"https://{member.address}:{member.peer}"
+    client = f"https://{member.address}:{member.client_port}"
+    peer = f"https://{member.address}:{member.peer_port}"
     return [
         "etcd",
         f"--name={member.name}",
-        f"--data-dir={folder.data / member.name}",
+        f"--data-dir={paths.data / member.name}",
         f"--listen-client-urls={client}",
         f"--advertise-client-urls={client}",
         f"--listen-peer-urls={peer}",
         f"--initial-advertise-peer-urls={peer}",
         f"--initial-cluster={peers}",
         "--initial-cluster-state=new",
-        f"--initial-cluster-token={folder.root.name}",
+        f"--initial-cluster-token={paths.root.name}",
         "--heartbeat-interval=100",
         "--election-timeout=1000",
         # Before etcd 3.5, a partly partitioned member would otherwise force endless elections.
@@ -272,7 +272,7 @@ def _manager_settings(paths: LabFolder, topology: Topology, node: ManagerSite) -
     settings: dict[str, Any] = {
         "name": node.name,
         "etcd": _etcd_settings(topology, identity),
-        "api": {"listen": node.api, "local_listen": node.browser, "access_file": str(paths.access)},
+        "api": {"listen": node.api, "local_listen": node.dashboard_address, "access_file": str(paths.access)},
         "health": {"listen": node.health},
         "state_dir": str(paths.state(node.name)),
         "identity": {"dir": str(identity)},
@@ -322,9 +322,9 @@ def _gateway_settings(public_identity: Path, gateway: GatewaySite) -> dict[str, 
     return {
         "name": gateway.name,
         "address": gateway.address,
-        "egress": gateway.egress,
-        "ingress": gateway.ingress,
-        "public": gateway.public,
+        "egress": gateway.egress_port,
+        "ingress": gateway.ingress_port,
+        "public": gateway.public_port,
         "public_certificate": str(public_identity / "svid.pem"),
         "public_key": str(public_identity / "key.pem"),
         "zone": gateway.zone,
@@ -340,7 +340,9 @@ _MAX_PENDING = 750
 
 def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
     """Return a load of 100 requests/s and 50 DNS queries/s. One client in us is pinned to a gateway."""
-    ports = {gateway.address: gateway.public for cluster in topology.clusters for gateway in cluster.gateways}
+    ports = {
+        gateway.address: gateway.public_port for cluster in topology.clusters for gateway in cluster.gateways
+    }
     authorities = ("web.shop.global", "web.shop.global", "checkout.shop.global")
     clients = [
         Client(
@@ -359,7 +361,7 @@ def _load_config(paths: LabFolder, topology: Topology) -> LoadConfig:
         callers=tuple(
             EgressCaller(
                 source=cluster.name,
-                gateways=tuple(f"{gateway.address}:{gateway.egress}" for gateway in cluster.gateways),
+                gateways=tuple(f"{gateway.address}:{gateway.egress_port}" for gateway in cluster.gateways),
                 authorities=authorities,
                 per_second=_CALLS_PER_SECOND[cluster.name],
                 paused=str(paths.paused(cluster.name)),

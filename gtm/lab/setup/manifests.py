@@ -18,13 +18,13 @@ ENDPOINT_CAPACITY = 40
 _Raw = dict[str, Any]
 
 
-def render_documents(topology: Topology, *, capacity: bool = False) -> str:
+def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     """Return all resources as one manifest.
 
-    With `capacity`, the services declare one, so gtm forecasts their load and plans by demand. Without it,
+    With `with_capacity`, the services declare one, so gtm forecasts their load and plans by demand. Without it,
     the shares depend only on health, which makes them repeatable.
     """
-    limits = {"capacity": {"requestsPerSecondPerEndpoint": ENDPOINT_CAPACITY}} if capacity else {}
+    limits = {"capacity": {"requestsPerSecondPerEndpoint": ENDPOINT_CAPACITY}} if with_capacity else {}
     documents = [
         *(_cluster(cluster) for cluster in topology.clusters),
         *(
@@ -49,9 +49,9 @@ def render_documents(topology: Topology, *, capacity: bool = False) -> str:
     return yaml.safe_dump_all(documents, sort_keys=False)
 
 
-def render_services(cluster: ClusterSite, *, replaced: bool = False) -> str:
+def render_services(cluster: ClusterSite, *, use_replacements: bool = False) -> str:
     """The cluster's services.yaml: both services on the same endpoints."""
-    backends = cluster.replacements if replaced else cluster.backends
+    backends = cluster.replacement_backends if use_replacements else cluster.backends
     endpoints = [
         {"address": address, "port": backend.port, "zone": backend.zone, "labels": {"version": version}}
         for backend in backends
@@ -67,10 +67,10 @@ def render_services(cluster: ClusterSite, *, replaced: bool = False) -> str:
             "namespace": "shop",
             "name": sidecar.workload,
             "port": 80,
-            "endpoints": [{"address": sidecar.address, "port": sidecar.inbound, "zone": "a"}],
+            "endpoints": [{"address": sidecar.address, "port": sidecar.inbound_port, "zone": "a"}],
         }
         for sidecar in cluster.sidecars
-        if sidecar.inbound
+        if sidecar.inbound_port
     ]
     return yaml.safe_dump({"services": services}, sort_keys=False)
 
@@ -116,7 +116,7 @@ def _client_map(topology: Topology) -> _Raw:
                 "latitude": cluster.coordinates.latitude,
                 "longitude": cluster.coordinates.longitude,
             },
-            "cidrs": [f"127.0.{cluster.net}.0/24", documentation_cidr],
+            "cidrs": [f"127.0.{cluster.subnet_octet}.0/24", documentation_cidr],
         }
         for cluster, documentation_cidr in zip(
             topology.clusters, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"), strict=True

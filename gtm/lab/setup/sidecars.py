@@ -51,30 +51,35 @@ spec:
 def render_manifests(topology: Topology, authority: Authority) -> str:
     """Return the manifests of a service behind a sidecar, which only the workload `orders` may call."""
     sidecars = [sidecar for cluster in topology.clusters for sidecar in cluster.sidecars]
-    (server,) = [sidecar for sidecar in sidecars if sidecar.inbound]
+    (server,) = [sidecar for sidecar in sidecars if sidecar.inbound_port]
     bundle = authority.bundle().pem().decode().replace("\n", "\\n")
     return _MANIFESTS.format(
-        domain=WORKLOAD_DOMAIN, bundle=bundle, port=server.inbound, application=server.application
+        domain=WORKLOAD_DOMAIN, bundle=bundle, port=server.inbound_port, application=server.application_port
     )
 
 
-def write_sidecar(folder: Path, cluster: ClusterSite, sidecar: SidecarSite, bundle: Path) -> dict[str, str]:
-    """Write a sidecar's token and `bootstrap.json` to `folder`, and return its entry for `agent.yaml`."""
-    folder.mkdir(mode=0o700)
+def write_sidecar(
+    directory: Path, cluster: ClusterSite, sidecar: SidecarSite, bundle_file: Path
+) -> dict[str, str]:
+    """Write a sidecar's token and `bootstrap.json` to `directory`, and return its entry for `agent.yaml`."""
+    directory.mkdir(mode=0o700)
     token = secrets.token_urlsafe(32)
-    (folder / "token").write_text(token)
+    (directory / "token").write_text(token)
     files = render_sidecar_secrets(
-        cluster=cluster.name, trust_domain=cluster.trust_domain, bundle=bundle, token=folder / "token"
+        cluster=cluster.name,
+        trust_domain=cluster.trust_domain,
+        bundle_path=bundle_file,
+        token_path=directory / "token",
     )
     files["bootstrap.json"] = render_sidecar_bootstrap(
         node_id=sidecar.name,
         cluster=cluster.name,
         agent_address=cluster.sidecar_xds,
-        admin=f"{sidecar.address}:{sidecar.admin}",
-        secrets=folder,
+        admin_address=f"{sidecar.address}:{sidecar.admin_port}",
+        secrets_directory=directory,
         options=SidecarOptions(service=sidecar.workload, inbound=sidecar.address, outbound=sidecar.proxy),
     )
     for name, text in files.items():
-        (folder / name).write_text(text)
+        (directory / name).write_text(text)
     digest = hashlib.sha256(token.encode()).hexdigest()
     return {"namespace": "shop", "service_account": sidecar.workload, "token_sha256": digest}

@@ -38,7 +38,7 @@ from gtm.supervision import Task, TaskSupervisor, contained
 from gtm.waiting import wait_for_event
 
 RETRY_FIRST_S, RETRY_LAST_S = 0.5, 30.0
-CONFIRM_EVERY_S = 60.0
+REFRESH_INTERVAL_S = 60.0
 STALE_AFTER_S = 60.0
 """State age after which steered answers are marked as stale (RFC 8914 section 4.4)."""
 
@@ -64,13 +64,13 @@ class AnswerOutput:
         state_age_s: Callable[[], float],
         resolvers: Sequence[tuple[str, int]] = (),
         geography_file: GeographyFile | None = None,
-        key_folder: Path | None = None,
-        local: LocalAnswers | None = None,
+        key_directory: Path | None = None,
+        local_answers: LocalAnswers | None = None,
         secondaries: Secondaries | None = None,
     ) -> None:
         self._pool = pool
         self._secondaries = secondaries
-        self._local_answers = local
+        self._local_answers = local_answers
         self._differences: tuple[LocalAnswer, ...] = ()
         self._state_age_s = state_age_s
         self._cycle: Cycle | None = None
@@ -85,14 +85,14 @@ class AnswerOutput:
         self._edited_tables = asyncio.Queue[AnswerTable](maxsize=2)
         self._is_idle = True
         self._aliases = AliasResolver(resolvers)
-        self._keys = ZoneKeyStore(key_folder, registry)
+        self._keys = ZoneKeyStore(key_directory, registry)
         self._geography_file = geography_file or GeographyFile()
         self._geography: Geography | None = None
-        self.geography_fault = ""
+        self.geography_error = ""
         """The error from reading the client map's GeoIP file, or empty."""
         self.digest = ""
         self.published_digest = ""
-        self.fault = ""
+        self.error = ""
         """The error that keeps the latest table from reaching all workers, or empty."""
         self._seconds = Histogram(
             "gtm_answer_table_compile_seconds", "Time to compile the answer table", registry=registry
@@ -104,15 +104,15 @@ class AnswerOutput:
     @property
     def settled(self) -> bool:
         """Whether all workers serve the table of the latest cycle."""
-        return self._is_idle and not self.fault and self.published_digest == self.digest
+        return self._is_idle and not self.error and self.published_digest == self.digest
 
     @property
     def findings(self) -> tuple[str, ...]:
         """Messages about zone and service settings that cannot be applied."""
-        geography_findings = (f"ClientMap: {self.geography_fault}",) if self.geography_fault else ()
+        geography_findings = (f"ClientMap: {self.geography_error}",) if self.geography_error else ()
         table_findings = self._table.findings + self._table.warnings if self._table else ()
         return (
-            self._zones[2] + self._keys.findings + geography_findings + self._aliases.faults + table_findings
+            self._zones[2] + self._keys.findings + geography_findings + self._aliases.errors + table_findings
         )
 
     def publish(self, cycle: Cycle) -> None:
@@ -164,7 +164,7 @@ class AnswerOutput:
 
     async def _publish_all(self) -> None:
         backoff = Backoff(RETRY_FIRST_S, RETRY_LAST_S)
-        pause_s = CONFIRM_EVERY_S
+        pause_s = REFRESH_INTERVAL_S
         if not self._is_idle:
             self._wake.set()  # a previous run was interrupted mid-compile
         while True:
@@ -174,14 +174,14 @@ class AnswerOutput:
                 continue
             with contained("answer_table_not_published") as outcome:
                 await self._compile_and_publish(self._cycle)
-            self.fault = outcome.fault
-            if outcome.fault:
+            self.error = outcome.error
+            if outcome.error:
                 # The workers keep serving their current table.
                 pause_s = backoff.next_s()
                 self._failures.inc()
             else:
                 backoff.reset()
-                pause_s = CONFIRM_EVERY_S
+                pause_s = REFRESH_INTERVAL_S
                 self._is_idle = not self._wake.is_set()
 
     async def _compile_and_publish(self, cycle: Cycle) -> None:
@@ -190,9 +190,9 @@ class AnswerOutput:
         if table is None or not self._is_idle or self._geography is not None or is_outdated:
             own_results = self._local_answers.results if self._local_answers else NO_FAILURES
             follows_shared_plan = own_results == NO_FAILURES and not self._differences
-            table = await self._offloader.do(
-                partial(self._compile, cycle, self._aliases.found, own_results),
-                like_last=follows_shared_plan
+            table = await self._offloader.run(
+                partial(self._compile, cycle, self._aliases.addresses, own_results),
+                is_like_previous=follows_shared_plan
                 and not is_outdated
                 and is_small_step(self._compiled_cycle, cycle),
             )
@@ -200,7 +200,7 @@ class AnswerOutput:
             self._compiled_cycle = cycle
             self._table = table
             self.digest = table.digest
-            self._aliases.want(self._alias_targets | table.external_targets)
+            self._aliases.set_targets(self._alias_targets | table.external_targets)
         served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
         await self._pool.publish(served_table, age_s=self._state_age_s())
         if self._secondaries:
@@ -213,7 +213,7 @@ class AnswerOutput:
         return self._state_age_s() > STALE_AFTER_S
 
     def _compile(
-        self, cycle: Cycle, outside: Mapping[bytes, Outside], own_results: OwnResults
+        self, cycle: Cycle, alias_results: Mapping[bytes, Outside], own_results: OwnResults
     ) -> AnswerTable:
         world = cycle.world
         if self._zones[0] is not world.documents or self._created is not world.created:
@@ -238,12 +238,12 @@ class AnswerOutput:
                     origin for origin in origins if name_from_text(origin + ".").lower() not in loaded_origins
                 ],
                 stale=self._is_stale(),
-                outside=outside,
+                outside=alias_results,
             )
 
     def _services_of(self, world: World) -> Mapping[str, ServiceDns]:
         """Return the DNS settings of each service, reusing the last table's if only health has changed."""
-        previous_sources = self._table.sources if self._table else None
+        previous_sources = self._table.inputs if self._table else None
         if previous_sources and self._compiled_cycle:
             previous_world = self._compiled_cycle.world
             if all(
@@ -265,30 +265,30 @@ class AnswerOutput:
         try:
             self._geography = self._geography_file.read(spec)
         except ConfigError as error:
-            if self.geography_fault != str(error):
+            if self.geography_error != str(error):
                 _log.error("client_map_file_unreadable", reason=str(error))
-            self.geography_fault = str(error)
+            self.geography_error = str(error)
         else:
-            self.geography_fault = ""
+            self.geography_error = ""
         return self._geography if spec is not None and spec.maxmind is not None else None
 
 
 def compile_zones(
-    world: World, before: Sequence[Zone] = (), parsed: ParsedZones | None = None
+    world: World, previous_zones: Sequence[Zone] = (), parsed_zones: ParsedZones | None = None
 ) -> tuple[list[Zone], tuple[str, ...]]:
     """Return the compiled zones and a finding for each rejected one. Zones fail independently.
 
     If two zones share an origin, the older wins, with ties broken by name. An invalid zone keeps its version
-    from `before`. `parsed` is a cache that this call updates, so that only changed zones are parsed.
+    from `previous_zones`. `parsed_zones` is a cache that this call updates, so that only changed zones are parsed.
     """
-    parsed = {} if parsed is None else parsed
-    _parse_changed(world.dns_zones(), parsed)
+    parsed_zones = {} if parsed_zones is None else parsed_zones
+    _parse_changed(world.dns_zones(), parsed_zones)
     zones: dict[bytes, Zone] = {}
     rejected_origins: list[bytes] = []
     findings = []
     for document in sorted(world.dns_zones(), key=lambda dns_zone: world.created.get(dns_zone.key, 0)):
         name = document.metadata.name
-        zone = parsed[name][1]
+        zone = parsed_zones[name][1]
         if isinstance(zone, ZoneError):
             findings.append(f"DnsZone {name}: {zone}")
             _log.error("zone_refused", zone=name, reason=str(zone))
@@ -302,7 +302,7 @@ def compile_zones(
             continue
         zones[zone.key] = zone
         findings += [f"DnsZone {name}: {warning}" for warning in zone.warnings]
-    last_good = {zone.key: zone for zone in before}
+    last_good = {zone.key: zone for zone in previous_zones}
     for key in rejected_origins:
         if key in last_good:
             zones.setdefault(key, last_good[key])

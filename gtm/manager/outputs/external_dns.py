@@ -37,8 +37,8 @@ from gtm.supervision import contained
 from gtm.waiting import wait_for_event
 
 ROLE = "dns-publication"
-SETTLE_S = 0.1
-FIRST_CHECKS_S = 30.0
+DEBOUNCE_S = 0.1
+FIRST_CHECKS_TIMEOUT_S = 30.0
 RETRY_FIRST_S, RETRY_LAST_S = 0.5, 60.0
 _NOT_SYNCED = "this manager is not synced with etcd, so its plan may be stale"
 
@@ -46,7 +46,7 @@ _log = structlog.get_logger()
 
 
 class PublicationTarget(Protocol):
-    def doubt(self) -> None:
+    def clear_cache(self) -> None:
         """Discard the cached state of the destination."""
         ...
 
@@ -57,19 +57,19 @@ class PublicationTarget(Protocol):
         recheck: bool = False,
         dry_run: bool = False,
         force: bool = False,
-        allowed: Callable[[], bool],
+        may_write: Callable[[], bool],
     ) -> Proposal:
         """Update the destination, or with `dry_run` only return the changes. Raises PublishFault."""
         ...
 
 
-def open_target(document: DnsPublication, leases: LeaseState | None = None) -> PublicationTarget:
-    spec = document.spec
+def open_target(publication: DnsPublication, leases: LeaseState | None = None) -> PublicationTarget:
+    spec = publication.spec
     if spec.dns_endpoint is not None:
         target_class = DirectoryPublication if spec.dns_endpoint.kubernetes is None else KubernetesPublication
-        return target_class(document.metadata.name, spec, spec.dns_endpoint)
+        return target_class(publication.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.
-    if spec.hosted is not None:
+    if spec.hosted_provider is not None:
         return _open_hosted(spec, leases or LeaseState())
     target: PublicationTarget = import_module("gtm.dns.publish.rfc2136").ServerPublication(spec, spec.rfc2136)
     return target
@@ -86,11 +86,11 @@ def _open_hosted(spec: DnsPublicationSpec, leases: LeaseState) -> PublicationTar
     return HostedPublication(spec, Cloudflare(spec, spec.cloudflare), leases)
 
 
-def publication_inputs(world: World, plan: RoutingPlan, document: DnsPublication) -> PublicationInputs:
+def publication_inputs(world: World, plan: RoutingPlan, publication: DnsPublication) -> PublicationInputs:
     services = world.global_services()
     created = {str(key): world.created.get(service.key, 0) for key, service in services.items()}
     client_map = world.client_map()
-    zone = _own_zone(world, document.spec.zone)
+    zone = _own_zone(world, publication.spec.zone)
     return PublicationInputs(
         plan=plan,
         services=service_dns(services.values(), created),
@@ -127,12 +127,12 @@ class PublicationOutput:
         self,
         election: Election,
         registry: CollectorRegistry,
-        synced: Callable[[], bool] = lambda: True,
+        is_synced: Callable[[], bool] = lambda: True,
         node: NodeIdentity = FLEET,
     ) -> None:
         self.election = election
         self._leases = LeaseState(node)
-        self._is_synced = synced
+        self._is_synced = is_synced
         self._metrics = _Metrics(registry)
         self._cycle: Cycle | None = None
         self._runners: dict[str, _Runner] = {}
@@ -170,7 +170,7 @@ class PublicationOutput:
                     self._documents = self._cycle.world.documents
                     self._reconcile(group, self._cycle.world)
                 for runner in self._runners.values():
-                    runner.take(self._cycle)
+                    runner.set_cycle(self._cycle)
                 if self._runners and campaign is None:
                     campaign = group.create_task(self.election.run())
                 elif not self._runners and campaign is not None:
@@ -180,7 +180,7 @@ class PublicationOutput:
     async def _run_after_first_checks(self, runner: "_Runner") -> None:
         """Wait a while for the first health checks, so that a start does not publish a dead target."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_CHECKS_S):
+            async with asyncio.timeout(FIRST_CHECKS_TIMEOUT_S):
                 while self._cycle is None or awaits_first_check(self._cycle.world):
                     self._has_new_cycle.clear()
                     await self._has_new_cycle.wait()
@@ -213,7 +213,7 @@ class PublicationOutput:
             findings += [f"DnsPublication {runner.name}: {line}" for line in lines]
         return findings
 
-    def once(self, name: str) -> Publish | None:
+    def publish_function(self, name: str) -> Publish | None:
         """Return a function that runs the named publication once, or None if it does not exist."""
         cycle = self._cycle
         if cycle is None:
@@ -225,7 +225,7 @@ class PublicationOutput:
                 )
         return None
 
-    def look_again(self, name: str) -> None:
+    def reconcile_now(self, name: str) -> None:
         if name in self._runners:
             self._runners[name].wake(recheck=True)
 
@@ -255,7 +255,7 @@ class PublicationOutput:
                 runner.task = group.create_task(self._run_after_first_checks(runner))
 
     def _report_alerts(self) -> None:
-        self.election.say(*self._own_alerts())
+        self.election.publish_notes(*self._own_alerts())
 
     async def _follow_election(self) -> None:
         while True:
@@ -294,7 +294,7 @@ class _OneShotPublication:
         plan = self._cycle.plan
         inputs = await asyncio.to_thread(publication_inputs, world, plan, self._publication)
         target = open_target(self._publication, self._leases)
-        proposal = await target.publish(inputs, dry_run=dry_run, force=force, allowed=lambda: True)
+        proposal = await target.publish(inputs, dry_run=dry_run, force=force, may_write=lambda: True)
         if proposal.active_node:
             raise ConfigError([f"node {proposal.active_node} publishes this zone; run the command there"])
         return proposal
@@ -316,7 +316,7 @@ class _Runner:
         self._leases = leases
         self.name = document.metadata.name
         self.proposal = Proposal()
-        self.fault = ""
+        self.error = ""
         self.task: asyncio.Task[None] | None = None
         self._election = election
         self._metrics = metrics
@@ -331,7 +331,7 @@ class _Runner:
         self._not_before_s = 0.0
         self._backoff = Backoff(RETRY_FIRST_S, RETRY_LAST_S)
 
-    def take(self, cycle: Cycle) -> None:
+    def set_cycle(self, cycle: Cycle) -> None:
         """Publish this cycle's plan next."""
         self._cycle = cycle
         self.wake()
@@ -349,8 +349,10 @@ class _Runner:
     async def run(self) -> None:
         while True:
             if await wait_for_event(self._wake, self._pause_s()):
-                await asyncio.sleep(SETTLE_S)  # batch changes that arrive together
-            elif self.document.spec.hosted is None:  # a hosted target wakes more often, and times itself
+                await asyncio.sleep(DEBOUNCE_S)  # batch changes that arrive together
+            elif (
+                self.document.spec.hosted_provider is None
+            ):  # a hosted target wakes more often, and times itself
                 self._recheck = True
             if (throttled_s := self._not_before_s - asyncio.get_running_loop().time()) > 0:
                 await asyncio.sleep(throttled_s)
@@ -363,26 +365,26 @@ class _Runner:
             self._recheck = True
             self._failures = 0
             self.proposal = Proposal()
-            self.fault = ""
+            self.error = ""
             self._published_at_s = None
             self._report_alerts()
             return
         recheck = self._recheck
         self._recheck = False
-        previous_error = self.fault
+        previous_error = self.error
         with contained("publication_failed", publication=self.name) as outcome:
-            outcome.fault = await self._publish(self._cycle, recheck=recheck)
-        self.fault = outcome.fault
-        if self.fault:
+            outcome.error = await self._publish(self._cycle, recheck=recheck)
+        self.error = outcome.error
+        if self.error:
             self._failures += 1
             self._recheck = True
             self._metrics.failures.labels(self.name).inc()
-            if self.fault != previous_error:
-                _log.warning("not_published", publication=self.name, reason=self.fault)
+            if self.error != previous_error:
+                _log.warning("not_published", publication=self.name, reason=self.error)
         else:
             self._failures = 0
             self._published_at_s = time.monotonic()
-        self._metrics.show(self.name, self.proposal)
+        self._metrics.record(self.name, self.proposal)
         self._report_alerts()
 
     async def _publish(self, cycle: Cycle, *, recheck: bool) -> str:
@@ -394,7 +396,7 @@ class _Runner:
         inputs = await asyncio.to_thread(publication_inputs, cycle.world, cycle.plan, self.document)
         try:
             self.proposal = await self._target.publish(
-                inputs, recheck=recheck, allowed=lambda: self._election.leading
+                inputs, recheck=recheck, may_write=lambda: self._election.leading
             )
         except PublishFault as error:
             self._not_before_s = asyncio.get_running_loop().time() + (error.retry_after_s or 0.0)
@@ -408,12 +410,12 @@ class _Runner:
     def _pause_s(self) -> float:
         spec = self.document.spec
         pause_s = self._backoff.delay_s(self._failures - 1) if self._failures else float(spec.recheck)
-        return min(pause_s, spec.hosted.renewal_interval_s) if spec.hosted else pause_s
+        return min(pause_s, spec.hosted_provider.renewal_interval_s) if spec.hosted_provider else pause_s
 
     def faults(self) -> list[str]:
         prefix = f"DnsPublication {self.name}: "
-        if self.fault:
-            return [f"{prefix}not published; the existing records stay in effect: {self.fault}"]
+        if self.error:
+            return [f"{prefix}not published; the existing records stay in effect: {self.error}"]
         if stale := self.proposal.stale:
             names = ", ".join(stale[:5]) + ("" if len(stale) <= 5 else ", …")
             advice = f"See `gtm dns publish {self.name} --dry-run`"
@@ -429,7 +431,7 @@ class _Runner:
     def view(self, leader: str) -> PublicationView:
         if not self._election.leading:
             state = "elsewhere" if leader else "waiting"
-        elif self.fault:
+        elif self.error:
             state = "failing"
         elif self.proposal.active_node:
             return publication_view(self.document, self.proposal.active_node, state="elsewhere", error="")
@@ -439,7 +441,7 @@ class _Runner:
             state = "held" if self.proposal.held else "published"
         age_s = None if self._published_at_s is None else round(time.monotonic() - self._published_at_s, 3)
         return publication_view(
-            self.document, leader, state=state, error=self.fault, age_s=age_s, proposal=self.proposal
+            self.document, leader, state=state, error=self.error, age_s=age_s, proposal=self.proposal
         )
 
 
@@ -456,7 +458,7 @@ class _Metrics:
             "gtm_publication_names", "Names in external DNS, by state", [*label, "state"], registry=registry
         )
 
-    def show(self, name: str, proposal: Proposal) -> None:
+    def record(self, name: str, proposal: Proposal) -> None:
         counts = {
             "owned": proposal.owned + sum(line.action == "claim" for line in proposal.changes)
             - sum(line.action == "withdraw" for line in proposal.changes),

@@ -46,30 +46,30 @@ class OwnResults(msgspec.Struct, frozen=True, kw_only=True):
 NO_FAILURES = OwnResults()
 
 
-def narrow_plan(cycle: Cycle, own: OwnResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
+def narrow_plan(cycle: Cycle, own_results: OwnResults) -> tuple[RoutingPlan, tuple[LocalAnswer, ...]]:
     """Return the plan by which a node answers, and how it differs from the shared plan. Pure."""
     plan = cycle.plan
-    if own == NO_FAILURES or cycle.memory is None:
+    if own_results == NO_FAILURES or cycle.memory is None:
         return plan, ()
     passed_gateways = {name: frozenset(verdict.public_gateways) for name, verdict in plan.clusters.items()}
     failed_gateways = {}
-    for cluster, results in own.gateways.items():
+    for cluster, results in own_results.gateways.items():
         passed_gateways[cluster] = frozenset(name for name, health in results.items() if health.healthy)
         if names := frozenset(results) - passed_gateways[cluster]:
             failed_gateways[cluster] = names
     narrowed_plans = {}
     differences: list[LocalAnswer] = []
     for name, shared_plan in plan.services.items():
-        if name not in own.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
+        if name not in own_results.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
             continue
         local_results = LocalResults(
-            votes=own.votes.get(name, TargetVotes()),
+            votes=own_results.votes.get(name, TargetVotes()),
             failed_gateways=failed_gateways,
             passed_gateways=passed_gateways,
-            connected=own.connected,
+            is_connected=own_results.connected,
         )
-        narrowed = plan_with_local_results(cycle.memory.scene, ServiceKey.parse(name), local_results)
-        if narrowed is not None and (dropped := list(_differences(plan, name, narrowed, own))):
+        narrowed = plan_with_local_results(cycle.memory.fleet, ServiceKey.parse(name), local_results)
+        if narrowed is not None and (dropped := list(_differences(plan, name, narrowed, own_results))):
             narrowed_plans[name] = narrowed
             differences += dropped
     if not narrowed_plans:
@@ -156,7 +156,9 @@ class LocalAnswers:
         self._connected = connected
         self._path = state_dir / "local-checks.json"
         self.results = self._saved = _load(self._path)
-        witness.checker.saved = {ServiceKey.parse(key): vote for key, vote in self.results.votes.items()}
+        witness.checker.saved_votes = {
+            ServiceKey.parse(key): vote for key, vote in self.results.votes.items()
+        }
         self._gateways = LocalGatewayProbes(name, settings, self.results.gateways)
         self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
         self._outages = {
@@ -165,7 +167,7 @@ class LocalAnswers:
         self._world: World | None = None
         self._quorum_inputs: object = None
         self._wake = asyncio.Event()
-        witness.checker.listeners.append(self._wake.set)
+        witness.checker.change_callbacks.append(self._wake.set)
         self.differences: tuple[LocalAnswer, ...] = ()
         """How the published answers differ from the plan."""
         Gauge(
@@ -187,7 +189,7 @@ class LocalAnswers:
             _log.warning("local_answers", count=len(differences), **msgspec.structs.asdict(first))
         else:
             _log.info("local_answers_ended")
-        self.differences = self._witness.tenure.local_answers = differences
+        self.differences = self._witness.heartbeat_lease.local_answers = differences
         self._witness.write_soon()
 
     async def run(self, on_change: Callable[[], None]) -> None:
@@ -215,7 +217,7 @@ class LocalAnswers:
         # In a fleet with one site, this node's vote goes straight into the shared plan.
         vote_decides = not offline and voters.is_single_site and self._name in voters.voting
         checker = self._witness.checker
-        own_votes = {} if vote_decides else {**checker.saved, **checker.votes()}
+        own_votes = {} if vote_decides else {**checker.saved_votes, **checker.votes()}
         votes = {
             str(service): vote
             for service, vote in own_votes.items()

@@ -33,9 +33,9 @@ class ObserveFilter:
     Unchanged parts of the state keep their object identity, which outputs use to detect changes.
     """
 
-    def __init__(self, output: PlanOutput, *, observe: bool) -> None:
+    def __init__(self, output: PlanOutput, *, observe_by_default: bool) -> None:
         self._output = output
-        self._observe_by_default = observe
+        self._observe_by_default = observe_by_default
         self._documents: tuple[object, Map[DocumentKey, Document]] = (None, Map())
         self._services: tuple[object, Map[ServiceKey, Map[str, ServiceReport]]] = (None, Map())
         self._hidden: frozenset[ServiceKey] = frozenset()

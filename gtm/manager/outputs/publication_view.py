@@ -32,7 +32,7 @@ def publication_view(
 
 
 def _describe_target(spec: DnsPublicationSpec) -> str:
-    if spec.hosted is not None:
+    if spec.hosted_provider is not None:
         return "Route 53" if spec.route53 else "Cloudflare"
     endpoint = spec.dns_endpoint
     if endpoint is None:

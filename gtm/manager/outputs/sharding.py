@@ -17,11 +17,11 @@ class Shard:
     """One manager's part of the fleet: the clusters that rank it first, and up to `standby_count` others."""
 
     manager: str
-    standby: int
+    standby_count: int
 
-    def clusters(self, world: World, declared: Collection[str]) -> frozenset[str]:
+    def clusters(self, world: World, declared_clusters: Collection[str]) -> frozenset[str]:
         """Return the clusters whose assignments this manager keeps built, even without their agents."""
-        return _shard_clusters(self, live_managers(world) | {self.manager}, tuple(declared))
+        return _shard_clusters(self, live_managers(world) | {self.manager}, tuple(declared_clusters))
 
 
 def live_managers(world: World) -> frozenset[str]:
@@ -31,7 +31,7 @@ def live_managers(world: World) -> frozenset[str]:
     )
 
 
-def withheld_elsewhere(world: World, built_here: Collection[str]) -> list[str]:
+def withheld_elsewhere(world: World, local_clusters: Collection[str]) -> list[str]:
     """Return a message for each assignment that another manager withholds and this one does not build."""
     messages = []
     for name, heartbeat in world.heartbeats.items():
@@ -41,7 +41,7 @@ def withheld_elsewhere(world: World, built_here: Collection[str]) -> list[str]:
             f"assignment of {cluster} is withheld; the last good one stays in effect. "
             f"Run `gtm status` against manager {name} for the reason"
             for cluster in heartbeat.withheld_assignments
-            if cluster not in built_here
+            if cluster not in local_clusters
         ]
     return sorted(messages)
 
@@ -50,4 +50,4 @@ def withheld_elsewhere(world: World, built_here: Collection[str]) -> list[str]:
 def _shard_clusters(shard: Shard, managers: frozenset[str], clusters: tuple[str, ...]) -> frozenset[str]:
     ranked = sorted((rank_by_affinity(managers, name).index(shard.manager), name) for name in clusters)
     own_count = sum(rank == 0 for rank, _ in ranked)
-    return frozenset(name for _, name in ranked[: own_count + shard.standby])
+    return frozenset(name for _, name in ranked[: own_count + shard.standby_count])

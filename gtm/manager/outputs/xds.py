@@ -87,10 +87,10 @@ class ClientMapCache:
 
 
 def _spans(intervals: Intervals, names: tuple[str, ...]) -> list[LocalityRange]:
-    ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.bits)]
+    ends = [start - 1 for start in (*intervals.starts[1:], 1 << intervals.address_bits)]
     return [
         (low, high, names[owner])
-        for low, high, owner in zip(intervals.starts, ends, intervals.owners, strict=True)
+        for low, high, owner in zip(intervals.starts, ends, intervals.locality_indices, strict=True)
     ]
 
 
@@ -113,7 +113,7 @@ class AssignmentOutput:
 
     def __init__(
         self,
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         registry: CollectorRegistry,
         *,
         build: Build | None = None,
@@ -124,7 +124,7 @@ class AssignmentOutput:
         self._clock = clock
         self._client_map_cache = ClientMapCache(geography_file or GeographyFile())
         self._build_assignment = build or build_assignment
-        self._snapshots = board
+        self._snapshots = snapshots
         self._cycle: Cycle | None = None
         self._shard = shard
         self._declared: dict[str, None] = {}
@@ -133,7 +133,7 @@ class AssignmentOutput:
         self._queue = BuildQueue()
         self._change_count = self._input_change_count = 0
         """How many cycles have changed the agents' input, and how many `_translation_input` includes."""
-        board.on_watch = self._on_watch
+        snapshots.on_watch = self._on_watch
         self._built_positions: dict[str, Position] = {}
         self._translation_input: TranslationInput | None = None
         self._input_cycle: Cycle | None = None
@@ -188,7 +188,7 @@ class AssignmentOutput:
             for cluster in self._built_positions:
                 if cluster not in self._queue and not self.faults.get(cluster):
                     self._built_positions[cluster] = cycle.world.position
-            self._snapshots.ask_again()
+            self._snapshots.wake_pending()
             outdated = [name for name in self._maintained if name not in maintained_before]
         else:
             self._change_count += 1
@@ -244,9 +244,9 @@ class AssignmentOutput:
             is_new = self._input_change_count != change_count
             batch = list(due if is_new else islice(due, _MAX_BATCH))
             were_rebuilds = all(name in self._assemblies for name in batch)
-            built = await self._offloader.do(
+            built = await self._offloader.run(
                 partial(self._build_batch, cycle, change_count, batch),
-                like_last=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
+                is_like_previous=were_rebuilds and (not is_new or is_small_step(self._input_cycle, cycle)),
             )
             self._queue.charge(kind, self._clock() - began_s, self._clock(), were_rebuilds=were_rebuilds)
             if is_new:
@@ -271,8 +271,8 @@ class AssignmentOutput:
         deadline_s = self._clock() + SLICE_S
         with contained("assignment_not_built", cluster=clusters[0]) as outcome:
             translation_input = self._prepare_input(cycle, change_count)
-        if outcome.fault:
-            return {clusters[0]: (None, (outcome.fault,))}
+        if outcome.error:
+            return {clusters[0]: (None, (outcome.error,))}
         built: dict[str, _BuildResult] = {}
         for cluster in sorted(clusters, key=lambda name: name not in self._urgent):
             built[cluster] = self._build(translation_input, cluster)
@@ -301,23 +301,23 @@ class AssignmentOutput:
         with contained("assignment_not_built", cluster=cluster) as outcome:
             result = self._build_assignment(translation_input, cluster, self._assemblies.get(cluster))
         self._seconds.observe(time.perf_counter() - began_s)
-        return (None, (outcome.fault,)) if outcome.fault else result
+        return (None, (outcome.error,)) if outcome.error else result
 
     def _publish_result(
-        self, cluster: str, assembly: AssembledAssignment | None, faults: tuple[str, ...]
+        self, cluster: str, assembly: AssembledAssignment | None, errors: tuple[str, ...]
     ) -> None:
         if cluster not in self._maintained:
             return  # withdrawn meanwhile
         self.faults[cluster] = tuple(
             f"assignment of {cluster} is withheld; the last good one stays in effect: {error}"
-            for error in faults
+            for error in errors
         )
         self.findings[cluster] = assembly.findings if assembly else ()
-        if faults or assembly is None:
+        if errors or assembly is None:
             # Never send an invalid assignment.
             self._withheld_counter.inc()
-            _log.error("assignment_held", cluster=cluster, faults=faults[:5])
-            self._snapshots.ask_again(assignment_view(cluster))
+            _log.error("assignment_held", cluster=cluster, faults=errors[:5])
+            self._snapshots.wake_pending(assignment_view(cluster))
             return
         self._assemblies[cluster] = assembly
         self.digests[cluster] = assembly.snapshot.of(ASSIGNMENT)[MARKER].version
@@ -326,14 +326,14 @@ class AssignmentOutput:
 
 
 def build_assignment(
-    edition: TranslationInput, cluster: str, before: AssembledAssignment | None
+    translation_input: TranslationInput, cluster: str, previous: AssembledAssignment | None
 ) -> tuple[AssembledAssignment, tuple[str, ...]]:
     """Return a cluster's assignment and the validation errors that forbid sending it.
 
-    `before` is the last valid assignment.
+    `previous` is the last valid assignment.
     """
-    assembly = assemble_assignment(edition, cluster, before)
-    return assembly, tuple(check_snapshot(assembly.snapshot, before.snapshot if before else None))
+    assembly = assemble_assignment(translation_input, cluster, previous)
+    return assembly, tuple(check_snapshot(assembly.snapshot, previous.snapshot if previous else None))
 
 
 def _same_for_agents(before: Cycle, after: Cycle) -> bool:

@@ -10,18 +10,18 @@ from collections.abc import Callable
 from gtm.retry import Backoff
 
 POLL_INTERVAL_S = 1.0
-FIRST_S = 4.0
+FIRST_DISCONNECT_DELAY_S = 4.0
 """Delay before the first disconnect. It is longer than an etcd leader election."""
-LONGEST_S = 30.0
+MAX_DISCONNECT_INTERVAL_S = 30.0
 """Maximum interval between disconnects. Another manager may regain etcd before this one."""
 REASON = "this manager can't reach etcd or can't plan; another one may"
 
 
 async def disconnect_agents_while_offline(
-    is_connected: Callable[[], bool], send_away: Callable[[str], None]
+    is_connected: Callable[[], bool], disconnect_agents: Callable[[str], None]
 ) -> None:
     """Disconnect agents at growing intervals while etcd is unreachable, until cancelled."""
-    backoff = Backoff(FIRST_S, LONGEST_S, jitter=0)
+    backoff = Backoff(FIRST_DISCONNECT_DELAY_S, MAX_DISCONNECT_INTERVAL_S, jitter=0)
     waited_s = 0.0
     delay_s = backoff.next_s()
     while True:
@@ -32,6 +32,6 @@ async def disconnect_agents_while_offline(
             waited_s = 0.0
             delay_s = backoff.next_s()
         elif waited_s >= delay_s:
-            send_away(REASON)
+            disconnect_agents(REASON)
             waited_s = 0.0
             delay_s = backoff.next_s()

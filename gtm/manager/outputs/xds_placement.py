@@ -27,19 +27,19 @@ class PlacementService:
     def __init__(
         self,
         name: str,
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         *,
         cluster_of: Callable[[tuple[str, ...]], str],
-        managers: Callable[[], frozenset[str]],
+        live_managers: Callable[[], frozenset[str]],
         is_healthy: Callable[[str], bool],
-        serving: Callable[[str, Position | None], Position | None],
+        position_to_serve: Callable[[str, Position | None], Position | None],
     ) -> None:
         self._name = name
-        self._snapshots = board
+        self._snapshots = snapshots
         self._cluster_of = cluster_of
-        self._managers = managers
+        self._managers = live_managers
         self._is_healthy = is_healthy
-        self._position_to_serve = serving
+        self._position_to_serve = position_to_serve
 
     def register(self, server: grpc.aio.Server) -> None:
         methods = {LOCATE: self._locate, PREPARE: self._prepare}

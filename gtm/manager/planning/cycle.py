@@ -31,19 +31,19 @@ class Cycle:
     """
 
     world: World = field(default_factory=World)
-    given: World | None = None
-    implied: ImplicitServices = field(default_factory=ImplicitServices)
+    stored_world: World | None = None
+    implicit_services: ImplicitServices = field(default_factory=ImplicitServices)
     plan: RoutingPlan = field(default_factory=lambda: RoutingPlan(position=Position(0, 0), plan_time=0.0))
     writes: tuple[LedgerWrite, ...] = ()
     digest: str = ""
     memory: PlanMemory | None = None
-    owed: bool = False
+    is_partial: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
 
     @property
     def settled(self) -> bool:
         """Whether the plan is complete and has no pending ledger writes."""
-        return not self.writes and not self.owed
+        return not self.writes and not self.is_partial
 
 
 def next_cycle(previous: Cycle, world: World) -> Cycle:
@@ -52,22 +52,22 @@ def next_cycle(previous: Cycle, world: World) -> Cycle:
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
     first, without the solver. Call this again while the result `is_partial`.
     """
-    is_same_world = previous.given is world
-    implied = add_implicit_services(world, previous.implied)
+    is_same_world = previous.stored_world is world
+    implied = add_implicit_services(world, previous.implicit_services)
     full_world = previous.world if is_same_world else _with_implied_services(world, implied, previous.world)
-    result = replan(previous.memory, full_world, at_once=not (previous.owed and is_same_world))
+    result = replan(previous.memory, full_world, removals_only=not (previous.is_partial and is_same_world))
     is_same_plan = (
         result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
     )
     return Cycle(
         world=full_world,
-        given=world,
-        implied=implied,
+        stored_world=world,
+        implicit_services=implied,
         plan=result.plan,
         writes=result.writes,
         digest=previous.digest if is_same_plan else result.memory.digest(),
         memory=result.memory,
-        owed=bool(result.owed),
+        is_partial=bool(result.incomplete),
     )
 
 

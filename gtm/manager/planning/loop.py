@@ -31,10 +31,10 @@ from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 TICK_S = 0.25
-OTHERS_S = 0.1
+BACKUP_WRITE_DELAY_S = 0.1
 """How long to leave a ledger write to its preferred planner. The clock uses `BACKUP_CLOCK_DELAY_S`."""
-CLOCK_OTHERS_S = 0.5
-MOVED_FIRST_S = 0.02
+BACKUP_CLOCK_DELAY_S = 0.5
+WRITE_DELAY_AFTER_MOVE_S = 0.02
 """Delay of ledger writes after a plan that moves traffic, so that the data planes get the CPU first."""
 HOLD_S = 0.05
 """How long a plan that moves no traffic waits for the plan that its ledger writes lead to."""
@@ -70,10 +70,10 @@ class Planner:
         name: str,
         silence_after_s: float,
         registry: CollectorRegistry,
-        make: MakeCycle = next_cycle,
+        make_cycle: MakeCycle = next_cycle,
     ) -> None:
         self._name = name
-        self._make_cycle = make
+        self._make_cycle = make_cycle
         self._follower = follower
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
@@ -91,16 +91,16 @@ class Planner:
         self._published_cycle = Cycle()
         self._listeners: set[Callable[[Cycle], None]] = set()
         self.cycle = Cycle()
-        self.fault = ""
+        self.error = ""
         """The error from planning the current state, or empty."""
-        self.heard_ns = self._backlog_received_ns = 0
+        self.received_ns = self._backlog_received_ns = 0
         """Unix time at which the current cycle's first change arrived; 0 for state from disk."""
         self._metrics = _Metrics(registry)
 
     @property
     def settled(self) -> bool:
         """Whether the latest state is planned and all of the plan's ledger writes are done."""
-        busy = is_busy(self._backlog, self._phase) or bool(self.fault)
+        busy = is_busy(self._backlog, self._phase) or bool(self.error)
         return bool(self.cycle.digest) and not busy and self.cycle.settled and self._ledger_writer.idle
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
@@ -136,7 +136,7 @@ class Planner:
                 case PlannerAction.WRITE_NOW:
                     self._write_own()
                 case PlannerAction.WRITE_SOON:
-                    self._start_timer(MOVED_FIRST_S, self._write_own)
+                    self._start_timer(WRITE_DELAY_AFTER_MOVE_S, self._write_own)
         self._backlog = backlog
         self._phase = phase
         if backlog is Backlog.DUE:
@@ -156,8 +156,8 @@ class Planner:
     async def _plan_loop(self) -> None:
         while True:
             await self._due.wait()
-            if not (self._phase is Phase.WITHHELD and self.heard_ns):
-                self.heard_ns = self._backlog_received_ns
+            if not (self._phase is Phase.WITHHELD and self.received_ns):
+                self.received_ns = self._backlog_received_ns
             self._backlog_received_ns = 0
             self._send(PlannerEvent.START)
             self._send(await self._plan_backlog())
@@ -193,7 +193,7 @@ class Planner:
         own_writes = [write for write in writes if is_first_writer(self._name, write.key, planners)]
         self._ledger_writer.offer(own_writes)
         if len(own_writes) < len(writes):
-            self._start_timer(OTHERS_S, self._write_remaining)
+            self._start_timer(BACKUP_WRITE_DELAY_S, self._write_remaining)
 
     def _write_remaining(self) -> None:
         """Start the latest cycle's ledger writes that no other planner has committed."""
@@ -203,7 +203,7 @@ class Planner:
     async def _plan(self, world: World, changed_keys: frozenset[str]) -> bool:
         """Plan a state. If the full plan needs the solver, publish the removals first."""
         succeeded = await self._run_cycle(world, changed_keys)
-        while succeeded and self.cycle.owed:
+        while succeeded and self.cycle.is_partial:
             self._publish_cycle()
             succeeded = await self._run_cycle(world, changed_keys)
         return succeeded
@@ -215,15 +215,17 @@ class Planner:
         causes = sorted(changed_keys - {keys.CLOCK})[:5]
         with contained("plan_failed", position=str(world.position), because=causes) as outcome:
             work = partial(self._make_cycle, before, world)
-            self.cycle = await self._offloader.do(work, like_last=_is_small(before, world, changed_keys))
-        self.fault = outcome.fault
-        if outcome.fault:
+            self.cycle = await self._offloader.run(
+                work, is_like_previous=_is_small(before, world, changed_keys)
+            )
+        self.error = outcome.error
+        if outcome.error:
             # The data planes keep serving the last plan, and `gtm status` reports the failure.
             self._metrics.failures.inc()
             return False
         cycle = self.cycle
         took_s = time.perf_counter() - started_s
-        self._metrics.show(cycle, took_s)
+        self._metrics.record(cycle, took_s)
         if before.digest != cycle.digest:
             _log.info(
                 "plan_changed",
@@ -240,7 +242,7 @@ class Planner:
         for receiver in (*(output.publish for output in self._outputs), *self._listeners):
             with contained("plan_not_handed_out", to=repr(receiver)) as outcome:
                 receiver(self.cycle)
-            if outcome.fault:
+            if outcome.error:
                 self._metrics.failures.inc()
 
     async def _tick_loop(self) -> None:
@@ -257,7 +259,7 @@ class Planner:
                 self._on_world(world_after_expiry, frozenset({keys.OVERRIDES_REVISION}))
             is_preferred = is_first_writer(self._name, keys.CLOCK, live_planners(world))
             advance = self._clock_watch.observe(
-                world, now, connected, later_s=0.0 if is_preferred else CLOCK_OTHERS_S
+                world, now, connected, extra_delay_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S
             )
             if advance is not None:
                 self._ledger_writer.advance(advance)
@@ -269,13 +271,13 @@ def _is_small(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool
         0 < len(changed_keys) <= SMALL_CHANGE_LIMIT
         and all(_key_kind(key) in _SINGLE_SERVICE_KINDS for key in changed_keys)
         and len(before.world.heartbeats) == len(world.heartbeats)
-        and not before.owed
+        and not before.is_partial
     )
 
 
 def _key_kind(key: str) -> KeyKind | None:
     parsed_key = parse_store_key(key)
-    return parsed_key.slot if parsed_key is not None else None
+    return parsed_key.kind if parsed_key is not None else None
 
 
 class _Metrics:
@@ -287,7 +289,7 @@ class _Metrics:
         )
         self.plan_time = Gauge("gtm_planner_plan_time_seconds", "Plan time", registry=registry)
 
-    def show(self, cycle: Cycle, took_s: float) -> None:
+    def record(self, cycle: Cycle, took_s: float) -> None:
         self.cycles.inc()
         self.plan_time.set(cycle.world.clock)
         self.seconds.observe(took_s)

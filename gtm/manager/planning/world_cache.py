@@ -119,16 +119,16 @@ class WorldSaver:
         follower: Follower,
         registry: CollectorRegistry,
         *,
-        look_every_s: float = 1.0,
-        confirm_every_s: float = 30.0,
+        check_interval_s: float = 1.0,
+        refresh_interval_s: float = 30.0,
     ) -> None:
-        self._check_interval_s = look_every_s
-        self._refresh_interval_s = confirm_every_s
+        self._check_interval_s = check_interval_s
+        self._refresh_interval_s = refresh_interval_s
         self._file = file
         self._follower = follower
         self._saved_world = follower.world
         self._saved_at = time.monotonic()
-        self.fault = ""
+        self.error = ""
         """The error from the last save, or empty."""
         self._failures = Counter(
             "gtm_planner_state_save_failures", "Failed writes of the state on disk", registry=registry
@@ -173,25 +173,25 @@ class WorldSaver:
             self._file.save(world)
         except OSError as error:
             self._failures.inc()
-            self.fault = f"{error}; free disk space or fix the directory"
-            _log.error("state_not_saved", reason=self.fault)
+            self.error = f"{error}; free disk space or fix the directory"
+            _log.error("state_not_saved", reason=self.error)
             return False
-        self.fault = ""
+        self.error = ""
         self._saved_world = world
         self._saved_at = time.monotonic()
         self._saved_revision.set(world.position.revision)
         return True
 
 
-def same_content(one: World, other: World) -> bool:
+def same_content(first: World, second: World) -> bool:
     """Return whether two states differ only in time, revisions and the content of heartbeats.
 
     Maps are compared by identity, because a fold reuses the maps that it does not change.
     """
     return (
-        one.position.epoch == other.position.epoch
-        and all(getattr(one, field_name) is getattr(other, field_name) for field_name in _CONTENT_FIELDS)
-        and (one.heartbeats is other.heartbeats or set(one.heartbeats) == set(other.heartbeats))
+        first.position.epoch == second.position.epoch
+        and all(getattr(first, field_name) is getattr(second, field_name) for field_name in _CONTENT_FIELDS)
+        and (first.heartbeats is second.heartbeats or set(first.heartbeats) == set(second.heartbeats))
     )
 
 

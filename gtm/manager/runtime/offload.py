@@ -24,13 +24,13 @@ class Offloader(Generic[Result]):
         self._thread = ThreadPoolExecutor(1, name)
         self._recent_duration_s = INLINE_LIMIT_S
 
-    async def do(self, work: Callable[[], Result], *, like_last: bool) -> Result:
+    async def run(self, work: Callable[[], Result], *, is_like_previous: bool) -> Result:
         """Return the result of `work`.
 
-        Set `like_last` if it cannot take much longer than the previous job. If that was short, it runs
+        Set `is_like_previous` if it cannot take much longer than the previous job. If that was short, it runs
         inline.
         """
-        if like_last and self._recent_duration_s < INLINE_LIMIT_S:
+        if is_like_previous and self._recent_duration_s < INLINE_LIMIT_S:
             await asyncio.sleep(0)  # let other tasks run between two jobs
             return self._run_timed(work)
         self._recent_duration_s = max(

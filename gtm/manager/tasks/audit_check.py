@@ -49,14 +49,14 @@ class AuditWatch:
         store: Store,
         follower: Follower,
         *,
-        look_every_s: float = 10.0,
+        check_interval_s: float = 10.0,
         retention: RetentionSettings | None = None,
     ) -> None:
         self._store = store
         self._follower = follower
-        self._check_interval_s = look_every_s
+        self._check_interval_s = check_interval_s
         self._retention = retention or RetentionSettings()
-        self.faults: tuple[str, ...] = ()
+        self.chain_errors: tuple[str, ...] = ()
         self._reset()
 
     def _reset(self) -> None:
@@ -85,7 +85,7 @@ class AuditWatch:
 
     async def step(self) -> bool:
         """Check once, then apply every retention limit. Return True if no backlog is left."""
-        await self.look()
+        await self.check()
         try:
             pruned = await self._prune()
             drills_pruned = await self._drill_retention.prune()
@@ -94,7 +94,7 @@ class AuditWatch:
             return False  # another manager pruned first
         return self._has_full_pass and pruned and drills_pruned
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Check once and update `chain_errors`. Never writes."""
         if self._epoch != self._follower.world.position.epoch:
             self._reset()  # etcd was restored, so revisions no longer identify values
@@ -115,9 +115,9 @@ class AuditWatch:
             checkpoint_value, first_sequence, links.get(audit_log.key_of(first_sequence))
         )
         errors += await asyncio.to_thread(audit_log.check_links, links, head)
-        if new_errors := sorted(set(errors) - set(self.faults)):
+        if new_errors := sorted(set(errors) - set(self.chain_errors)):
             _log.error("audit_chain_broken", count=len(new_errors), faults=new_errors[:20])
-        self.faults = tuple(errors)
+        self.chain_errors = tuple(errors)
 
     async def _read_new_records(self) -> bytes | None:
         """Read everything after the newest known record at one revision, and return the head's value."""
@@ -140,9 +140,9 @@ class AuditWatch:
                 self._cursor = 0
         return head.value if head else None
 
-    async def _read_slice(self, first: int) -> None:
+    async def _read_slice(self, first_sequence: int) -> None:
         cursor = self._cursor or (self._newest_sequence or 0) + 1
-        listed = await audit_store.keys_before(self._store, cursor, KEYS_PER_CHECK, first)
+        listed = await audit_store.keys_before(self._store, cursor, KEYS_PER_CHECK, first_sequence)
         unchanged = {
             entry.key: record
             for entry in listed
@@ -151,7 +151,7 @@ class AuditWatch:
         records = dict(unchanged)
         bytes_read = 0
         start = listed[0].key if len(listed) == KEYS_PER_CHECK else ""
-        async for reached_key, chunk in read_values(self._store, listed, known=unchanged):
+        async for reached_key, chunk in read_values(self._store, listed, known_keys=unchanged):
             records |= {entry.key: _summarize(entry) for entry in chunk}
             bytes_read += sum(len(entry.value) for entry in chunk)
             if bytes_read >= BYTES_PER_CHECK and reached_key != listed[0].key:

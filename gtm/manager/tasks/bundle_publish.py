@@ -20,7 +20,7 @@ _log = structlog.get_logger()
 
 
 async def publish_own_bundle(
-    identity: IdentityFiles, store: Store, follower: Follower, *, look_every_s: float = 1.0
+    identity: IdentityFiles, store: Store, follower: Follower, *, check_interval_s: float = 1.0
 ) -> None:
     """Keep the stored bundle synced with the one in the identity directory, until cancelled."""
     last_published: str | None = None
@@ -34,25 +34,25 @@ async def publish_own_bundle(
                     last_published = text
             else:
                 last_published = text
-        await asyncio.sleep(random.uniform(0.5, 1.0) * look_every_s)  # noqa: S311 - managers take turns
+        await asyncio.sleep(random.uniform(0.5, 1.0) * check_interval_s)  # noqa: S311 - managers take turns
 
 
-def must_publish(own: Bundle, stored: str | None, said: str | None) -> bool:
-    """Return whether to replace `stored` with `own`. `said` is this process's last published or seen copy.
+def must_publish(own_bundle: Bundle, stored_text: str | None, last_published: str | None) -> bool:
+    """Return whether to replace `stored_text` with `own_bundle`. `last_published` is this process's last published or seen copy.
 
     During a CA rotation, managers briefly have different files. Each publishes a change to its own file once,
     and at start publishes only if the stored bundle lacks one of its CAs. So managers never keep overwriting
     each other.
     """
-    if stored is None:
+    if stored_text is None:
         return True
     try:
-        stored_bundle = parse_bundle(stored, own.trust_domain)
+        stored_bundle = parse_bundle(stored_text, own_bundle.trust_domain)
     except WireError:
         return True
-    if said is not None:
-        return said != render_bundle(own)
-    return not set(own.x509_authorities) <= set(stored_bundle.x509_authorities)
+    if last_published is not None:
+        return last_published != render_bundle(own_bundle)
+    return not set(own_bundle.x509_authorities) <= set(stored_bundle.x509_authorities)
 
 
 async def _put(store: Store, follower: Follower, trust_domain: str, text: str) -> bool:

@@ -77,10 +77,10 @@ class BundleRefresh:
         self._control_domain = control_domain
         self._election = election
         self._poll_states: dict[str, _PollState] = {}
-        self._metrics = _Metrics(registry, self.standings)
+        self._metrics = _Metrics(registry, self.bundle_statuses)
         self._fetch_slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
 
-    def standings(self) -> list[TrustBundleStatus]:
+    def bundle_statuses(self) -> list[TrustBundleStatus]:
         return trust_bundle_statuses(self._follower.world, self._control_domain, datetime.now(UTC))
 
     def served(self) -> dict[str, Bundle]:
@@ -95,7 +95,7 @@ class BundleRefresh:
     @property
     def faults(self) -> list[str]:
         """Alerts about stale or expiring bundles and failed fetches."""
-        alerts = list(status.trust_bundle_alerts(self.standings()))
+        alerts = list(status.trust_bundle_alerts(self.bundle_statuses()))
         if self._election.leading or self._election.holder is None:
             return [*alerts, *self._own_alerts()]
         return [*alerts, *self._election.holder.notes]
@@ -135,7 +135,9 @@ class BundleRefresh:
             await self._fetch(federation)
         poll_state.error = ""
         poll_state.failures = 0
-        return next(bundle_status for bundle_status in self.standings() if bundle_status.federation == name)
+        return next(
+            bundle_status for bundle_status in self.bundle_statuses() if bundle_status.federation == name
+        )
 
     def _start_due_tasks(self, group: asyncio.TaskGroup) -> None:
         self._sync_poll_states()
@@ -182,9 +184,9 @@ class BundleRefresh:
                     poll_state.error = str(error)
                     retry_after_s = error.retry_after_s
                     self._metrics.failures.labels(federation.spec.trust_domain).inc()
-            if outcome.fault:
+            if outcome.error:
                 poll_state.failures += 1
-                poll_state.error = outcome.fault
+                poll_state.error = outcome.error
             if poll_state.error != previous_error:
                 _log.warning(
                     "bundle_kept" if poll_state.error else "bundle_well", name=name, reason=poll_state.error
@@ -193,7 +195,7 @@ class BundleRefresh:
             interval = interval_s(stored.bundle, datetime.now(UTC)) if stored else 60.0
             jitter = secrets.randbelow(1000) / 1000
             poll_state.due = _now() + wait_s(interval, poll_state.failures, jitter, retry_after_s)
-            self._election.say(*self._own_alerts())
+            self._election.publish_notes(*self._own_alerts())
 
     async def _fetch(self, federation: Federation) -> None:
         """Adopt `spec.bundle` if it is new, fetch from the endpoint, and store the result."""
@@ -218,7 +220,7 @@ class BundleRefresh:
                 fetched = await fetch_bundle(endpoint, self._verifying_bundle(endpoint, stored))
                 outcome = apply_fetched_bundle(stored, fetched, endpoint.url, now)
                 stored = outcome.stored
-                alert = outcome.alarm
+                alert = outcome.alert
             except FetchFailed as error:
                 alert = str(error)
                 retry_after_s = error.retry_after_s
@@ -327,7 +329,7 @@ class _Metrics:
             labels=["trust_domain", "state"],
         )
         for bundle_status in self._read_statuses():
-            if bundle_status.alarm:
+            if bundle_status.alert:
                 alert.add_metric([bundle_status.trust_domain, bundle_status.state.value], 1)
             if bundle_status.age_s is not None:
                 age.add_metric([bundle_status.trust_domain], bundle_status.age_s)

@@ -32,7 +32,7 @@ from gtm.waiting import cancel_and_wait
 _log = structlog.get_logger()
 ROLE = "drills"
 POLL_INTERVAL_S = 1.0
-DUE_EVERY_S = 10.0
+SCHEDULE_INTERVAL_S = 10.0
 
 
 async def clean_up_drills(manager: Manager) -> None:
@@ -41,7 +41,7 @@ async def clean_up_drills(manager: Manager) -> None:
     while True:
         if manager.connected and manager.ready:
             try:
-                removed = await repository.tidy()
+                removed = await repository.remove_expired()
             except (StoreUnavailable, StaleWrite):
                 removed = ()  # the next pass retries, here or on another manager
             if removed:
@@ -71,7 +71,7 @@ class DrillSchedule:
                 if plans and self._election.leading:
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
-                await asyncio.sleep(DUE_EVERY_S)
+                await asyncio.sleep(SCHEDULE_INTERVAL_S)
         finally:
             if campaign is not None:
                 await cancel_and_wait(campaign)
@@ -108,7 +108,7 @@ class DrillSchedule:
             except GtmError as error:
                 _log.warning("drill_refused", plan=name, reason=str(error))
                 if not attempts_today:
-                    await DrillRepository(self._manager).note_refusal(plan.spec, name, actor, str(error))
+                    await DrillRepository(self._manager).record_rejection(plan.spec, name, actor, str(error))
 
     async def _attempts(self, name: str, day: dt.date) -> list[State]:
         """The plan's drills on one day, including rejected ones. A drill's id starts with its UTC date."""

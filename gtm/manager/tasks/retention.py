@@ -27,10 +27,10 @@ _DAY_S = 86_400
 _log = structlog.get_logger()
 
 
-def count_kept(newest_first: Sequence[int], max_count: int | None, max_bytes: int | None) -> int:
+def count_kept(sizes_newest_first: Sequence[int], max_count: int | None, max_bytes: int | None) -> int:
     """How many records of these sizes fit within the limits. The newest is always kept."""
-    fitting = sum(total <= (max_bytes or math.inf) for total in accumulate(newest_first[:max_count]))
-    return max(fitting, min(1, len(newest_first)))
+    fitting = sum(total <= (max_bytes or math.inf) for total in accumulate(sizes_newest_first[:max_count]))
+    return max(fitting, min(1, len(sizes_newest_first)))
 
 
 class DrillRetention:
@@ -86,7 +86,7 @@ class DrillRetention:
         sizes: dict[str, int] = {}
         for key in sorted(summaries, reverse=True):
             drill = key.removeprefix(keys.drill("")).rpartition("/")[0]
-            sizes[drill] = sizes.get(drill, 0) + summaries[key].size
+            sizes[drill] = sizes.get(drill, 0) + summaries[key].size_bytes
         keep_count = count_kept(
             list(sizes.values()), self._retention.drill_records, self._retention.drill_bytes
         )

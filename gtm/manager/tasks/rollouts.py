@@ -51,7 +51,7 @@ async def advance_rollouts(manager: Manager, supervisor: TaskSupervisor | None =
             else nullcontext()
         )
         with isolation, suppress(StaleWrite):  # another manager or an operator was first
-            after = advance(world, service, plan.services.get(str(service)), locked=locked)
+            after = advance(world, service, plan.services.get(str(service)), overrides_locked=locked)
             if after is before:
                 continue
             operation = Delete(key) if after is None else Put(key, codec.encode(after))

@@ -32,7 +32,7 @@ _Gateways = Mapping[str, tuple[str, str]]
 class Planning(Protocol):
     """The part of gtm.manager.planning.loop.Planner that tracing uses."""
 
-    heard_ns: int
+    received_ns: int
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]: ...
 
@@ -43,30 +43,30 @@ class TracedChange:
 
     position: str
     digest: str
-    heard_ns: int
+    received_ns: int
     planned_ns: int
-    before: Mapping[str, str]
+    previous_digests: Mapping[str, str]
     published_ns: int = 0
-    acknowledged: dict[str, int] = field(default_factory=dict)
+    acknowledged_ns: dict[str, int] = field(default_factory=dict)
 
-    def look(self, gateways: _Gateways, now_ns: int) -> None:
+    def record_acknowledgements(self, gateways: _Gateways, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
         for name, (applied, wanted) in gateways.items():
-            if applied == wanted != self.before.get(name, ""):
-                self.acknowledged.setdefault(name, now_ns)
+            if applied == wanted != self.previous_digests.get(name, ""):
+                self.acknowledged_ns.setdefault(name, now_ns)
 
     def is_over(self, gateways: _Gateways, now_ns: int) -> bool:
         """Return whether every gateway has acknowledged the change, or the wait has timed out."""
         has_timed_out = now_ns > self.planned_ns + ACKNOWLEDGED_WITHIN_S * 1e9
-        return has_timed_out or (self.published_ns > 0 and gateways.keys() <= self.acknowledged.keys())
+        return has_timed_out or (self.published_ns > 0 and gateways.keys() <= self.acknowledged_ns.keys())
 
 
 class ChangeTraces:
     """Traces a planner's changes. `is_served` returns whether all local consumers have the latest plan."""
 
-    def __init__(self, planner: Planning, served: Callable[[], bool], exporter: Exporter) -> None:
+    def __init__(self, planner: Planning, is_served: Callable[[], bool], exporter: Exporter) -> None:
         self._planner = planner
-        self._is_served = served
+        self._is_served = is_served
         self._exporter = exporter
         self._gateways: _Gateways = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
@@ -86,7 +86,7 @@ class ChangeTraces:
             unsubscribe()
 
     def _queue_cycle(self, cycle: Cycle) -> None:
-        self._queued_cycles.append((time.time_ns(), self._planner.heard_ns, cycle))
+        self._queued_cycles.append((time.time_ns(), self._planner.received_ns, cycle))
         self._wake.set()
 
     def _collect_finished(self) -> list[TracedChange]:
@@ -99,13 +99,13 @@ class ChangeTraces:
                     TracedChange(
                         position=str(cycle.world.position),
                         digest=cycle.digest,
-                        heard_ns=min(received_ns or planned_ns, planned_ns),
+                        received_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
-                        before={name: applied for name, (applied, _) in self._gateways.items()},
+                        previous_digests={name: applied for name, (applied, _) in self._gateways.items()},
                     )
                 )
             for change in self._open_changes:
-                change.look(self._gateways, planned_ns)
+                change.record_acknowledgements(self._gateways, planned_ns)
             self._previous_cycle = cycle
         now_ns = time.time_ns()
         is_served = self._is_served()
@@ -121,12 +121,12 @@ class ChangeTraces:
 
 def spans_of(change: TracedChange) -> list[TraceSpan]:
     """Return a root span for the change and a child span for each step."""
-    steps = [("plan", change.heard_ns, change.planned_ns, "")]
+    steps = [("plan", change.received_ns, change.planned_ns, "")]
     if change.published_ns:
         steps.append(("publish", change.planned_ns, change.published_ns, ""))
     steps += [
         ("acknowledge", change.planned_ns, at_ns, gateway)
-        for gateway, at_ns in sorted(change.acknowledged.items())
+        for gateway, at_ns in sorted(change.acknowledged_ns.items())
     ]
     attributes = {"gtm.position": change.position, "gtm.plan": change.digest}
     trace_id = hashlib.blake2b(change.position.encode(), digest_size=16).hexdigest()
@@ -134,7 +134,7 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
         trace_id=trace_id,
         span_id=secrets.token_hex(8),
         name="change",
-        start_ns=change.heard_ns,
+        start_ns=change.received_ns,
         end_ns=max(until_ns for _, _, until_ns, _ in steps),
         attributes=attributes,
     )
@@ -155,10 +155,10 @@ def spans_of(change: TracedChange) -> list[TraceSpan]:
     ]
 
 
-def make_traces(name: str, planner: Planning, served: Callable[[], bool]) -> ChangeTraces | None:
+def make_traces(name: str, planner: Planning, is_served: Callable[[], bool]) -> ChangeTraces | None:
     """Return a tracer for the receiver in the OTEL_* environment variables, or None if there is none."""
     url = endpoint()
-    return ChangeTraces(planner, served, Exporter(url, name)) if url else None
+    return ChangeTraces(planner, is_served, Exporter(url, name)) if url else None
 
 
 def _gateways(world: World) -> _Gateways:

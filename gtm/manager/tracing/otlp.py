@@ -15,7 +15,7 @@ import structlog
 
 _log = structlog.get_logger()
 TIMEOUT_S = 2.0
-INTERNAL = 1
+SPAN_KIND_INTERNAL = 1
 """SPAN_KIND_INTERNAL."""
 
 
@@ -54,7 +54,7 @@ def render(instance: str, spans: Sequence[TraceSpan]) -> dict[str, Any]:
             "spanId": span.span_id,
             "parentSpanId": span.parent_id,
             "name": span.name,
-            "kind": INTERNAL,
+            "kind": SPAN_KIND_INTERNAL,
             "startTimeUnixNano": str(span.start_ns),
             "endTimeUnixNano": str(span.end_ns),
             "attributes": _attributes(span.attributes),

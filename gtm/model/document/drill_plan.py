@@ -134,10 +134,10 @@ class CutFault(Part):
         )
         return self
 
-    def others(self, cluster: str, fleet: Iterable[str]) -> tuple[str, ...]:
+    def clusters_cut_off(self, cluster: str, all_clusters: Iterable[str]) -> tuple[str, ...]:
         """Return the clusters that this fault cuts off from `cluster`."""
         if cluster == self.cluster:
-            return tuple(name for name in fleet if name != cluster and self.peer in {None, name})
+            return tuple(name for name in all_clusters if name != cluster and self.peer in {None, name})
         return (self.cluster,) if self.peer in {None, cluster} else ()
 
 
@@ -234,14 +234,16 @@ AgentFault = Literal["pause-agent", "freeze", "kill-gateway", "kill-backend", "d
 """The faults that agents can inject, by their names in the agent settings."""
 
 
-def agent_fault_name(fault: FaultPart, *, lab: bool = False) -> AgentFault | None:
+def agent_fault_name(fault: FaultPart, *, in_lab: bool = False) -> AgentFault | None:
     """Return the agent's name for a fault, or None if agents do not inject it.
 
     A lab kills, pauses and restarts its own processes, and cuts whole links itself.
     """
-    if isinstance(fault, FreezeFault | DelayFault | ErrorFault) or (isinstance(fault, CutFault) and not lab):
+    if isinstance(fault, FreezeFault | DelayFault | ErrorFault) or (
+        isinstance(fault, CutFault) and not in_lab
+    ):
         return fault.fault
-    if lab or not isinstance(fault, ProcessFault):
+    if in_lab or not isinstance(fault, ProcessFault):
         return None
     names: dict[tuple[str, str], AgentFault] = {
         ("pause", "agent"): "pause-agent",

@@ -10,8 +10,8 @@ MAX_NAMESPACES = 10_000
 ExportTo = Annotated[tuple[Annotated[str, Field(pattern=_NAMESPACE)], ...], Field(max_length=MAX_NAMESPACES)]
 
 
-def exported_namespaces(export_to: tuple[str, ...] | None, own: str) -> frozenset[str] | None:
-    """Return the namespaces that can see a resource of namespace `own`, or None if all can."""
+def exported_namespaces(export_to: tuple[str, ...] | None, own_namespace: str) -> frozenset[str] | None:
+    """Return the namespaces that can see a resource of namespace `own_namespace`, or None if all can."""
     if not export_to or "*" in export_to:
         return None
-    return frozenset(own if name == "." else name for name in export_to if name != "~")
+    return frozenset(own_namespace if name == "." else name for name in export_to if name != "~")

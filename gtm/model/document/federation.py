@@ -89,7 +89,7 @@ class InboundPart(Part):
         raise_validation_errors(errors)
         return self
 
-    def opens(self, service: ServiceKey) -> bool:
+    def allows(self, service: ServiceKey) -> bool:
         """Return whether these callers may call a local service."""
         return str(service) in self.services or service.namespace in self.namespaces
 
@@ -212,7 +212,7 @@ class Federation(ClusterWideBase):
     def callers_of(self, service: ServiceKey) -> tuple[str, ...]:
         """Return the SPIFFE IDs that may call a local service."""
         return tuple(
-            caller for inbound in self.spec.inbound if inbound.opens(service) for caller in inbound.callers
+            caller for inbound in self.spec.inbound if inbound.allows(service) for caller in inbound.callers
         )
 
     def local_host(self, remote: RemoteServicePart) -> str:

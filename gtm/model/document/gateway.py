@@ -52,10 +52,10 @@ class AcceptedHost(NamedTuple):
     """
 
     host: str
-    namespace: str = ""
-    section: str = ""
+    route_namespace: str = ""
+    listener_name: str = ""
     port: int = 0
-    kinds: tuple[str, ...] = ()
+    route_kinds: tuple[str, ...] = ()
 
 
 class ServerPortPart(Part):
@@ -174,7 +174,7 @@ class Gateway(NamespacedBase):
         return self
 
     @property
-    def doors(self) -> Iterator[AcceptedHost]:
+    def accepted_hosts(self) -> Iterator[AcceptedHost]:
         """The hosts that this Gateway accepts."""
         own_namespace = self.metadata.namespace or ""
         for server in self.spec.servers:

@@ -61,7 +61,7 @@ class ServicePortPart(Part):
         return self.protocol not in {"TCP", "TLS"}
 
     @property
-    def listens_at(self) -> int:
+    def dedicated_gateway_port(self) -> int:
         """The dedicated port that gateways open for it, or 0 if there is none."""
         return (self.gateway_port or self.port) if self.protocol == "TCP" else 0
 
@@ -419,7 +419,7 @@ class GlobalServiceSpec(Part):
             errors.append("ports: two ports have the same name")
         if len({port.port for port in self.ports}) != len(self.ports):
             errors.append("ports: two ports have the same number")
-        gateway_ports = [port.listens_at for port in self.ports if port.listens_at]
+        gateway_ports = [port.dedicated_gateway_port for port in self.ports if port.dedicated_gateway_port]
         if len(set(gateway_ports)) != len(gateway_ports):
             errors.append("ports: two ports have the same gatewayPort")
         protocols = {port.protocol for port in self.ports}

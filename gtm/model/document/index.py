@@ -45,16 +45,16 @@ class Index(TrackedTables, Generic[Subject, Item]):
         self,
         items: Ranked[Item],
         *,
-        asks: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
-        marks: Callable[[Subject], Iterable[Hashable]],
-        fits: Callable[[Subject, Item], bool],
+        required_keys: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
+        subject_keys: Callable[[Subject], Iterable[Hashable]],
+        matches: Callable[[Subject, Item], bool],
     ) -> None:
         self._items = key_by_rank(items)
-        self._subject_keys = marks
-        self._matches = fits
-        if callable(asks):
-            asks = {rank: asks(item) for rank, item in self._items.items()}
-        requirements = [(rank, keys) for rank, alternatives in asks.items() for keys in alternatives]
+        self._subject_keys = subject_keys
+        self._matches = matches
+        if callable(required_keys):
+            required_keys = {rank: required_keys(item) for rank, item in self._items.items()}
+        requirements = [(rank, keys) for rank, alternatives in required_keys.items() for keys in alternatives]
         counts = Counter(key for _, keys in requirements for key in keys)
         self._ranks_by_key: dict[Hashable, list[Rank]] = {}
         for rank, keys in requirements:

@@ -38,7 +38,7 @@ _ALL_HEADERS = re.compile(r"\bheaders\b(?!\s*[.\[])|\b(?:request|response)\b(?!\
 _PART = re.compile(r"%%|%(CEL\(.*?\))%|%(START_TIME\(.*?\))%|%([^%]*)%?")
 
 
-def log_format_error(text: str, *, wary: bool = False) -> str | None:
+def log_format_error(text: str, *, check_size: bool = False) -> str | None:
     """Return why a gateway cannot use this format, or None. `check_size` applies to CEL expressions."""
     for match in _PART.finditer(text):
         operator = match[1] or match[2] or match[3]
@@ -46,13 +46,13 @@ def log_format_error(text: str, *, wary: bool = False) -> str | None:
             continue
         if operator is None or not match[0].endswith("%") or len(match[0]) < 2:
             return "has a single %; write %% for a literal percent sign"
-        error = _operator_error(operator, wary=wary)
+        error = _operator_error(operator, check_size=check_size)
         if error is not None:
             return error
     return None
 
 
-def _operator_error(operator: str, *, wary: bool) -> str | None:
+def _operator_error(operator: str, *, check_size: bool) -> str | None:
     if "\n" in operator or _TIME_IN_LINES.match(operator):
         return "has a line break within an operator; write it in one line"
     if operator.startswith("CEL(") and operator.endswith(")"):
@@ -64,7 +64,7 @@ def _operator_error(operator: str, *, wary: bool) -> str | None:
             return "has a % within an expression"
         if _ALL_HEADERS.search(inner):
             return "would log all headers, some of which carry secrets"
-        error = cel.cel_error(inner, wary=wary)
+        error = cel.cel_error(inner, check_size=check_size)
         return f"has an expression that {error}" if error is not None else None
     if header := _HEADER.fullmatch(operator):
         secret = next((name for name in header.groups() if name and name.lower() in SECRET_HEADERS), None)

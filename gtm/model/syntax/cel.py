@@ -58,12 +58,12 @@ _BINARY = (("||",), ("&&",), ("<", "<=", ">=", ">", "==", "!=", "in"), ("+", "-"
 """Binary operators, from lowest to highest precedence."""
 
 
-def cel_error(expression: str, *, wary: bool = False) -> str | None:
+def cel_error(expression: str, *, check_size: bool = False) -> str | None:
     """Return why a gateway would reject the expression, or None. `check_size` adds estimated size limits."""
     if len(expression) > MAX_LENGTH:
         return f"has {len(expression)} characters, at most {MAX_LENGTH} are allowed"
     try:
-        _CelParser(expression, wary=wary).run()
+        _CelParser(expression, check_size=check_size).run()
     except ValueError as error:
         return str(error)
     return None
@@ -92,11 +92,11 @@ def _tokens(text: str) -> list[tuple[str, str]]:
 class _CelParser:
     """A recursive descent parser. Each method parses one grammar rule and returns the height of its tree."""
 
-    def __init__(self, text: str, *, wary: bool) -> None:
+    def __init__(self, text: str, *, check_size: bool) -> None:
         self._tokens = _tokens(text)
         self._position = 0
         self._depth = 0
-        self._check_size = wary
+        self._check_size = check_size
 
     def run(self) -> None:
         if self._expression() > _MAX_HEIGHT and self._check_size:

@@ -36,7 +36,7 @@ class AttributeComparison:
 
     value: Value
     text: TextMatch
-    wanted: bool = True
+    should_match: bool = True
 
 
 def parse_value(text: str) -> Value:
@@ -60,31 +60,31 @@ def parse_condition(text: str) -> tuple[AttributeComparison, ...]:
     return tuple(
         test
         for clause in _split(_strip_parentheses(text), "&&")
-        if (test := _parse_comparison(_strip_parentheses(clause), wanted=True)) is not None
+        if (test := _parse_comparison(_strip_parentheses(clause), should_match=True)) is not None
     )
 
 
-def _parse_comparison(text: str, *, wanted: bool) -> AttributeComparison | None:
+def _parse_comparison(text: str, *, should_match: bool) -> AttributeComparison | None:
     while text.startswith("!"):
         text = _strip_parentheses(text[1:])
-        wanted = not wanted
-    if text in {"", "true"} and wanted:
+        should_match = not should_match
+    if text in {"", "true"} and should_match:
         return None
     called = _MATCH.fullmatch(text) or _METHOD.fullmatch(text)
     if called is not None:
         pattern = called["text"][1:-1]
         method = called.groupdict().get("how")
         glob = {"startsWith": f"{pattern}*", "endsWith": f"*{pattern}"}.get(method or "", pattern)
-        return AttributeComparison(parse_value(called["value"]), read_glob(glob), wanted)
+        return AttributeComparison(parse_value(called["value"]), read_glob(glob), should_match)
     compared = _COMPARED.fullmatch(text)
     if compared is None:
         raise ValueError(
             f"{text!r} cannot be evaluated at a gateway; write match(…), startsWith, endsWith, == or !="
         )
-    expects_equal = wanted is (compared["sign"] == "==")
+    expects_equal = should_match is (compared["sign"] == "==")
     if compared["text"] in {"true", "false"}:
         return _parse_comparison(
-            _strip_parentheses(compared["value"]), wanted=expects_equal is (compared["text"] == "true")
+            _strip_parentheses(compared["value"]), should_match=expects_equal is (compared["text"] == "true")
         )
     return AttributeComparison(
         parse_value(compared["value"]), TextMatch("exact", compared["text"][1:-1]), expects_equal

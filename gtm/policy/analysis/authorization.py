@@ -35,21 +35,21 @@ _RouteMirror = tuple[str, ServiceKey | None, tuple[ServiceKey, ...]]
 
 def check_policy_bypasses(
     documents: Iterable[VirtualService | RouteDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     policies: Sequence[AuthorizationPolicy],
-    tokens: Sequence[RequestAuthentication],
+    request_authentications: Sequence[RequestAuthentication],
     trust: WorkloadTrust | None = None,
-    peers: Sequence[PeerAuthentication] = (),
+    peer_authentications: Sequence[PeerAuthentication] = (),
     plugins: Sequence[WasmPlugin] = (),
 ) -> Iterator[PolicyBypassFinding]:
     """Report removed JWT headers, mirrors that policies suppress, and routes that bypass rate limits."""
     documents = tuple(documents)
-    yield from _check_rate_limit_bypasses(documents, directory, services)
+    yield from _check_rate_limit_bypasses(documents, host_index, services)
     policy_index = by_target(policies)
-    jwt_index = by_target(tokens)
-    peer_index = by_target(peers)
-    yield from _check_plugin_mirrors(documents, directory, services, plugins)
+    jwt_index = by_target(request_authentications)
+    peer_index = by_target(peer_authentications)
+    yield from _check_plugin_mirrors(documents, host_index, services, plugins)
 
     @cache
     def security_for(key: ServiceKey | None) -> ServiceSecurity:
@@ -57,25 +57,27 @@ def check_policy_bypasses(
         if service is None:
             return ServiceSecurity()
         strict = is_strict(service, service.spec.ports[0].port, peer_index.of(service))
-        return replace(security_of(service, policy_index.of(service), jwt_index.of(service)), strict=strict)
+        return replace(
+            security_of(service, policy_index.of(service), jwt_index.of(service)), strict_mtls=strict
+        )
 
-    if not (policies or tokens or peers):
+    if not (policies or request_authentications or peer_authentications):
         return
     for document in documents:
-        for path, replaced_headers, key in _destinations(document, directory):
+        for path, replaced_headers, key in _destinations(document, host_index):
             if (
                 replaced_headers
-                and tokens
+                and request_authentications
                 and security_for(key).without_token_headers(replaced_headers) != security_for(key)
             ):
                 names = sorted(
                     replaced_headers
-                    & {name for issuer in security_for(key).tokens for name in issuer.header_names}
+                    & {name for issuer in security_for(key).jwt_issuers for name in issuer.header_names}
                 )
                 message = f"removes {', '.join(names)}, which the policies of {key} need to identify callers"
                 hint = "all requests are denied; check JWTs in policies that select istio: ingressgateway"
                 yield Severity.WARNING, document, path, message, hint
-        for path, key, destinations in _mirrors(document, directory):
+        for path, key, destinations in _mirrors(document, host_index):
             public = any(
                 destination in services and services[destination].spec.hosts for destination in destinations
             )
@@ -84,7 +86,7 @@ def check_policy_bypasses(
                 security_for(key),
                 [security_for(destination) for destination in destinations],
                 trust,
-                public=public,
+                has_public_hosts=public,
             ):
                 message = f"{affected} aren't mirrored to {key}, because it has different policies"
                 yield Severity.WARNING, document, path, message, "apply the same policies to both services"
@@ -96,7 +98,7 @@ def _unmirrored_requests(
     destinations: Sequence[ServiceSecurity],
     trust: WorkloadTrust | None = None,
     *,
-    public: bool,
+    has_public_hosts: bool,
 ) -> str:
     """Describe the requests that aren't mirrored to a service with `mirror_security`, or return ''."""
     if not all(
@@ -105,7 +107,7 @@ def _unmirrored_requests(
     ):
         return "requests"
     is_internal = isinstance(document, VirtualService) and document.spec.gateways == ("mesh",)
-    if public and not is_internal and not all(map(mirror_security.admits_all_of, destinations)):
+    if has_public_hosts and not is_internal and not all(map(mirror_security.admits_all_of, destinations)):
         return "clients' requests"
     return ""
 

@@ -19,16 +19,19 @@ from gtm.model.document.istio.traffic_policy import (
 DestinationRuleFinding = tuple[DestinationRule, str, str, str]
 """Rule, path, message, hint."""
 
-SLOWEST_CONNECT_S = 1.0
+MAX_CONNECT_TIMEOUT_S = 1.0
 """The highest connect timeout without a warning. A frozen gateway blocks new connections for that long."""
-FEWEST_RETRIES = 10
+MIN_CONCURRENT_RETRIES = 10
 """The lowest `maxRetries` without a warning. Losing a cluster takes one retry per request in flight to it."""
 MAX_PANIC_THRESHOLD = 10
 """The highest `minHealthPercent` without a warning. Below that threshold, unhealthy endpoints get traffic."""
 
 
 def check_traffic_policies(
-    rules: Sequence[DestinationRule], services: Sequence[GlobalService], *, istio_mutual: bool = False
+    rules: Sequence[DestinationRule],
+    services: Sequence[GlobalService],
+    *,
+    has_workload_identity: bool = False,
 ) -> Iterator[DestinationRuleFinding]:
     """Report DestinationRule settings that have no effect or have harmful side effects."""
     for rule, matched in index_rules_by_host(rules).among(services):
@@ -39,7 +42,7 @@ def check_traffic_policies(
             if (
                 policy.tls is not None
                 and policy.tls.mode == "ISTIO_MUTUAL"
-                and not (istio_mutual and matched)
+                and not (has_workload_identity and matched)
             ):
                 message = "gateways trust no workload CA for this host, so they connect to it in plaintext"
                 hint = "for a GlobalService, add a WorkloadIdentity resource; otherwise use MUTUAL"
@@ -102,7 +105,7 @@ def _check_load_balancer(load_balancer: LoadBalancerPart) -> Iterator[tuple[str,
     if load_balancer.simple == "PASSTHROUGH":
         message = "a gateway has no original destination address, so it uses round robin"
         yield "loadBalancer.simple", message, "ROUND_ROBIN"
-    if load_balancer.warming is not None and (
+    if load_balancer.effective_warmup is not None and (
         load_balancer.consistent_hash is not None or load_balancer.simple == "RANDOM"
     ):
         field = "warmup" if load_balancer.warmup is not None else "warmupDurationSecs"
@@ -111,11 +114,11 @@ def _check_load_balancer(load_balancer: LoadBalancerPart) -> Iterator[tuple[str,
 
 def _check_connection_pool(pool: ConnectionPoolPart) -> Iterator[tuple[str, str, str]]:
     timeout_s = pool.tcp.connect_timeout if pool.tcp is not None else None
-    if timeout_s is not None and timeout_s > SLOWEST_CONNECT_S:
+    if timeout_s is not None and timeout_s > MAX_CONNECT_TIMEOUT_S:
         message = f"a frozen gateway blocks new connections for {timeout_s:g} s before another one is tried"
-        yield "connectionPool.tcp.connectTimeout", message, f"use {SLOWEST_CONNECT_S:g}s or less"
+        yield "connectionPool.tcp.connectTimeout", message, f"use {MAX_CONNECT_TIMEOUT_S:g}s or less"
     retries = pool.http.max_retries if pool.http is not None else None
-    if retries and retries < FEWEST_RETRIES:
+    if retries and retries < MIN_CONCURRENT_RETRIES:
         message = f"when endpoints fail, each gateway retries only {retries} requests at a time"
         yield "connectionPool.http.maxRetries", message, "remove it"
 

@@ -28,16 +28,16 @@ HttpRouteFinding = tuple[Severity, RouteDocument, str, str, str]
 
 
 def check_http_routes(
-    documents: Sequence[RouteDocument], directory: HostIndex, owners: HostOwners
+    documents: Sequence[RouteDocument], host_index: HostIndex, owners: HostOwners
 ) -> Iterator[HttpRouteFinding | Finding]:
     """Report likely mistakes in routes. `owners` says which hosts belong to VirtualServices."""
-    yield from _check_shadowed_rules(documents, directory, owners)
+    yield from _check_shadowed_rules(documents, host_index, owners)
     for document in documents:
-        yield from _check_parents_and_hosts(document, directory)
+        yield from _check_parents_and_hosts(document, host_index)
         owners_by_host = {
             host: owner
-            for _, host, scope in route_attachments(document, directory)
-            if (owner := owners.owner(host, inside=scope.inside, breadth=scope.breadth)) is not None
+            for _, host, scope in route_attachments(document, host_index)
+            if (owner := owners.owner(host, internal=scope.internal, breadth=scope.breadth)) is not None
         }
         if lost_hosts := sorted(owners_by_host):
             message = (
@@ -73,13 +73,13 @@ def check_http_routes(
                 yield Severity.WARNING, document, f"{path}.sessionPersistence", message, hint
             for number, backend in enumerate(rule.backend_refs):
                 field_path = f"{path}.backendRefs[{number}]"
-                yield from _check_backend(document, backend, field_path, directory)
+                yield from _check_backend(document, backend, field_path, host_index)
             for number, route_filter in enumerate(rule.filters):
                 mirror = route_filter.request_mirror
                 field_path = f"{path}.filters[{number}].requestMirror.backendRef"
                 if mirror is not None:
                     yield from _check_backend(
-                        document, mirror.backend_ref, field_path, directory, copies=True
+                        document, mirror.backend_ref, field_path, host_index, is_mirror=True
                     )
 
 
@@ -90,7 +90,7 @@ def _check_shadowed_rules(
     hosts: dict[str, dict[int, RouteScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
-            if owners.owner(host, inside=scope.inside, breadth=scope.breadth) is None:
+            if owners.owner(host, internal=scope.internal, breadth=scope.breadth) is None:
                 hosts.setdefault(host, {})[number] = scope
     reachable: set[_MatchIndex] = set()
     shadowed: dict[_MatchIndex, str] = {}
@@ -130,7 +130,7 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
         path = f"spec.parentRefs[{index}]"
         key = ServiceKey(parent.namespace or namespace, parent.name)
         if parent.kind == "Gateway":
-            if str(key) in host_index.doors and not host_index.attached_listeners(
+            if str(key) in host_index.gateway_listeners and not host_index.attached_listeners(
                 _attached_to(document, parent)
             ):
                 message = f"Gateway {key} has no matching listener that allows this route, so it is ignored"
@@ -151,9 +151,15 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
         if not host_index.match_hosts(document, name):
             message = f"{name} is not a host of any GlobalService, so it is ignored"
             yield Severity.WARNING, document, path, message, ""
-        elif name in host_index.guests:
+        elif name in host_index.unowned_hosts:
             message = f"{name} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            yield Severity.INFO, document, path, message, f"add it to the hosts of {host_index.guests[name]}"
+            yield (
+                Severity.INFO,
+                document,
+                path,
+                message,
+                f"add it to the hosts of {host_index.unowned_hosts[name]}",
+            )
 
 
 def _attached_to(document: RouteDocument, parent: ParentRefPart) -> RouteDocument:
@@ -167,17 +173,21 @@ def _check_backend(
     path: str,
     host_index: HostIndex,
     *,
-    copies: bool = False,
+    is_mirror: bool = False,
 ) -> Iterator[HttpRouteFinding | Finding]:
     failure = "its calls get UNAVAILABLE" if document.kind == "GRPCRoute" else "its requests get a 500"
-    effect = "no requests are mirrored" if copies else failure
+    effect = "no requests are mirrored" if is_mirror else failure
     key = host_index.backend_key(document, backend)
     if not backend.has_known_kind:
         message = f"gateways can't route to a {backend.kind}: {effect}"
-        yield undefined_destination(document, f"{path}.kind", message, "use kind: Service", copies=copies)
+        yield undefined_destination(
+            document, f"{path}.kind", message, "use kind: Service", is_mirror=is_mirror
+        )
     elif key not in host_index.hosts:
         message = f"{key} names no GlobalService: {effect}"
-        yield undefined_destination(document, path, message, _hint(backend.name, host_index), copies=copies)
+        yield undefined_destination(
+            document, path, message, _hint(backend.name, host_index), is_mirror=is_mirror
+        )
     elif not host_index.may_refer(document, key):
         message = f"no ReferenceGrant allows a reference to {key}: {effect}"
         yield Severity.WARNING, document, path, message, f"add one in {key.namespace}"

@@ -40,7 +40,7 @@ _RETIRED = "Mixer is retired (Istio 1.5): "
 
 def check_mixer_quotas(services: Sequence[GlobalService], mixer: MixerResources) -> Iterator[MixerFinding]:
     """Yield a deprecation warning for each Mixer resource, and a warning for each part without effect."""
-    for binding, bound_services in mixer.bound.among(services):
+    for binding, bound_services in mixer.bindings_by_service.among(services):
         yield from _check_binding(binding, bound_services, mixer)
     for spec in mixer.specs:
         yield from _check_spec(spec, mixer)
@@ -76,7 +76,7 @@ def _check_handler(
         instances = [
             instance
             for instance in mixer.instances_named.of([quota.name])
-            if refers_to(quota.name, namespace, instance.place)
+            if refers_to(quota.name, namespace, instance.name_and_namespace)
         ]
         if not instances:
             yield handler, f"{root}[{number}].name", f"there is no instance {quota.name}", ""
@@ -101,7 +101,7 @@ def _check_binding(
             yield binding, f"spec.services[{number}]", message, "create it, or set its namespace"
     for number, reference in enumerate(binding.spec.quota_specs):
         spec_key = (reference.name, reference.namespace or binding.metadata.namespace)
-        if all(spec.place != spec_key for spec in specs_of(binding, mixer)):
+        if all(spec.name_and_namespace != spec_key for spec in specs_of(binding, mixer)):
             message = f"there is no QuotaSpec {spec_key[1]}/{spec_key[0]}, so it limits nothing"
             yield binding, f"spec.quotaSpecs[{number}]", message, ""
     message = f"{_RETIRED}rate limits belong in the GlobalService"
@@ -118,18 +118,18 @@ def _check_binding(
 
 def _format_limit(limit: Limit, index: int) -> str:
     """Format a limit as a `rateLimits` rule, without its conditions."""
-    per_s = limit.per_s * limit.cost
+    per_s = limit.window_s * limit.cost
     burst = max(limit.burst // limit.cost, 1)
     parts = [f"name: quota-{index}", f"requests: {limit.requests}", f"per: {render_duration(per_s)}"]
     if burst != limit.requests:
         parts.append(f"burst: {burst}")
-    if limit.each:
+    if limit.bucket_keys:
         parts.append(
             "eachClient: {address: true}"
-            if limit.each[0] == ADDRESS
-            else f"eachClient: {{header: {limit.each[0]}}}"
+            if limit.bucket_keys[0] == ADDRESS
+            else f"eachClient: {{header: {limit.bucket_keys[0]}}}"
         )
-    if limit.when:
+    if limit.matches:
         parts.append("match: …")
     return f"{{{', '.join(parts)}}}"
 
@@ -165,7 +165,7 @@ def _check_rule(rule: MixerRule, mixer: MixerResources) -> Iterator[MixerFinding
                 )
     for number, action in enumerate(rule.spec.actions):
         if not any(
-            refers_to(action.handler, namespace, handler.place)
+            refers_to(action.handler, namespace, handler.name_and_namespace)
             for handler in mixer.handlers_named.of([action.handler])
         ):
             path = f"spec.actions[{number}].handler"

@@ -14,11 +14,11 @@ PlacementFinding = tuple[Document, str, str, str]
 
 
 def check_routing_policies(
-    services: Iterable[GlobalService], clusters: Mapping[str, Cluster], places: Iterable[str]
+    services: Iterable[GlobalService], clusters: Mapping[str, Cluster], regions: Iterable[str]
 ) -> Iterator[PlacementFinding]:
-    """Report policies with unknown names or no eligible cluster. `places` are the known regions."""
+    """Report policies with unknown names or no eligible cluster. `regions` are the known regions."""
     active = {name: cluster for name, cluster in clusters.items() if cluster.spec.state == "active"}
-    sorted_regions = sorted(set(places))
+    sorted_regions = sorted(set(regions))
     for service in services:
         policy = service.spec.routing.policy
         if policy is None:
@@ -71,10 +71,10 @@ def check_minimum_clusters(
             yield service, "spec.routing.minimumClusters", message, ""
 
 
-def check_region_tables(tables: Sequence[RegionTable], places: Iterable[str]) -> Iterator[PlacementFinding]:
+def check_region_tables(tables: Sequence[RegionTable], regions: Iterable[str]) -> Iterator[PlacementFinding]:
     """Report RegionTables after the first, and pairs that name an unknown region."""
     ordered = sorted(tables, key=lambda document: document.metadata.name)
-    sorted_regions = sorted(set(places))
+    sorted_regions = sorted(set(regions))
     for extra in ordered[1:]:
         message = f"isn't used: RegionTable {ordered[0].metadata.name} comes first by name"
         yield extra, "", message, "merge them into one"
@@ -110,10 +110,12 @@ def check_unused_limits(
                 yield cluster, "spec.limits", message, "add capacity to the services"
 
 
-def known_regions(clusters: Iterable[Cluster], maps: Iterable[ClientMap]) -> set[str]:
+def known_regions(clusters: Iterable[Cluster], client_maps: Iterable[ClientMap]) -> set[str]:
     """Return the regions that contain a cluster or a client locality."""
     regions = {cluster.spec.locality.region for cluster in clusters}
-    return regions | {client.locality.region for client_map in maps for client in client_map.spec.localities}
+    return regions | {
+        client.locality.region for client_map in client_maps for client in client_map.spec.localities
+    }
 
 
 def _policy_names(policy: PolicyPart) -> Iterator[tuple[str, str, str]]:

@@ -36,7 +36,7 @@ def load_amplification(fleet: DocumentSet) -> Iterator[Finding]:
     yield from _check_load_shedding(fleet)
     if not retry_findings:
         return
-    for rule in fleet.rules:
+    for rule in fleet.destination_rules:
         for path, policy in traffic_policies(rule):
             yield from _check_budget(rule, f"{path}.retryBudget", policy.retry_budget)
             http = policy.connection_pool.http if policy.connection_pool is not None else None
@@ -58,7 +58,7 @@ def _check_load_shedding(fleet: DocumentSet) -> Iterator[Finding]:
             yield _warning(service, "spec.adaptiveConcurrency", message, hint)
     if not limited:
         return
-    for rule, services in index_rules_by_host(fleet.rules).among(limited):
+    for rule, services in index_rules_by_host(fleet.destination_rules).among(limited):
         if not services:
             continue
         for path, policy in traffic_policies(rule):

@@ -16,7 +16,9 @@ def invalid_rollouts(fleet: DocumentSet) -> Iterator[Finding]:
     services = {service.service: service for service in fleet.services} if fleet.rollouts else {}
     oldest_by_service: dict[ServiceKey, Rollout] = {}
     for rollout in fleet.rollouts:
-        yield from check_rollout(rollout, services.get(rollout.service), fleet.rules, fleet.serving)
+        yield from check_rollout(
+            rollout, services.get(rollout.service), fleet.destination_rules, fleet.all_clusters
+        )
         oldest = oldest_by_service.setdefault(rollout.service, rollout)
         if oldest is not rollout:
             message = f"Rollout {oldest.metadata.name} also moves {rollout.service}; one runs at a time"

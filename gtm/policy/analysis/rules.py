@@ -121,7 +121,7 @@ def server_names_shared(fleet: DocumentSet) -> Iterator[Finding]:
 
 def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports weights, orders and capacities that name an unknown or inactive cluster."""
-    clusters = fleet.serving
+    clusters = fleet.all_clusters
     for service in fleet.services:
         routing = service.spec.routing
         references = [(f"spec.routing.weights.{name}", name) for name in routing.weights]
@@ -143,7 +143,7 @@ def unknown_clusters(fleet: DocumentSet) -> Iterator[Finding]:
 
 def weights_leave_out(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that have no weight under strategy weighted. They are used only as fallbacks."""
-    serving = {name for name, cluster in fleet.serving.items() if cluster.spec.state == "active"}
+    serving = {name for name, cluster in fleet.all_clusters.items() if cluster.spec.state == "active"}
     with_agents = {name for name, cluster in fleet.clusters.items() if cluster.spec.state == "active"}
     for service in fleet.services:
         active = serving & {target.cluster for target in service.spec.targets or ()}
@@ -213,14 +213,16 @@ def destination_rules_unread(fleet: DocumentSet) -> Iterator[Finding]:
 
     Only services with strategy istioLocality and no settings of their own use that setting.
     """
-    for rule, path, message, hint in find_unused_rules(fleet.rules, _with_external_services(fleet)):
+    for rule, path, message, hint in find_unused_rules(
+        fleet.destination_rules, _with_external_services(fleet)
+    ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
 
 def destination_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
     for rule, path, message, hint in check_traffic_policies(
-        fleet.rules, fleet.proxied, istio_mutual=bool(fleet.identities)
+        fleet.destination_rules, fleet.proxied, has_workload_identity=bool(fleet.identities)
     ):
         yield finding_on(Severity.WARNING, rule, path, message, hint)
 
@@ -230,7 +232,9 @@ def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     merged_routes = [merged.document for merged in merge_all_delegates(fleet.virtual_services)]
     routes = [*merged_routes, *fleet.gateway_routes]
     services = _with_external_services(fleet)
-    host_index = build_analysis_host_index(services, fleet.rules, fleet.gateways, routes, fleet.grants)
+    host_index = build_analysis_host_index(
+        services, fleet.destination_rules, fleet.gateways, routes, fleet.grants
+    )
     owners = assign_host_owners(merged_routes, host_index)
     services_by_key = {service.service: service for service in services}
     routed_ports = connection_rules(fleet.virtual_services, host_index, services_by_key)
@@ -238,8 +242,8 @@ def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     for finding in (
         *check_virtual_services(fleet.virtual_services, host_index, owners),
         *check_connection_routes(fleet.virtual_services, host_index, services_by_key),
-        *check_tcp_and_tls_routes(fleet.gateway_connections, host_index, services_by_key, routed_ports),
-        *check_jwt_claim_matches(merged_routes, host_index, services_by_key, fleet.tokens),
+        *check_tcp_and_tls_routes(fleet.connection_routes, host_index, services_by_key, routed_ports),
+        *check_jwt_claim_matches(merged_routes, host_index, services_by_key, fleet.request_authentications),
         *check_route_matches(fleet.virtual_services, host_index),
         *check_http_routes(fleet.gateway_routes, host_index, owners),
         *check_policy_bypasses(
@@ -247,9 +251,9 @@ def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
             host_index,
             services_by_key,
             fleet.policies,
-            fleet.tokens,
+            fleet.request_authentications,
             fleet.trust,
-            fleet.peers,
+            fleet.peer_authentications,
             fleet.plugins,
         ),
     ):
@@ -258,12 +262,15 @@ def traffic_rules_unfit(fleet: DocumentSet) -> Iterator[Finding]:
 
 def service_entries_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a ServiceEntry host or port that already belongs to a service or another entry."""
-    yield from starmap(finding_on, check_service_entries(fleet.entries, fleet.proxied))
+    yield from starmap(finding_on, check_service_entries(fleet.service_entries, fleet.proxied))
 
 
 def _with_external_services(fleet: DocumentSet) -> list[GlobalService]:
     """Return all services, including those that ServiceEntries define."""
-    return [*fleet.proxied, *translate_service_entries(fleet.entries, fleet.proxied, fleet.rules).values()]
+    return [
+        *fleet.proxied,
+        *translate_service_entries(fleet.service_entries, fleet.proxied, fleet.destination_rules).values(),
+    ]
 
 
 def security_unfit(fleet: DocumentSet) -> Iterator[Finding]:
@@ -272,21 +279,26 @@ def security_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     aliases = dict(fleet.trust.aliases if fleet.trust else ())
     for finding in (
         *check_security_policies(
-            fleet.proxied, fleet.policies, fleet.tokens, clusters, fleet.federations, aliases
+            fleet.proxied, fleet.policies, fleet.request_authentications, clusters, fleet.federations, aliases
         ),
         *check_workload_identity(fleet),
         *check_sidecar_ingress(fleet.proxied, fleet.sidecars, has_identity=bool(fleet.identities)),
         *check_wildcard_denies(fleet.policies),
-        *check_peer_authentications(fleet.proxied, fleet.peers, fleet.policies),
-        *check_strict_mtls_conflicts(fleet.proxied, fleet.peers, fleet.rules, istio_mutual=bool(aliases)),
-        *check_connection_policies(fleet.proxied, fleet.policies, fleet.tokens),
+        *check_peer_authentications(fleet.proxied, fleet.peer_authentications, fleet.policies),
+        *check_strict_mtls_conflicts(
+            fleet.proxied,
+            fleet.peer_authentications,
+            fleet.destination_rules,
+            has_workload_identity=bool(aliases),
+        ),
+        *check_connection_policies(fleet.proxied, fleet.policies, fleet.request_authentications),
     ):
         yield finding_on(Severity.WARNING, *finding)
 
 
 def slashes_unmerged(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports path restrictions that doubled or escaped slashes bypass unless an EnvoyFilter handles them."""
-    for finding in check_path_bypasses(fleet.policies, fleet.filters):
+    for finding in check_path_bypasses(fleet.policies, fleet.envoy_filters):
         yield finding_on(Severity.INFO, *finding)
 
 
@@ -298,7 +310,7 @@ def quotas_retired(fleet: DocumentSet) -> Iterator[Finding]:
 
 def telemetry_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports Telemetry that matches no service or names a provider that gateways can't send to."""
-    for finding in check_telemetry(fleet.proxied, fleet.telemetries, fleet.providers):
+    for finding in check_telemetry(fleet.proxied, fleet.telemetries, fleet.telemetry_providers):
         yield finding_on(Severity.WARNING, *finding)
 
 
@@ -306,8 +318,8 @@ def routing_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports routing policies with unknown names or no eligible cluster, unmet minima and idle limits."""
     regions = known_regions(fleet.clusters.values(), fleet.client_maps)
     for finding in (
-        *check_routing_policies(fleet.services, fleet.serving, regions),
-        *check_minimum_clusters(fleet.services, fleet.serving),
+        *check_routing_policies(fleet.services, fleet.all_clusters, regions),
+        *check_minimum_clusters(fleet.services, fleet.all_clusters),
         *check_unused_limits(fleet.services, fleet.clusters),
     ):
         yield finding_on(Severity.WARNING, *finding)
@@ -316,7 +328,7 @@ def routing_unfit(fleet: DocumentSet) -> Iterator[Finding]:
 def region_tables(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports extra RegionTables (only the first by name is used) and pairs that name an unknown region."""
     for finding in check_region_tables(
-        fleet.tables, known_regions(fleet.clusters.values(), fleet.client_maps)
+        fleet.region_tables, known_regions(fleet.clusters.values(), fleet.client_maps)
     ):
         yield finding_on(Severity.WARNING, *finding)
 
@@ -364,7 +376,7 @@ def records_unfit(fleet: DocumentSet) -> Iterator[Finding]:
 def publications_unfit(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a DnsPublication that names an unknown cluster or client locality."""
     yield from starmap(
-        finding_on, check_publication_names(fleet.publications, fleet.serving, fleet.client_maps)
+        finding_on, check_publication_names(fleet.publications, fleet.all_clusters, fleet.client_maps)
     )
 
 
@@ -396,7 +408,7 @@ def ttls(fleet: DocumentSet) -> Iterator[Finding]:
 
 def sites_too_few(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a site without automatic failover. The quorum needs witnesses at two other sites."""
-    active = [cluster for cluster in fleet.with_agents if cluster.spec.state == "active"]
+    active = [cluster for cluster in fleet.clusters_with_agents if cluster.spec.state == "active"]
     if not active:
         if fleet.services and not fleet.target_clusters:
             message = "no Cluster is active, so no service gets traffic"
@@ -419,7 +431,9 @@ def sites_too_few(fleet: DocumentSet) -> Iterator[Finding]:
 def regions_too_few(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a region without automatic failover. The quorum needs witnesses in two other regions."""
     regions = Counter(
-        cluster.spec.locality.region for cluster in fleet.with_agents if cluster.spec.state == "active"
+        cluster.spec.locality.region
+        for cluster in fleet.clusters_with_agents
+        if cluster.spec.state == "active"
     )
     witnessed = regions.keys() | {witness.spec.region for witness in fleet.witnesses.values()}
     for region, count in sorted(regions.items()):

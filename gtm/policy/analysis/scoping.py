@@ -32,7 +32,7 @@ def scoping(fleet: DocumentSet) -> Iterator[Finding]:
         return
     yield from _sidecars_without_egress(fleet, restricted)
     declared = {str(service.service): [service_declaration(service)] for service in fleet.proxied}
-    declared |= entry_declarations(fleet.entries)
+    declared |= entry_declarations(fleet.service_entries)
     namespaces = {declaration.namespace for declarations in declared.values() for declaration in declarations}
     for scope in restricted:
         cluster = fleet.clusters[scope.name]
@@ -61,7 +61,7 @@ def _hidden_services(scope: ClusterScope, declared: dict[str, list[Declaration]]
 
 def _without_effect(fleet: DocumentSet, *, knows_callers: bool) -> Iterator[Finding]:
     documents: list[GlobalService | ServiceEntry | VirtualService | DestinationRule]
-    documents = [*fleet.services, *fleet.entries, *fleet.virtual_services, *fleet.rules]
+    documents = [*fleet.services, *fleet.service_entries, *fleet.virtual_services, *fleet.destination_rules]
     for document in documents:
         exported_to = exported_namespaces(document.spec.export_to, document.metadata.namespace or "")
         if exported_to is None:

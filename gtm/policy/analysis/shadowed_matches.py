@@ -31,20 +31,20 @@ class _Paths:
     lengths: set[int] = field(default_factory=set)
     others: dict[tuple[str, str], str] = field(default_factory=dict)
 
-    def add(self, path: TextMatch, place: str) -> None:
+    def add(self, path: TextMatch, location: str) -> None:
         kind, value = _under_approximate(path)
         if kind == "segments":
             value = value.rstrip("/")
-            self.others.setdefault((kind, value), place)
-            self.exact.setdefault(value, place)
+            self.others.setdefault((kind, value), location)
+            self.exact.setdefault(value, location)
             kind, value = "prefix", f"{value}/"
         if kind == "prefix":
-            self.prefixes.setdefault(value, place)
+            self.prefixes.setdefault(value, location)
             self.lengths.add(len(value))
         else:
-            self.others.setdefault((kind, value), place)
+            self.others.setdefault((kind, value), location)
             if kind == "exact":
-                self.exact.setdefault(value, place)
+                self.exact.setdefault(value, location)
 
     def covers(self, path: TextMatch) -> str:
         """Return the location of a path that covers `path`, or '' if there is none."""
@@ -65,12 +65,12 @@ class MatchIndex:
         self._paths: dict[tuple[Conditions, bool], _Paths] = {}
         self._inexact_sets: dict[frozenset[tuple[str, str]], dict[Conditions, None]] = {}
 
-    def add(self, match: Match, place: str) -> None:
-        """Add a match. `place` is its location in the manifest."""
+    def add(self, match: Match, location: str) -> None:
+        """Add a match. `location` is its location in the manifest."""
         conditions = _conditions(match)
         ignore_case = _ignores_case(match)
         paths = self._paths.setdefault((conditions, ignore_case), _Paths())
-        paths.add(_folded(match, ignore_case=ignore_case), place)
+        paths.add(_folded(match, ignore_case=ignore_case), location)
         if any(condition.text.kind != "exact" for _, condition in conditions):
             similar = self._inexact_sets.setdefault(_names(conditions), {})
             if len(similar) < _MAX_COMPARED_SETS:
@@ -108,10 +108,10 @@ def _conditions(match: Match) -> Conditions:
     return frozenset(
         [
             *(("header", header) for header in match.headers),
-            *(("query", query) for query in match.queries),
+            *(("query", query) for query in match.query_params),
             *(("claim", FieldMatch(str(claim.path), claim.text, claim.invert)) for claim in match.claims),
             *(("not at", listener) for listener in excluded_listeners),
-            *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc else []),
+            *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc_only else []),
             *([("ports", FieldMatch(str(sorted(match.ports)), TextMatch("present")))] if match.ports else []),
         ]
     )

@@ -14,7 +14,7 @@ _NEARLY_IPV4 = re.compile(r"\d{1,3}([.-]\d{1,3}){2}([.-]\w{1,4}|[a-z_-]\w{0,4})"
 
 def targets_unwatched(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports targets whose loss would not be detected, that lack a host or location, or look mistyped."""
-    sites = {cluster.site for cluster in fleet.with_agents if cluster.spec.state == "active"}
+    sites = {cluster.site for cluster in fleet.clusters_with_agents if cluster.spec.state == "active"}
     sites |= {witness.spec.site for witness in fleet.witnesses.values()}
     for service in fleet.services:
         spec = service.spec

@@ -23,15 +23,17 @@ TelemetryFinding = tuple[Telemetry | TelemetryProviders, str, str, str]
 
 
 def check_telemetry(
-    services: Sequence[GlobalService], documents: Sequence[Telemetry], listed: Sequence[TelemetryProviders]
+    services: Sequence[GlobalService],
+    documents: Sequence[Telemetry],
+    provider_documents: Sequence[TelemetryProviders],
 ) -> Iterator[TelemetryFinding]:
     """Report unsupported settings and unknown names. `documents` must be sorted oldest first."""
-    providers = read_providers(listed)
+    providers = read_providers(provider_documents)
     metric_settings = [metrics for document in documents for metrics in document.spec.metrics]
     metric_providers = {ref.name for metrics in metric_settings for ref in metrics.providers}
     uses_istio = providers.istio_metrics & {*metric_providers, *providers.default_metrics}
     labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
-    yield from _check_duplicate_providers(listed)
+    yield from _check_duplicate_providers(provider_documents)
     yield from _check_overridden(documents, services)
     for document, matched in by_target(documents).among(services):
         if scope_level(document) and not matched:
@@ -95,7 +97,7 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
 
 
 def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch: str) -> str:
-    if ref.name in providers.named:
+    if ref.name in providers.names:
         return f"{ref.name} {mismatch}, so nothing is sent to it"
     return f"no TelemetryProviders defines provider {ref.name}, so nothing is sent to it"
 

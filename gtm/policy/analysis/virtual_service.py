@@ -50,7 +50,7 @@ _NO_PERCENTAGE = "has no percentage, so it affects no requests, as in Istio"
 
 
 def check_virtual_services(
-    documents: Sequence[VirtualService], directory: HostIndex, owners: HostOwners
+    documents: Sequence[VirtualService], host_index: HostIndex, owners: HostOwners
 ) -> Iterator[VirtualServiceFinding | Finding]:
     """Report likely mistakes in VirtualServices. `owners` says which of them owns each host."""
     yield from check_delegates(documents)
@@ -58,25 +58,25 @@ def check_virtual_services(
     merged_keys = {key for keys in merge_groups for key in keys}
     for document in documents:
         for index, route in enumerate(document.spec.http):
-            yield from _check_route(document, route, f"spec.http[{index}]", directory)
+            yield from _check_route(document, route, f"spec.http[{index}]", host_index)
     by_key = {merged.document.key: merged for merged in merge_all_delegates(documents)}
     for key, merged in by_key.items():
-        yield from _check_hosts(merged.document, directory, owners)
-        yield from _check_shadowed_matches(merged, directory, alone=key not in merged_keys)
+        yield from _check_hosts(merged.document, host_index, owners)
+        yield from _check_shadowed_matches(merged, host_index, is_sole_owner=key not in merged_keys)
     for keys in merge_groups:
-        yield from _check_merged_matches([by_key[key] for key in keys], directory)
+        yield from _check_merged_matches([by_key[key] for key in keys], host_index)
 
 
 def check_jwt_claim_matches(
     documents: Sequence[VirtualService],
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
-    tokens: Sequence[RequestAuthentication],
+    request_authentications: Sequence[RequestAuthentication],
 ) -> Iterator[VirtualServiceFinding]:
     """Report matches on JWT claims for services that have no RequestAuthentication."""
-    if any(map(selects_ingress_gateway, tokens)):
+    if any(map(selects_ingress_gateway, request_authentications)):
         return
-    jwt_index = by_target(tokens)
+    jwt_index = by_target(request_authentications)
     for document in documents:
         claim_paths = [
             f"spec.http[{index}].match[{number}].headers"
@@ -84,7 +84,7 @@ def check_jwt_claim_matches(
             for number, match in enumerate(route.match)
             if any(map(claim_path, match.headers))
         ]
-        unchecked = [key for key in matched_services(document, directory) if not jwt_index.of(services[key])]
+        unchecked = [key for key in matched_services(document, host_index) if not jwt_index.of(services[key])]
         if unchecked:
             for path in claim_paths:
                 message = f"no RequestAuthentication applies to {unchecked[0]}, so no JWT claim can match"
@@ -125,13 +125,13 @@ def _check_hosts(
         if not matched:
             message = f"{host} names no GlobalService, so it is ignored"
             yield Severity.WARNING, document, path, message, _hint(host, host_index)
-        elif host in host_index.guests and host != ANY_HOST:
+        elif host in host_index.unowned_hosts and host != ANY_HOST:
             message = f"{host} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            hint = f"add it to the hosts of {host_index.guests[host]}"
+            hint = f"add it to the hosts of {host_index.unowned_hosts[host]}"
             yield Severity.INFO, document, path, message, hint if "*" not in host else ""
         elif "*" not in host and document.spec.http:
             owners_by_name = {
-                name: owners.lost(document, name) for names in matched.values() for name in names
+                name: owners.conflicting_owner(document, name) for names in matched.values() for name in names
             }
             lost_hosts = sorted(name for name, host_owner in owners_by_name.items() if host_owner is not None)
             if lost_hosts and (owner := owners_by_name[lost_hosts[0]]):
@@ -163,7 +163,7 @@ def _check_route(
     for field_path, destination in destinations:
         yield from _check_destination(document, destination, field_path, host_index)
     for field_path, destination in mirrors:
-        yield from _check_destination(document, destination, field_path, host_index, copies=True)
+        yield from _check_destination(document, destination, field_path, host_index, is_mirror=True)
     yield from _check_fault_percentages(document, route.fault or FaultPart(), f"{path}.fault")
     yield from check_weights(document, [target.weight for target in route.route], path)
     retries = route.retries
@@ -200,24 +200,26 @@ def _check_destination(
     path: str,
     host_index: HostIndex,
     *,
-    copies: bool = False,
+    is_mirror: bool = False,
 ) -> Iterator[VirtualServiceFinding | Finding]:
-    effect = "no requests are mirrored" if copies else "its requests get a 503"
+    effect = "no requests are mirrored" if is_mirror else "its requests get a 503"
     key = host_index.find(destination.host, document.metadata.namespace or "")
     if key is None:
         message = f"{destination.host} names no GlobalService: {effect}"
         hint = _hint(destination.host, host_index)
-        yield undefined_destination(document, f"{path}.destination.host", message, hint, copies=copies)
+        yield undefined_destination(document, f"{path}.destination.host", message, hint, is_mirror=is_mirror)
         return
     subsets = host_index.subsets.get(key, frozenset())
     if destination.subset and destination.subset not in subsets:
         message = f"no DestinationRule defines subset {destination.subset} of {key}: {effect}"
         hint = suggest_name(destination.subset, sorted(subsets))
-        yield undefined_destination(document, f"{path}.destination.subset", message, hint, copies=copies)
+        yield undefined_destination(
+            document, f"{path}.destination.subset", message, hint, is_mirror=is_mirror
+        )
     if destination.port is not None and destination.port.number not in host_index.ports[key]:
         message = f"{destination.port.number} is not a port of {key}, so its first port is used"
         yield Severity.WARNING, document, f"{path}.destination.port.number", message, ""
-    elif destination.port is not None and destination.port.number in host_index.closed.get(key, ()):
+    elif destination.port is not None and destination.port.number in host_index.non_http_ports.get(key, ()):
         message = f"port {destination.port.number} of {key} isn't HTTP, so requests can't be routed to it"
         hint = "use an HTTP port; for a ServiceEntry, originate TLS with portLevelSettings[].tls"
         yield Severity.WARNING, document, f"{path}.destination.port.number", message, hint
@@ -231,7 +233,7 @@ _CATCH_ALLS = (
 
 
 def _check_shadowed_matches(
-    merged: MergedVirtualService, host_index: HostIndex, *, alone: bool
+    merged: MergedVirtualService, host_index: HostIndex, *, is_sole_owner: bool
 ) -> Iterator[VirtualServiceFinding]:
     """Report shadowed matches. Also report a missing catch-all if no other resource shares the host."""
     document = merged.document
@@ -241,9 +243,9 @@ def _check_shadowed_matches(
     if not document.spec.http:
         return
     port = host_index.ports[min(matched)][0] if matched else _ASSUMED_PORT
-    unowned_hosts = host_index.guests.keys()
+    unowned_hosts = host_index.unowned_hosts.keys()
     lacks_public_host = bool(matched) and all(
-        host_index.hosts[key] == host_index.inner[key] and not names & unowned_hosts
+        host_index.hosts[key] == host_index.internal_hosts[key] and not names & unowned_hosts
         for key, names in matched.items()
     )
     if lacks_public_host and not _applies_internally(document, port):
@@ -264,7 +266,7 @@ def _check_shadowed_matches(
             for catch_all in _CATCH_ALLS
             if (catch_all.egress and match.egress) or (catch_all.public and match.public)
         }
-    if alone and matched and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS)):
+    if is_sole_owner and matched and not all(map(seen.covers, expected_catch_alls or _CATCH_ALLS)):
         message = "requests that match no route get a 404"
         hint = "if this is unintended, add a route without match"
         yield Severity.INFO, document, "spec.http", message, hint
@@ -313,11 +315,11 @@ _ConnectionClass = tuple[bool, str, int | None, str | None, str | None]
 
 
 def check_route_matches(
-    documents: Sequence[VirtualService], directory: HostIndex
+    documents: Sequence[VirtualService], host_index: HostIndex
 ) -> Iterator[VirtualServiceFinding]:
     """Report shadowed or uneven `tcp` and `tls` routes, and `http` matches on unknown ports."""
     for document in documents:
-        yield from _check_match_ports(document, directory)
+        yield from _check_match_ports(document, host_index)
         for path, routes in (("spec.tcp", document.spec.tcp or ()), ("spec.tls", document.spec.tls or ())):
             yield from _check_shadowed_connections(document, routes, path)
             for index, route in enumerate(routes):

@@ -11,7 +11,7 @@ from gtm.policy.translate.document_set import DocumentSet
 
 def wildcard_destinations(fleet: DocumentSet) -> Iterator[Finding]:
     """Reports a route or mirror to a wildcard ServiceEntry host from anywhere but that host's own callers."""
-    wildcards = {host for entry in fleet.entries for host in entry.spec.hosts if "*" in host}
+    wildcards = {host for entry in fleet.service_entries for host in entry.spec.hosts if "*" in host}
     if not wildcards:
         return
     for document in fleet.virtual_services:

@@ -86,7 +86,9 @@ def check_workload_identity(fleet: DocumentSet) -> Iterator[tuple[Document, str,
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, fleet.clusters)
     unenforced = set()
-    for document, service, port in _identity_policies(fleet.proxied, fleet.policies, fleet.peers):
+    for document, service, port in _identity_policies(
+        fleet.proxied, fleet.policies, fleet.peer_authentications
+    ):
         if not settings.spec.enforce and document.key not in unenforced:
             unenforced.add(document.key)
             yield document, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT

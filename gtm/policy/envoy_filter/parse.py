@@ -29,10 +29,10 @@ _TYPE_URL_PREFIX = "type.googleapis.com/"
 
 
 def parse_envoy_message(
-    kind: type[Message], value: Mapping[str, JsonValue], path: Path = ()
+    message_class: type[Message], value: Mapping[str, JsonValue], path: Path = ()
 ) -> tuple[Message, list[FieldError]]:
     """Return the parsed message and all errors. After errors, the message holds the valid fields."""
-    message = kind()
+    message = message_class()
     errors: list[FieldError] = []
     _fill(message, value, path, errors)
     return message, errors
@@ -166,33 +166,33 @@ def _pack(
     repack(wrapper, inner)
 
 
-def repack(part: Message, inner: Message) -> None:
-    """Pack `inner` into the wrapper `part` deterministically, so that equal messages give equal bytes."""
+def repack(wrapper: Message, inner: Message) -> None:
+    """Pack `inner` into the wrapper `wrapper` deterministically, so that equal messages give equal bytes."""
     packed = {
         "type_url": _TYPE_URL_PREFIX + inner.DESCRIPTOR.full_name,
         "value": inner.SerializeToString(deterministic=True),
     }
-    part.Clear()
+    wrapper.Clear()
     for name, item in packed.items():
-        setattr(part, name, item)
+        setattr(wrapper, name, item)
 
 
-def unpack(part: Message) -> Message | None:
-    """Return the message packed in `part`, or None if it is empty or its type is unknown."""
-    message_class = message_type(type_name_from_url(str(getattr(part, "type_url", ""))))
-    return message_class.FromString(getattr(part, "value", b"")) if message_class is not None else None
+def unpack(wrapper: Message) -> Message | None:
+    """Return the message packed in `wrapper`, or None if it is empty or its type is unknown."""
+    message_class = message_type(type_name_from_url(str(getattr(wrapper, "type_url", ""))))
+    return message_class.FromString(getattr(wrapper, "value", b"")) if message_class is not None else None
 
 
 def child_messages(
-    message: Message, path: Path = (), *, only: Collection[str] | None = None
+    message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[tuple[Path, Message]]:
-    """Yield the unpacked child messages with their paths in proto field names. `only` limits the fields."""
+    """Yield the unpacked child messages with their paths in proto field names. `only_fields` limits the fields."""
     for field, value in message.ListFields():
         field_type, field_path = field.message_type, (*path, field.name)
         if (
             field_type is None
             or _is_well_known_type(field_type)
-            or (only is not None and field.name not in only)
+            or (only_fields is not None and field.name not in only_fields)
         ):
             continue
         if field_type.GetOptions().map_entry:

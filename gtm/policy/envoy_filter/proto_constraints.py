@@ -29,16 +29,16 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
 def violations(
-    message: Message, path: Path = (), *, only: Collection[str] | None = None
+    message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[Violation]:
-    """Yield the violations in a message and its nested messages. `only` limits the top-level fields."""
+    """Yield the violations in a message and its nested messages. `only_fields` limits the top-level fields."""
     for names in _required_oneofs(descriptor_of(message)):
         if not any(message.HasField(name) for name in names):
             yield path, f"needs one of {', '.join(names)}"
     for field, rules in _field_rules(descriptor_of(message)):
-        if only is None or field.name in only:
+        if only_fields is None or field.name in only_fields:
             yield from _check_field(message, field, rules, (*path, field.name))
-    for child_path, child in child_messages(message, path, only=only):
+    for child_path, child in child_messages(message, path, only_fields=only_fields):
         yield from violations(child, child_path)
 
 
@@ -47,7 +47,7 @@ def _required_oneofs(descriptor: Descriptor) -> tuple[tuple[str, ...], ...]:
     return tuple(
         tuple(field.name for field in group.fields)
         for group in descriptor.oneofs
-        if group.GetOptions().Extensions[validate_pb2.required]
+        if group.GetOptions().Extensions[validate_pb2.is_required]
     )
 
 
@@ -83,8 +83,8 @@ def _check_field(
         return
     if field.message_type is not None or field.containing_oneof is not None:
         if not message.HasField(field.name):
-            is_required = rules.message.required or (
-                kind in {"any", "duration"} and getattr(rules, kind).required
+            is_required = rules.message.is_required or (
+                kind in {"any", "duration"} and getattr(rules, kind).is_required
             )
             if is_required and field.containing_oneof is None:
                 yield path, "is missing"

@@ -27,27 +27,27 @@ class _MapState(NamedTuple):
 
     items: Table
     results: Table
-    asked: Mapping[Hashable, frozenset[Hashable]]
+    lookups: Mapping[Hashable, frozenset[Hashable]]
 
 
 class Memo:
     """The cached calls of one translation. `previous_calls` is never modified; unused entries are dropped."""
 
-    def __init__(self, known: _Calls | None = None) -> None:
+    def __init__(self, previous_calls: _Calls | None = None) -> None:
         self._calls: _Calls = {}
-        self._previous_calls = known or {}
+        self._previous_calls = previous_calls or {}
         self._changes: dict[tuple[int, int], tuple[Table, Table, set[Hashable]]] = {}
         """Changed keys by the ids of two tables. Each entry holds both tables so that the ids stay unique."""
 
-    def following(self) -> "Memo":
+    def next_generation(self) -> "Memo":
         """Return the memo for the next translation."""
         return Memo(self._calls)
 
-    def within(self, function: Callable[["Memo", *Arguments], Result], *arguments: *Arguments) -> Result:
+    def call_nested(self, function: Callable[["Memo", *Arguments], Result], *arguments: *Arguments) -> Result:
         """Like `call`, but pass the function its own memo, which is kept even while the result is cached."""
         cached = self._previous_calls.get((function, None))
         if cached is None or not _same(cached[0], arguments):
-            inner = cast("tuple[Memo, Result]", cached[1])[0].following() if cached else Memo()
+            inner = cast("tuple[Memo, Result]", cached[1])[0].next_generation() if cached else Memo()
             cached = arguments, (inner, function(inner, *arguments))
         self._calls[function, None] = arguments, cached[1]
         return cast("tuple[Memo, Result]", cached[1])[1]
@@ -65,7 +65,7 @@ class Memo:
         self._calls[key] = arguments, result
         return result
 
-    def each(
+    def map_items(
         self,
         function: Callable[[Item, *Arguments], Result | None],
         items: Mapping[Key, Item],
@@ -93,15 +93,15 @@ class Memo:
         self._calls[function, name] = flat_arguments, state
         return cast("Mapping[Key, Result]", state.results)
 
-    def gather(
+    def map_grouped(
         self,
         function: Callable[[Item, *Arguments], Mapping[Group, Result]],
         items: Mapping[Key, Item],
         *arguments: *Arguments,
     ) -> Mapping[Group, Mapping[Key, Result]]:
         """Like `map_items`, for a function that returns values by group. The result is by group and item."""
-        new = cast("Mapping[Hashable, Table]", self.each(function, items, *arguments))
-        _, cached = self._previous_calls.get((function, Memo.gather), ((), ({}, {})))
+        new = cast("Mapping[Hashable, Table]", self.map_items(function, items, *arguments))
+        _, cached = self._previous_calls.get((function, Memo.map_grouped), ((), ({}, {})))
         old, before = cast("tuple[Mapping[Hashable, Table], Mapping[Hashable, Table]]", cached)
         touched: dict[Hashable, dict[Hashable, object]] = {}
         for key in self._changed(old, new):
@@ -114,7 +114,7 @@ class Memo:
                     touched[group][key] = value
         groups, changed = _updated(before, {group: members or None for group, members in touched.items()})
         self._record_changes(before, groups, changed)
-        self._calls[function, Memo.gather] = (), (new, groups)
+        self._calls[function, Memo.map_grouped] = (), (new, groups)
         return cast("Mapping[Group, Mapping[Key, Result]]", groups)
 
     def _invalidated_items(
@@ -129,7 +129,7 @@ class Memo:
                 elif not _same(old, new):
                     return set(before.items)
         if invalidated:
-            return {key for key, lookups in before.asked.items() if not invalidated.isdisjoint(lookups)}
+            return {key for key, lookups in before.lookups.items() if not invalidated.isdisjoint(lookups)}
         return invalidated
 
     def _changed(self, old: Table, new: Table) -> set[Hashable]:
@@ -156,7 +156,7 @@ def _recompute(
     """Recompute the stale items. Return the new state and the items whose results changed."""
     item_lookups: list[Hashable] = []
     table_numbers = count()
-    lookups = _copy(before.asked)
+    lookups = _copy(before.lookups)
     new_results: dict[Hashable, object] = {}
     proxies = [track_lookups(argument, item_lookups, table_numbers) for argument in arguments]
     items = before.items

@@ -14,7 +14,7 @@ class _TableDependency(NamedTuple):
     """A dependency on a whole table: on all of its entries, or on whether it is empty."""
 
     table: int
-    what: str
+    aspect: str
 
 
 def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
@@ -26,7 +26,7 @@ def flatten_arguments(arguments: Iterable[object]) -> Iterator[object]:
             yield argument
 
 
-def track_lookups(argument: object, asked: list[Hashable], numbers: Iterator[int]) -> object:
+def track_lookups(argument: object, lookups: list[Hashable], table_numbers: Iterator[int]) -> object:
     """Wrap the dicts in an argument so that they record their lookups.
 
     `table_numbers` yields the position of each value in the result of `flatten_arguments`.
@@ -34,20 +34,22 @@ def track_lookups(argument: object, asked: list[Hashable], numbers: Iterator[int
     if isinstance(argument, TrackedTables):
         proxy = copy(argument)
         vars(proxy).update(
-            {name: track_lookups(value, asked, numbers) for name, value in vars(argument).items()}
+            {name: track_lookups(value, lookups, table_numbers) for name, value in vars(argument).items()}
         )
         return proxy
-    number = next(numbers)
-    return _TrackingMapping(argument, asked, number) if isinstance(argument, dict) else argument
+    number = next(table_numbers)
+    return _TrackingMapping(argument, lookups, number) if isinstance(argument, dict) else argument
 
 
-def invalidated_lookups(number: int, old: Table, new: Table, changed: set[Hashable]) -> Iterator[Hashable]:
-    """Yield the lookups in table `number` whose result may differ because of the `changed` keys."""
+def invalidated_lookups(
+    table_number: int, old: Table, new: Table, changed: set[Hashable]
+) -> Iterator[Hashable]:
+    """Yield the lookups in table `table_number` whose result may differ because of the `changed` keys."""
     yield from changed
     if changed:
-        yield _TableDependency(number, "all")
+        yield _TableDependency(table_number, "all")
     if bool(old) != bool(new):
-        yield _TableDependency(number, "any")
+        yield _TableDependency(table_number, "any")
 
 
 class _TrackingMapping(Table):

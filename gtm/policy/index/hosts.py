@@ -46,13 +46,13 @@ class AttachedListener(NamedTuple):
     """
 
     host: str
-    taken: tuple[str, ...] = ()
+    excluded_hosts: tuple[str, ...] = ()
     port: int = 0
 
     def admits(self, host: str) -> bool:
         """Return whether the listener accepts a host or wildcard."""
         return host_covers(self.host, host) and not any(
-            host_covers(excluded, host) for excluded in self.taken
+            host_covers(excluded, host) for excluded in self.excluded_hosts
         )
 
 
@@ -69,20 +69,20 @@ class HostIndex(TrackedTables):
     ports: Mapping[ServiceKey, tuple[int, ...]]
     subsets: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
     by_name: Mapping[str, ServiceKey] = field(default_factory=dict)
-    inner: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
+    internal_hosts: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
     """The `hosts` that internal callers use. They are aliases: naming one selects them all."""
-    doors: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
-    proxies: Mapping[str, str] = field(default_factory=dict)
+    gateway_listeners: Mapping[str, tuple[AcceptedHost, ...]] = field(default_factory=dict)
+    gateway_selectors: Mapping[str, str] = field(default_factory=dict)
     """The selector of each Gateway, by `namespace/name`. As in Istio, equal selectors mean the same proxy."""
-    guests: Mapping[str, ServiceKey] = field(default_factory=dict)
-    strays: frozenset[str] = frozenset()
+    unowned_hosts: Mapping[str, ServiceKey] = field(default_factory=dict)
+    hosts_without_backend: frozenset[str] = frozenset()
     grants: frozenset[Grant] = frozenset()
-    closed: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
+    non_http_ports: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
     """The ports of each service that aren't HTTP."""
-    opened: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
+    by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(default_factory=dict)
     """The services that request each gateway port, as (position among all services, key)."""
 
-    def named(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
+    def match_owned_hosts(self, host: str, namespace: str) -> dict[ServiceKey, frozenset[str]]:
         """Return the services that a host matches, each with its matching authorities."""
         if "*" in host:
             suffix = host.removeprefix("*")
@@ -95,7 +95,7 @@ class HostIndex(TrackedTables):
         if key is None:
             return {}
         names = self.hosts[key]
-        internal = self.inner.get(key, frozenset())
+        internal = self.internal_hosts.get(key, frozenset())
         if host in internal:
             return {key: internal}
         return {key: frozenset({host}) if host in names else names}
@@ -109,18 +109,18 @@ class HostIndex(TrackedTables):
         if host == ANY_HOST:
             matched = {key: self.hosts[key] for key in self.backends_of(document)}
         else:
-            matched = self.named(host, document.metadata.namespace or "")
+            matched = self.match_owned_hosts(host, document.metadata.namespace or "")
         unowned_by_service: dict[ServiceKey, list[str]] = {}
         for unowned in self._matching_unowned_hosts(host):
-            unowned_by_service.setdefault(self.guests[unowned], []).append(unowned)
+            unowned_by_service.setdefault(self.unowned_hosts[unowned], []).append(unowned)
         for key, names in unowned_by_service.items():
             matched[key] = matched.get(key, frozenset()).union(names)
         return matched
 
     def _matching_unowned_hosts(self, host: str) -> Iterable[str]:
         if "*" in host:
-            return [unowned for unowned in self.guests if host_covers(host, unowned)]
-        return [host] if host in self.guests else []
+            return [unowned for unowned in self.unowned_hosts if host_covers(host, unowned)]
+        return [host] if host in self.unowned_hosts else []
 
     def backends_of(self, document: RouteResource) -> list[ServiceKey]:
         """Return the services that a resource routes to, in order and without duplicates."""
@@ -139,16 +139,16 @@ class HostIndex(TrackedTables):
             keys = [self.resolve_backend(document, ref) for ref in refs]
         return list(dict.fromkeys(key for key in keys if key is not None and key in self.hosts))
 
-    def resolve_backend(self, document: RouteResource, part: BackendRefPart) -> ServiceKey | None:
+    def resolve_backend(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey | None:
         """Return the service of a Gateway API backendRef, or None if it is invalid or not granted."""
-        key = self.backend_key(document, part)
-        return key if part.has_known_kind and key in self.hosts and self.may_refer(document, key) else None
+        key = self.backend_key(document, backend)
+        return key if backend.has_known_kind and key in self.hosts and self.may_refer(document, key) else None
 
-    def backend_key(self, document: RouteResource, part: BackendRefPart) -> ServiceKey:
+    def backend_key(self, document: RouteResource, backend: BackendRefPart) -> ServiceKey:
         """Return the service key that a Gateway API backendRef names, whether or not the service exists."""
         namespace = document.metadata.namespace or ""
-        key = self.find(part.name, namespace) if part.kind == "Hostname" else None
-        return key or ServiceKey(part.namespace or namespace, part.name)
+        key = self.find(backend.name, namespace) if backend.kind == "Hostname" else None
+        return key or ServiceKey(backend.namespace or namespace, backend.name)
 
     def may_refer(self, document: RouteResource, key: ServiceKey) -> bool:
         """Return whether a route may refer to a service, existing or not. External hosts need no grant."""
@@ -171,14 +171,14 @@ class HostIndex(TrackedTables):
             parents.setdefault(name, []).append(selector)
         attached: dict[AttachedListener, None] = {}
         for name, selectors in parents.items():
-            if name not in self.doors:
+            if name not in self.gateway_listeners:
                 attached[AttachedListener(ANY_HOST)] = None
                 continue
-            listeners = self.doors[name]
+            listeners = self.gateway_listeners[name]
             selected = dict.fromkeys(
                 listener
                 for listener in listeners
-                if listener.namespace in {"", document.metadata.namespace}
+                if listener.route_namespace in {"", document.metadata.namespace}
                 and _allows_kind(listener, document)
                 and any(selector.fits(listener) for selector in selectors)
             )
@@ -195,19 +195,19 @@ class HostIndex(TrackedTables):
 
     def proxies_of(self, document: RouteResource) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
-        return frozenset(self.proxies.get(name, name) for name, _ in _listeners_of(document))
+        return frozenset(self.gateway_selectors.get(name, name) for name, _ in _listeners_of(document))
 
-    def listening(self, document: RouteResource) -> tuple[int, ...]:
+    def custom_listener_ports(self, document: RouteResource) -> tuple[int, ...]:
         """Return the ports of the listeners that a resource attaches to, except 80 and 443."""
         ports = {listener.port for listener in self.attached_listeners(document)}
         return tuple(sorted(ports - {0, *SCHEME_PORTS.values()}))
 
-    def port_of(self, key: ServiceKey | None, asked: int | None) -> PortChoice:
+    def port_of(self, key: ServiceKey | None, requested_port: int | None) -> PortChoice:
         """Return the service port that a destination selects. An unknown port selects the first port."""
         extra_ports = self.ports[key][1:] if key is not None else ()
-        if asked is None:
-            return PortChoice(follows=extra_ports)
-        return PortChoice(asked if asked in extra_ports else 0)
+        if requested_port is None:
+            return PortChoice(preserved_ports=extra_ports)
+        return PortChoice(requested_port if requested_port in extra_ports else 0)
 
     def find(self, host: str, namespace: str) -> ServiceKey | None:
         """Return the service for a short name, a namespaced name, a fully qualified name or a public host."""
@@ -247,20 +247,24 @@ def index_service_hosts(
     memo: Memo,
 ) -> HostIndex:
     """Build the index without the hosts that no service owns."""
-    names = memo.each(_authorities, services, hosts)
+    names = memo.map_items(_authorities, services, hosts)
     keys = list(services)
     by_name = {f"{gateway.metadata.namespace}/{gateway.metadata.name}": gateway for gateway in gateways}
     return HostIndex(
         hosts=names,
-        ports=memo.each(_ports, services),
+        ports=memo.map_items(_ports, services),
         subsets=subsets,
-        by_name=memo.each(_name_owner, memo.gather(_names, services, names)),
-        inner=memo.each(_internal_hosts, services),
+        by_name=memo.map_items(_name_owner, memo.map_grouped(_names, services, names)),
+        internal_hosts=memo.map_items(_internal_hosts, services),
         grants=frozenset(grant for document in grants for grant in document.grants),
-        closed=memo.each(_non_http_ports, services),
-        opened=memo.call("", _services_by_gateway_port, keys, memo.each(_gateway_ports, services)),
-        doors={name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()},
-        proxies={
+        non_http_ports=memo.map_items(_non_http_ports, services),
+        by_gateway_port=memo.call(
+            "", _services_by_gateway_port, keys, memo.map_items(_gateway_ports, services)
+        ),
+        gateway_listeners={
+            name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()
+        },
+        gateway_selectors={
             name: str(sorted(gateway.spec.selector.items()))
             for name, gateway in by_name.items()
             if gateway.spec.selector
@@ -285,11 +289,11 @@ def _non_http_ports(service: GlobalService) -> frozenset[int] | None:
 
 
 def _gateway_ports(service: GlobalService) -> list[int] | None:
-    return [port.listens_at for port in service.spec.ports if port.listens_at] or None
+    return [port.dedicated_gateway_port for port in service.spec.ports if port.dedicated_gateway_port] or None
 
 
 def _gateway_listeners(gateway: Gateway) -> tuple[AcceptedHost, ...]:
-    return tuple(gateway.doors)
+    return tuple(gateway.accepted_hosts)
 
 
 def _names(service: GlobalService, names: Mapping[ServiceKey, frozenset[str]]) -> dict[str, bool]:
@@ -316,13 +320,13 @@ def _services_by_gateway_port(
 
 
 def add_unowned_hosts(
-    directory: HostIndex, kinds: Sequence[Mapping[Rank, RouteResource]], memo: Memo
+    host_index: HostIndex, routes_by_kind: Sequence[Mapping[Rank, RouteResource]], memo: Memo
 ) -> HostIndex:
-    """Add the hosts that no service owns to the index. Earlier `kinds` of routes take precedence."""
+    """Add the hosts that no service owns to the index. Earlier `routes_by_kind` of routes take precedence."""
     unowned: dict[str, ServiceKey] = {}
     without_backend: set[str] = set()
-    for number, routes in enumerate(kinds):
-        for backend, hosts in sort_by_rank(memo.each(_unowned_hosts, routes, directory, name=number)):
+    for number, routes in enumerate(routes_by_kind):
+        for backend, hosts in sort_by_rank(memo.map_items(_unowned_hosts, routes, host_index, name=number)):
             for host in hosts:
                 if backend is None:
                     without_backend.add(host)
@@ -330,10 +334,10 @@ def add_unowned_hosts(
                     unowned.setdefault(host, backend)
     without_backend -= unowned.keys()
     http_services = (
-        [key for key in directory.ports if _first_port_is_http(key, directory)] if without_backend else []
+        [key for key in host_index.ports if _first_port_is_http(key, host_index)] if without_backend else []
     )
     if not http_services:
-        return replace(directory, guests=unowned)
+        return replace(host_index, unowned_hosts=unowned)
     # A wildcard's rules also apply to the hosts under it, so attach those to the wildcard's service.
     wildcards = sorted((host for host in unowned if "*" in host), key=host_breadth)
     fallback = min(http_services)
@@ -341,7 +345,7 @@ def add_unowned_hosts(
         unowned[host] = next(
             (unowned[wildcard] for wildcard in wildcards if host_covers(wildcard, host)), fallback
         )
-    return replace(directory, guests=unowned, strays=frozenset(without_backend))
+    return replace(host_index, unowned_hosts=unowned, hosts_without_backend=frozenset(without_backend))
 
 
 def _unowned_hosts(
@@ -356,7 +360,7 @@ def _unowned_hosts(
 
 def _first_port_is_http(key: ServiceKey, host_index: HostIndex) -> bool:
     """Return whether a service's first port is HTTP."""
-    return host_index.ports[key][0] not in host_index.closed.get(key, ())
+    return host_index.ports[key][0] not in host_index.non_http_ports.get(key, ())
 
 
 def _unclaimed(document: RouteResource, host_index: HostIndex) -> Iterator[str]:
@@ -397,14 +401,14 @@ class _ListenerSelector(NamedTuple):
     section: str = ""
     port: int = 0
 
-    def fits(self, door: AcceptedHost) -> bool:
-        return self.section in {"", door.section} and self.port in {0, door.port}
+    def fits(self, listener: AcceptedHost) -> bool:
+        return self.section in {"", listener.listener_name} and self.port in {0, listener.port}
 
 
 def _allows_kind(listener: AcceptedHost, document: RouteResource) -> bool:
-    if not listener.kinds or isinstance(document, VirtualService):
+    if not listener.route_kinds or isinstance(document, VirtualService):
         return True
-    return f"{GATEWAY_GROUP}/{document.kind}" in listener.kinds
+    return f"{GATEWAY_GROUP}/{document.kind}" in listener.route_kinds
 
 
 def _listeners_of(document: RouteResource) -> Iterator[tuple[str, _ListenerSelector]]:
@@ -424,9 +428,9 @@ def _listeners_of(document: RouteResource) -> Iterator[tuple[str, _ListenerSelec
             yield f"{parent.namespace or namespace}/{parent.name}", listener
 
 
-def host_covers(wide: str, host: str) -> bool:
-    """Return whether the host or wildcard `wide` matches everything that `host` matches."""
-    return wide in {ANY_HOST, host} or (wide.startswith("*.") and host.endswith(wide[1:]))
+def host_covers(pattern: str, host: str) -> bool:
+    """Return whether the host or wildcard `pattern` matches everything that `host` matches."""
+    return pattern in {ANY_HOST, host} or (pattern.startswith("*.") and host.endswith(pattern[1:]))
 
 
 def host_breadth(host: str) -> tuple[bool, int]:

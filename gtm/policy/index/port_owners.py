@@ -17,8 +17,8 @@ def port_owners(services: Iterable[GlobalService]) -> dict[int, ServiceKey]:
     owners: dict[int, ServiceKey] = {}
     for document in services:
         for port in document.spec.ports:
-            if port.listens_at:
-                owners.setdefault(port.listens_at, document.service)
+            if port.dedicated_gateway_port:
+                owners.setdefault(port.dedicated_gateway_port, document.service)
     return owners
 
 
@@ -27,7 +27,9 @@ def conflicting_ports(
 ) -> list[tuple[int, int, ServiceKey]]:
     """Return (index in spec.ports, gateway port, owner) for each requested port that another service owns."""
     requested = [
-        (index, port.listens_at) for index, port in enumerate(document.spec.ports) if port.listens_at
+        (index, port.dedicated_gateway_port)
+        for index, port in enumerate(document.spec.ports)
+        if port.dedicated_gateway_port
     ]
     return [(index, port, owners[port]) for index, port in requested if owners[port] != document.service]
 

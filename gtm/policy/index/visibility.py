@@ -110,13 +110,13 @@ class ClusterScope:
     def imports_namespace(self, namespace: str) -> bool:
         return self.imports is None or namespace in self.imports
 
-    def why_hidden(self, declared: Declaration, *, is_exporter: bool = False) -> str:
+    def why_hidden(self, declaration: Declaration, *, is_exporter: bool = False) -> str:
         """Return why no caller in the cluster can call a service, or '' if one can."""
-        if not is_exporter and not self.imports_namespace(declared.namespace):
-            return f"imports.namespaces of Cluster {self.name} does not list {declared.namespace}"
-        if not self._is_exported_here(declared.exported_to):
+        if not is_exporter and not self.imports_namespace(declaration.namespace):
+            return f"imports.namespaces of Cluster {self.name} does not list {declaration.namespace}"
+        if not self._is_exported_here(declaration.exported_to):
             return f"its exportTo lists no namespace that has callers in {self.name}"
-        if not any(self._is_listed(caller, declared) for caller in self._callers_of(declared)):
+        if not any(self._is_listed(caller, declaration) for caller in self._callers_of(declaration)):
             return f"no Sidecar of its possible callers in {self.name} lists it in egress.hosts"
         return ""
 

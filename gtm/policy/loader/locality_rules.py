@@ -107,9 +107,9 @@ def find_unused_rules(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
 ) -> Iterator[UnusedRuleFinding]:
     """Report rules that match no service, or whose locality setting no service uses."""
-    by_locality = index_rules_by_host(rule for rule in rules if rule.setting is not None)
+    by_locality = index_rules_by_host(rule for rule in rules if rule.locality_setting is not None)
     by_service = {id(document): rule_for(document, by_locality.of(document)) for document in services}
-    for rule, candidates in index_rules_by_host(rules, anywhere=True).among(services):
+    for rule, candidates in index_rules_by_host(rules, include_caller_scoped=True).among(services):
         matched = [service for service in candidates if rule_for(service, [rule]) is not None]
         governed = [service for service in matched if by_service[id(service)] is rule]
         if not matched and is_egress_gateway(rule.spec.host):
@@ -117,7 +117,7 @@ def find_unused_rules(
             yield rule, "spec.host", message, "remove the rule"
         elif not matched:
             yield _unmatched_rule_finding(rule, candidates)
-        elif rule.setting is None:
+        elif rule.locality_setting is None:
             continue
         elif not governed:
             winner = by_service[id(matched[0])]

@@ -25,7 +25,7 @@ from gtm.policy.multicluster.service_export import merge_exports, sort_exports_b
 
 IMPLIED_BY_ANNOTATION = "gtm.internal/implied-by"
 """The annotation that marks an implicit service. Its value lists the clusters."""
-FIRST_PORT, PORTS = 20000, 10000
+FIRST_PORT, PORT_COUNT = 20000, 10000
 """The gateway port range for plain TCP ports. A hash of the service and port number selects the port."""
 _IMPLICIT_AGE_OFFSET = 1 << 62
 Reports = Map[ClusterName, ServiceReport]
@@ -46,7 +46,7 @@ class _ExportedService:
 class _ImplicitService:
     """An implicit GlobalService, and the inputs that it was built from."""
 
-    says: object
+    inputs: object
     document: GlobalService
 
 
@@ -54,31 +54,33 @@ class _ImplicitService:
 class ImplicitServices:
     """The explicit and implicit resources together, with the inputs that they were built from."""
 
-    written: Map[DocumentKey, Document] = field(default_factory=Map)
-    first: Map[DocumentKey, int] = field(default_factory=Map)
+    stored_documents: Map[DocumentKey, Document] = field(default_factory=Map)
+    stored_created: Map[DocumentKey, int] = field(default_factory=Map)
     services: Map[ServiceKey, Reports] = field(default_factory=Map)
-    found: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
-    made: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
+    exported: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
+    implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
     created: Map[DocumentKey, int] = field(default_factory=Map)
 
 
-def add_implicit_services(world: World, before: ImplicitServices) -> ImplicitServices:
-    """Add implicit services to the resources of `world`. Unchanged objects are reused from `before`."""
-    has_same_documents = before.written is world.documents and before.first is world.created
-    if has_same_documents and before.services is world.services:
-        return before
-    exported = dict(before.found) if has_same_documents else {}
-    changed = changed_keys(world.services, before.services) if has_same_documents else world.services.keys()
+def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitServices:
+    """Add implicit services to the resources of `world`. Unchanged objects are reused from `previous`."""
+    has_same_documents = (
+        previous.stored_documents is world.documents and previous.stored_created is world.created
+    )
+    if has_same_documents and previous.services is world.services:
+        return previous
+    exported = dict(previous.exported) if has_same_documents else {}
+    changed = changed_keys(world.services, previous.services) if has_same_documents else world.services.keys()
     for key in changed:
         exported.pop(key, None)
-    exported.update(_exported(world, changed, before.found))
-    if has_same_documents and exported == before.found:
-        implicit = before.made
-        documents = before.documents
-        created = before.created
+    exported.update(_exported(world, changed, previous.exported))
+    if has_same_documents and exported == previous.exported:
+        implicit = previous.implicit
+        documents = previous.documents
+        created = previous.created
     else:
-        implicit = dict(_documents(world, exported, before.made))
+        implicit = dict(_documents(world, exported, previous.implicit))
         implied = {key: service.document for key, service in implicit.items()}
         documents = world.documents.update(implied) if implicit else world.documents
         ages = {
@@ -87,11 +89,11 @@ def add_implicit_services(world: World, before: ImplicitServices) -> ImplicitSer
         }
         created = world.created.update(ages) if implicit else world.created
     return ImplicitServices(
-        written=world.documents,
-        first=world.created,
+        stored_documents=world.documents,
+        stored_created=world.created,
         services=world.services,
-        found=exported,
-        made=implicit,
+        exported=exported,
+        implicit=implicit,
         documents=documents,
         created=created,
     )
@@ -132,7 +134,7 @@ def _read(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedS
             if port.port in tcp_ports and all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
     return _ExportedService(
-        reports, _age(merged.first.since), merged.clusters, merged.first.headless, tuple(ports.values())
+        reports, _age(merged.oldest.since), merged.clusters, merged.oldest.headless, tuple(ports.values())
     )
 
 
@@ -159,16 +161,18 @@ def _age(since: str) -> int:
 
 
 def _documents(
-    world: World, found: Mapping[ServiceKey, _ExportedService], before: Mapping[DocumentKey, _ImplicitService]
+    world: World,
+    exported: Mapping[ServiceKey, _ExportedService],
+    before: Mapping[DocumentKey, _ImplicitService],
 ) -> Iterator[tuple[DocumentKey, _ImplicitService]]:
     """Build implicit services oldest first, so older ones pick gateway ports first. Reuse unchanged ones."""
     used_ports = {
-        port.listens_at
+        port.dedicated_gateway_port
         for document in world.documents.values()
         if isinstance(document, GlobalService)
         for port in document.spec.ports
     }
-    for key, service in sorted(found.items(), key=lambda item: (item[1].since, item[0])):
+    for key, service in sorted(exported.items(), key=lambda item: (item[1].since, item[0])):
         ports = tuple(
             (port, _allocate_port(f"{key}:{port.port}", used_ports) if port.protocol == "TCP" else None)
             for port in service.ports
@@ -176,7 +180,7 @@ def _documents(
         document_key = DocumentKey("GlobalService", key.namespace, key.name)
         inputs = (service.clusters, service.headless, ports)
         previous = before.get(document_key)
-        if previous is not None and previous.says == inputs:
+        if previous is not None and previous.inputs == inputs:
             yield document_key, previous
             continue
         with suppress(ValidationError):  # An invalid agent report must not block planning for other services.
@@ -204,8 +208,8 @@ def _allocate_port(text: str, used_ports: set[int]) -> int:
     start = crc32(text.encode())
     port = next(
         number
-        for step in range(PORTS + 1)
-        if (number := FIRST_PORT + (start + step) % PORTS) not in used_ports
+        for step in range(PORT_COUNT + 1)
+        if (number := FIRST_PORT + (start + step) % PORT_COUNT) not in used_ports
     )
     used_ports.add(port)
     return port

@@ -28,7 +28,7 @@ class MergedExport:
     """A service merged from several exports. The values of the `oldest` export come first in each union."""
 
     clusters: tuple[ClusterName, ...]
-    first: Export
+    oldest: Export
     ports: tuple[ExportedPort, ...]
     ip_families: tuple[str, ...]
     conflicts: tuple[Conflict, ...]
@@ -44,7 +44,7 @@ def merge_exports(exports: Mapping[ClusterName, Export]) -> MergedExport:
     ports, conflicts = _merge_ports(ordered)
     return MergedExport(
         clusters=tuple(sorted(exports)),
-        first=ordered[0][1],
+        oldest=ordered[0][1],
         ports=ports,
         ip_families=tuple(dict.fromkeys(family for _, export in ordered for family in export.ip_families)),
         conflicts=(*conflicts, *_property_conflicts(ordered)),

@@ -68,10 +68,12 @@ SecurityFinding = tuple[Policy, str, str, str]
 
 
 def security_of(
-    service: GlobalService, policies: Iterable[AuthorizationPolicy], tokens: Iterable[RequestAuthentication]
+    service: GlobalService,
+    policies: Iterable[AuthorizationPolicy],
+    request_authentications: Iterable[RequestAuthentication],
 ) -> ServiceSecurity:
     """Return the authorization rules and JWT issuers of a service, in the order of the resources."""
-    selected = (document for document in tokens if selects_service(service, document))
+    selected = (document for document in request_authentications if selects_service(service, document))
     return _build_security(
         service,
         [policy for policy in policies if selects_service(service, policy)],
@@ -80,21 +82,25 @@ def security_of(
 
 
 def ingress_gateway_security(
-    service: GlobalService, policies: Iterable[AuthorizationPolicy], tokens: Iterable[RequestAuthentication]
+    service: GlobalService,
+    policies: Iterable[AuthorizationPolicy],
+    request_authentications: Iterable[RequestAuthentication],
 ) -> ServiceSecurity:
     """Return the extra rules for the public listener, from policies that select Istio's ingress gateway."""
     issuers = [
-        issuer for document in filter(selects_ingress_gateway, tokens) for issuer in token_sources(document)
+        issuer
+        for document in filter(selects_ingress_gateway, request_authentications)
+        for issuer in token_sources(document)
     ]
     return _build_security(
         service,
         [policy for policy in policies if selects_ingress_gateway(policy)],
-        [replace(source, at_entrance=True) for source in issuers],
+        [replace(source, public_listener_only=True) for source in issuers],
     )
 
 
 def _build_security(
-    service: GlobalService, policies: Iterable[AuthorizationPolicy], tokens: Iterable[JwtIssuer]
+    service: GlobalService, policies: Iterable[AuthorizationPolicy], issuers: Iterable[JwtIssuer]
 ) -> ServiceSecurity:
     by_action: dict[str, list[AccessPolicy]] = {}
     for policy in policies:
@@ -104,7 +110,7 @@ def _build_security(
         deny=tuple(by_action.get("DENY", ())),
         allow=tuple(allow) if allow is not None else None,
         audit=tuple(by_action.get("AUDIT", ())),
-        tokens=tuple(tokens),
+        jwt_issuers=tuple(issuers),
     )
 
 
@@ -131,14 +137,17 @@ def selects_service(service: GlobalService, document: SelectingDocument) -> bool
 
 
 def by_target(
-    documents: Ranked[Targeting], asked: Mapping[Rank, list[IndexKeys]] | None = None
+    documents: Ranked[Targeting], index_keys: Mapping[Rank, list[IndexKeys]] | None = None
 ) -> Index[GlobalService, Targeting]:
     """Index resources by the services that they select.
 
     `index_keys` can supply cached results of `selector_index_keys`.
     """
     return Index(
-        documents, asks=asked or selector_index_keys, marks=_service_index_keys, fits=selects_service
+        documents,
+        required_keys=index_keys or selector_index_keys,
+        subject_keys=_service_index_keys,
+        matches=selects_service,
     )
 
 
@@ -173,17 +182,17 @@ def _jwt_issuer(name: str, rule: TokenRulePart) -> JwtIssuer:
         name=name,
         issuer=rule.issuer,
         audiences=rule.audiences,
-        keys=rule.jwks or "",
-        keys_url=rule.jwks_uri or "",
+        jwks=rule.jwks or "",
+        jwks_url=rule.jwks_uri or "",
         timeout_s=rule.timeout or 5.0,
-        headers=tuple((header.name, header.prefix) for header in rule.from_headers),
-        params=rule.from_params,
-        cookies=rule.from_cookies,
-        forward=rule.forward_original_token,
+        from_headers=tuple((header.name, header.prefix) for header in rule.from_headers),
+        from_params=rule.from_params,
+        from_cookies=rule.from_cookies,
+        forward_token=rule.forward_original_token,
         payload_header=rule.output_payload_to_header or "",
-        claims=tuple((mapping.header, mapping.claim) for mapping in rule.output_claim_to_headers),
-        lists=tuple(sorted(_SPACE_DELIMITED_CLAIMS.union(rule.space_delimited_claims))),
-        required=rule.presence == "REQUIRED",
+        claim_to_headers=tuple((mapping.header, mapping.claim) for mapping in rule.output_claim_to_headers),
+        space_delimited_claims=tuple(sorted(_SPACE_DELIMITED_CLAIMS.union(rule.space_delimited_claims))),
+        is_required=rule.presence == "REQUIRED",
     )
 
 
@@ -277,10 +286,10 @@ def _reader(key: str, namespace: str, port: int) -> Reader:
 def check_security_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
-    tokens: Sequence[RequestAuthentication],
+    request_authentications: Sequence[RequestAuthentication],
     clusters: Iterable[Cluster] = (),
     federations: Iterable[Federation] = (),
-    aliases: Collection[str] = (),
+    trust_domain_aliases: Collection[str] = (),
 ) -> Iterator[SecurityFinding]:
     """Report security policies that can't be enforced, match no service, or deny all traffic.
 
@@ -288,9 +297,9 @@ def check_security_policies(
     """
     own_domains = {cluster.spec.trust_domain for cluster in clusters}
     partners = {federation.spec.trust_domain for federation in federations} - own_domains
-    documents: list[Policy] = [*policies, *tokens]
+    documents: list[Policy] = [*policies, *request_authentications]
     policy_index = by_target(policies)
-    jwt_index = by_target(tokens)
+    jwt_index = by_target(request_authentications)
     namespaces = {service.service.namespace for service in services}
     for document, matched in by_target(documents).among(services):
         if not selects_ingress_gateway(document) and not matched:
@@ -301,10 +310,10 @@ def check_security_policies(
         if policy.action == "ALLOW" and not policy.spec.rules:
             message = f"has no rules, so it denies all that no other policy allows{_tcp_caveat(matched)}"
             yield policy, "spec.rules", message, "add rules if this is unintended"
-        if not aliases or selects_ingress_gateway(policy):
+        if not trust_domain_aliases or selects_ingress_gateway(policy):
             yield from _check_workload_identities(policy, partners)
         if own_domains:
-            yield from _check_trust_domains(policy, {*own_domains, *partners, *aliases})
+            yield from _check_trust_domains(policy, {*own_domains, *partners, *trust_domain_aliases})
         for service in matched:
             yield from _check_unmatchable_rules(policy, service, jwt_index.of(service))
     for service in services:
@@ -400,9 +409,11 @@ def _is_workload(key: str, value: str) -> bool:
 
 
 def _check_unmatchable_rules(
-    policy: AuthorizationPolicy, service: GlobalService, tokens: Sequence[RequestAuthentication]
+    policy: AuthorizationPolicy,
+    service: GlobalService,
+    request_authentications: Sequence[RequestAuthentication],
 ) -> Iterator[SecurityFinding]:
-    verifies_jwt = any(document.spec.jwt_rules for document in tokens)
+    verifies_jwt = any(document.spec.jwt_rules for document in request_authentications)
     for index, rule in enumerate(policy.spec.rules):
         ports = [port.port for port in service.spec.ports]
         if all(_rule(rule, policy.metadata.namespace or "", port) == NEVER for port in ports):
@@ -423,11 +434,11 @@ def _check_deny_all(
     deny = [policy for policy in policies if policy.action == "DENY"]
     allow = [policy for policy in policies if policy.action == "ALLOW"]
     for policy in deny:
-        if all(_access_policy(policy, single_port).when == ALWAYS for single_port in service.by_port()):
+        if all(_access_policy(policy, single_port).condition == ALWAYS for single_port in service.by_port()):
             message = f"denies every request to {service.service}{_tcp_caveat([service])}"
             yield policy, "spec.rules", message, "limit the rules to the requests to deny"
     if allow and all(
-        _access_policy(policy, single_port).when == NEVER
+        _access_policy(policy, single_port).condition == NEVER
         for policy in allow
         for single_port in service.by_port()
     ):

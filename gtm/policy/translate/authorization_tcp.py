@@ -48,11 +48,11 @@ def _without_http_fields(rule: AccessRulePart) -> AccessRulePart:
 def check_connection_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
-    tokens: Sequence[RequestAuthentication],
+    request_authentications: Sequence[RequestAuthentication],
 ) -> Iterator[SecurityFinding]:
     """Report HTTP-only security settings that apply to a service without an HTTP port."""
     policy_index = by_target(policies)
-    jwt_index = by_target(tokens)
+    jwt_index = by_target(request_authentications)
     for service in services:
         protocol = service.spec.ports[0].protocol
         if service.has_requests:

@@ -50,23 +50,23 @@ class DocumentSet:
     services: Sequence[GlobalService]
     zones: Sequence[DnsZone]
     client_maps: Sequence[ClientMap]
-    tables: Sequence[RegionTable]
+    region_tables: Sequence[RegionTable]
     publications: Sequence[DnsPublication] = ()
-    rules: Sequence[DestinationRule] = ()
+    destination_rules: Sequence[DestinationRule] = ()
     virtual_services: Sequence[VirtualService] = ()
     gateway_routes: Sequence[HTTPRoute | GRPCRoute] = ()
-    gateway_connections: Sequence[TCPRoute | TLSRoute] = ()
+    connection_routes: Sequence[TCPRoute | TLSRoute] = ()
     gateways: Sequence[Gateway] = ()
     grants: Sequence[ReferenceGrant] = ()
-    entries: Sequence[ServiceEntry] = ()
-    peers: Sequence[PeerAuthentication] = ()
+    service_entries: Sequence[ServiceEntry] = ()
+    peer_authentications: Sequence[PeerAuthentication] = ()
     policies: Sequence[AuthorizationPolicy] = ()
-    tokens: Sequence[RequestAuthentication] = ()
+    request_authentications: Sequence[RequestAuthentication] = ()
     mixer: MixerResources = MixerResources()
     telemetries: Sequence[Telemetry] = ()
-    providers: Sequence[TelemetryProviders] = ()
+    telemetry_providers: Sequence[TelemetryProviders] = ()
     federations: Sequence[Federation] = ()
-    filters: Sequence[EnvoyFilter] = ()
+    envoy_filters: Sequence[EnvoyFilter] = ()
     rollouts: Sequence[Rollout] = ()
     sidecars: Sequence[Sidecar] = ()
     identities: Sequence[WorkloadIdentity] = ()
@@ -78,13 +78,13 @@ class DocumentSet:
         return {target.cluster for service in self.services for target in service.spec.targets or ()}
 
     @property
-    def with_agents(self) -> list[Cluster]:
+    def clusters_with_agents(self) -> list[Cluster]:
         """The clusters that are expected to have an agent: those without targets."""
         with_targets = self.target_clusters
         return [cluster for name, cluster in self.clusters.items() if name not in with_targets]
 
     @property
-    def serving(self) -> dict[str, Cluster]:
+    def all_clusters(self) -> dict[str, Cluster]:
         """All clusters as routing sees them. One with targets needs no resource and need not join."""
         clusters = dict(self.clusters)
         for name in self.target_clusters:
@@ -109,40 +109,40 @@ class DocumentSet:
         return [service for service in self.services if service.spec.ports]
 
 
-def build_document_set(ordered: Sequence[Document]) -> DocumentSet:
-    """Group resources by kind. `ordered` must be sorted oldest first."""
+def build_document_set(documents: Sequence[Document]) -> DocumentSet:
+    """Group resources by kind. `documents` must be sorted oldest first."""
     return DocumentSet(
-        clusters={doc.metadata.name: doc for doc in ordered if isinstance(doc, Cluster)},
-        witnesses={doc.metadata.name: doc for doc in ordered if isinstance(doc, Witness)},
-        services=[doc for doc in ordered if isinstance(doc, GlobalService)],
-        zones=[doc for doc in ordered if isinstance(doc, DnsZone)],
-        client_maps=[doc for doc in ordered if isinstance(doc, ClientMap)],
-        tables=[doc for doc in ordered if isinstance(doc, RegionTable)],
-        publications=[doc for doc in ordered if isinstance(doc, DnsPublication)],
-        rules=[doc for doc in ordered if isinstance(doc, DestinationRule)],
+        clusters={doc.metadata.name: doc for doc in documents if isinstance(doc, Cluster)},
+        witnesses={doc.metadata.name: doc for doc in documents if isinstance(doc, Witness)},
+        services=[doc for doc in documents if isinstance(doc, GlobalService)],
+        zones=[doc for doc in documents if isinstance(doc, DnsZone)],
+        client_maps=[doc for doc in documents if isinstance(doc, ClientMap)],
+        region_tables=[doc for doc in documents if isinstance(doc, RegionTable)],
+        publications=[doc for doc in documents if isinstance(doc, DnsPublication)],
+        destination_rules=[doc for doc in documents if isinstance(doc, DestinationRule)],
         virtual_services=inline_egress_gateway_routes(
-            [doc for doc in ordered if isinstance(doc, VirtualService)],
-            [doc for doc in ordered if isinstance(doc, Gateway)],
+            [doc for doc in documents if isinstance(doc, VirtualService)],
+            [doc for doc in documents if isinstance(doc, Gateway)],
         ),
-        gateway_routes=[doc for doc in ordered if isinstance(doc, HTTPRoute | GRPCRoute)],
-        gateway_connections=[doc for doc in ordered if isinstance(doc, TCPRoute | TLSRoute)],
-        gateways=[doc for doc in ordered if isinstance(doc, Gateway)],
-        grants=[doc for doc in ordered if isinstance(doc, ReferenceGrant)],
-        entries=[doc for doc in ordered if isinstance(doc, ServiceEntry)],
-        sidecars=[doc for doc in ordered if isinstance(doc, Sidecar)],
-        peers=[doc for doc in ordered if isinstance(doc, PeerAuthentication)],
-        policies=[doc for doc in ordered if isinstance(doc, AuthorizationPolicy)],
-        tokens=[doc for doc in ordered if isinstance(doc, RequestAuthentication)],
-        mixer=read_mixer(ordered),
-        telemetries=[doc for doc in ordered if isinstance(doc, Telemetry)],
-        providers=sorted(
-            (doc for doc in ordered if isinstance(doc, TelemetryProviders)), key=lambda doc: doc.key
+        gateway_routes=[doc for doc in documents if isinstance(doc, HTTPRoute | GRPCRoute)],
+        connection_routes=[doc for doc in documents if isinstance(doc, TCPRoute | TLSRoute)],
+        gateways=[doc for doc in documents if isinstance(doc, Gateway)],
+        grants=[doc for doc in documents if isinstance(doc, ReferenceGrant)],
+        service_entries=[doc for doc in documents if isinstance(doc, ServiceEntry)],
+        sidecars=[doc for doc in documents if isinstance(doc, Sidecar)],
+        peer_authentications=[doc for doc in documents if isinstance(doc, PeerAuthentication)],
+        policies=[doc for doc in documents if isinstance(doc, AuthorizationPolicy)],
+        request_authentications=[doc for doc in documents if isinstance(doc, RequestAuthentication)],
+        mixer=read_mixer(documents),
+        telemetries=[doc for doc in documents if isinstance(doc, Telemetry)],
+        telemetry_providers=sorted(
+            (doc for doc in documents if isinstance(doc, TelemetryProviders)), key=lambda doc: doc.key
         ),
         identities=sorted(
-            (doc for doc in ordered if isinstance(doc, WorkloadIdentity)), key=lambda doc: doc.key
+            (doc for doc in documents if isinstance(doc, WorkloadIdentity)), key=lambda doc: doc.key
         ),
-        plugins=[doc for doc in ordered if isinstance(doc, WasmPlugin)],
-        filters=[doc for doc in ordered if isinstance(doc, EnvoyFilter)],
-        rollouts=[doc for doc in ordered if isinstance(doc, Rollout)],
-        federations=[doc for doc in ordered if isinstance(doc, Federation)],
+        plugins=[doc for doc in documents if isinstance(doc, WasmPlugin)],
+        envoy_filters=[doc for doc in documents if isinstance(doc, EnvoyFilter)],
+        rollouts=[doc for doc in documents if isinstance(doc, Rollout)],
+        federations=[doc for doc in documents if isinstance(doc, Federation)],
     )

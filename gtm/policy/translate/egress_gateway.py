@@ -36,15 +36,15 @@ def egress_gateway_names(gateways: Iterable[Gateway]) -> set[str]:
     }
 
 
-def remove_egress_hop(document: VirtualService, names: set[str]) -> VirtualService:
-    """Remove the hop through the Gateways in `names` from one VirtualService."""
-    if not names:
+def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> VirtualService:
+    """Remove the hop through the Gateways in `egress_gateways` from one VirtualService."""
+    if not egress_gateways:
         return document
     namespace = document.metadata.namespace or ""
     spec = document.spec
 
     def is_egress(name: str) -> bool:
-        return (name if "/" in name else f"{namespace}/{name}") in names
+        return (name if "/" in name else f"{namespace}/{name}") in egress_gateways
 
     gateway_lists = [match.gateways for route in spec.http for match in route.match]
     gateway_lists += [

@@ -66,17 +66,17 @@ class RouteScope(NamedTuple):
     `breadth` is the specificity of the host name that matched.
     """
 
-    inside: bool = False
+    internal: bool = False
     public: bool = False
     ports: frozenset[int] = frozenset()
     breadth: tuple[bool, int] = (False, 0)
 
     def joined(self, other: "RouteScope") -> "RouteScope":
         """Return the union of both."""
-        has_all_ports = any(scope.inside and not scope.ports for scope in (self, other))
+        has_all_ports = any(scope.internal and not scope.ports for scope in (self, other))
         ports = frozenset[int]() if has_all_ports else self.ports | other.ports
         public = self.public or other.public
-        return RouteScope(self.inside or other.inside, public, ports, min(self.breadth, other.breadth))
+        return RouteScope(self.internal or other.internal, public, ports, min(self.breadth, other.breadth))
 
 
 _Attachment = tuple[RouteDocument, dict[str, RouteScope]]
@@ -85,14 +85,14 @@ _Attachment = tuple[RouteDocument, dict[str, RouteScope]]
 
 def route_rules(
     documents: Ranked[RouteDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     owners: HostOwners = NO_OWNERS,
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `documents` are ranked by age. Hosts in `owners` are skipped."""
     memo = memo or Memo()
-    return memo.each(
-        _service_rules, memo.gather(_attachments, key_by_rank(documents), directory, owners), directory
+    return memo.map_items(
+        _service_rules, memo.map_grouped(_attachments, key_by_rank(documents), host_index, owners), host_index
     )
 
 
@@ -103,7 +103,7 @@ def _attachments(
     if not document.spec.rules:
         return attachments
     for key, host, scope in route_attachments(document, host_index):
-        if not owners.owner(host, inside=scope.inside, breadth=scope.breadth):
+        if not owners.owner(host, internal=scope.internal, breadth=scope.breadth):
             _, hosts = attachments.setdefault(key, (document, {}))
             hosts[host] = hosts[host].joined(scope) if host in hosts else scope
     return attachments
@@ -130,7 +130,7 @@ def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostInde
 
 
 def route_attachments(
-    document: RouteDocument, directory: HostIndex
+    document: RouteDocument, host_index: HostIndex
 ) -> Iterator[tuple[ServiceKey, str, RouteScope]]:
     """Yield each service and authority that a route attaches to, with the traffic that it applies to."""
     namespace = document.metadata.namespace or ""
@@ -140,28 +140,28 @@ def route_attachments(
             if key.namespace != namespace:
                 # A consumer route applies to one namespace's callers, which gateways can't identify.
                 continue
-            service_ports = directory.ports.get(key, ())
+            service_ports = host_index.ports.get(key, ())
             ports = frozenset({parent.port} if parent.port is not None and len(service_ports) > 1 else ())
             if not ports <= set(service_ports):
                 continue
-            for host in sorted(directory.hosts.get(key, ())):
-                yield key, host, RouteScope(inside=True, ports=ports)
-    listeners = directory.attached_listeners(document)
+            for host in sorted(host_index.hosts.get(key, ())):
+                yield key, host, RouteScope(internal=True, ports=ports)
+    listeners = host_index.attached_listeners(document)
     if not listeners:
         return
     for name in hosts_of(document):
-        for key, hosts in directory.match_hosts(document, name).items():
+        for key, hosts in host_index.match_hosts(document, name).items():
             for host in sorted(hosts):
                 if any(listener.admits(host) for listener in listeners):
                     yield key, host, RouteScope(public=True, breadth=host_breadth(name))
 
 
-def translate_route(document: RouteDocument, callers: RouteScope, directory: HostIndex) -> Iterator[Rule]:
+def translate_route(document: RouteDocument, scope: RouteScope, host_index: HostIndex) -> Iterator[Rule]:
     """Translate a route into one rule per match."""
     rules: Sequence[RulePart] = document.spec.rules
     for index, rule in enumerate(rules):
-        for path, match in _matches(rule, callers):
-            yield _rule(document, index, path, match, directory)
+        for path, match in _matches(rule, scope):
+            yield _rule(document, index, path, match, host_index)
 
 
 def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
@@ -170,14 +170,14 @@ def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
     gRPC rules sort by the length of the service name, then of the method name.
     """
     match = rule.matches[0]
-    if match.grpc:
+    if match.grpc_only:
         method_path = match.path.value.replace(_ANY_NAME, "") if match.path is not None else ""
         service, _, method = method_path.removeprefix("/").partition("/")
         return -1, -len(service), -len(method), -len(match.headers), 0
     path = match.path or TextMatch("segments", "/")
     methods = [field for field in match.headers if field.name == ":method"]
     rank = {"exact": 0, "regex": 1}.get(path.kind, 2)
-    return rank, -len(path.value), -len(methods), len(methods) - len(match.headers), -len(match.queries)
+    return rank, -len(path.value), -len(methods), len(methods) - len(match.headers), -len(match.query_params)
 
 
 def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
@@ -189,7 +189,7 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
             path = _grpc_path(call.method) if call.method is not None else None
             yield (
                 "/",
-                Match(path=path, headers=fields, grpc=True, egress=internal, public=public, ports=ports),
+                Match(path=path, headers=fields, grpc_only=True, egress=internal, public=public, ports=ports),
             )
         return
     for match in rule.matches or (HttpRouteMatchPart(),):
@@ -202,7 +202,7 @@ def _matches(rule: RulePart, scope: RouteScope) -> Iterator[tuple[str, Match]]:
             Match(
                 path=_PATHS[kind](value),
                 headers=(*method, *_fields(match.headers)),
-                queries=_fields(match.query_params),
+                query_params=_fields(match.query_params),
                 egress=internal,
                 public=public,
                 ports=ports,
@@ -217,10 +217,10 @@ _PATHS = {
 }
 
 
-def _fields(parts: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
+def _fields(matches: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
     """Translate header or query matches. If a name is repeated, the first match is used."""
     by_name: dict[str, FieldMatch] = {}
-    for match in parts:
+    for match in matches:
         text = TextMatch("exact" if match.type == "Exact" else "regex", match.value)
         by_name.setdefault(match.name, FieldMatch(match.name, text))
     return tuple(by_name.values())
@@ -249,36 +249,38 @@ def _rule(document: RouteDocument, index: int, path: str, match: Match, host_ind
             service=(key := host_index.resolve_backend(document, backend)),
             port=host_index.port_of(key, backend.port),
             weight=backend.weight,
-            request=_header_change([entry.request_header_modifier for entry in backend.filters]),
-            response=_header_change([entry.response_header_modifier for entry in backend.filters]),
+            request_headers=_header_change([entry.request_header_modifier for entry in backend.filters]),
+            response_headers=_header_change([entry.response_header_modifier for entry in backend.filters]),
         )
         for backend in rule.backend_refs
         if backend.weight
     )
     lacks_backend = redirect is None and not destinations
-    no_backend_status = _NO_BACKEND[match.grpc]
+    no_backend_status = _NO_BACKEND[match.grpc_only]
     translated_redirect = None
     if redirect is not None and redirect.request_redirect is not None:
-        translated_redirect = _redirect(redirect.request_redirect, path, host_index.listening(document))
+        translated_redirect = _redirect(
+            redirect.request_redirect, path, host_index.custom_listener_ports(document)
+        )
     http_rule = rule if isinstance(rule, HttpRouteRulePart) else HttpRouteRulePart()
     return Rule(
         name=f"{document.metadata.name}/{rule.name or index}",
         matches=(translated_redirect.narrowed(match) if translated_redirect is not None else match,),
         destinations=destinations,
         redirect=translated_redirect,
-        answer=FixedResponse(
+        direct_response=FixedResponse(
             status=no_backend_status, body="this route has no backend with a weight above 0\n"
         )
         if lacks_backend
         else None,
         rewrite=_rewrite(rewrite.url_rewrite, path) if rewrite and rewrite.url_rewrite else None,
-        request=_header_change([entry.request_header_modifier for entry in rule.filters]),
-        response=_header_change([entry.response_header_modifier for entry in rule.filters]),
+        request_headers=_header_change([entry.request_header_modifier for entry in rule.filters]),
+        response_headers=_header_change([entry.response_header_modifier for entry in rule.filters]),
         timeout_s=http_rule.timeouts.request,
         retry=_retry(http_rule),
         mirrors=tuple(_mirrors(rule.filters, document, host_index)),
         cors=_cors(cors.cors) if cors and cors.cors else None,
-        missing=no_backend_status,
+        missing_destination_status=no_backend_status,
         session=_session(document, index),
     )
 
@@ -325,8 +327,8 @@ def _redirect(redirect: RequestRedirectPart, matched_prefix: str, ports: tuple[i
         scheme=redirect.scheme or "",
         authority=redirect.hostname or "",
         port=port,
-        own_port=port is None and redirect.scheme is not None and redirect.hostname is None,
-        kept=ports if redirect.hostname and port is None and redirect.scheme is None else (),
+        use_scheme_port=port is None and redirect.scheme is not None and redirect.hostname is None,
+        preserved_ports=ports if redirect.hostname and port is None and redirect.scheme is None else (),
         path=full or "",
         prefix=prefix or "",
         regex=expression,
@@ -337,7 +339,7 @@ def _rewrite(rewrite: UrlRewritePart, matched_prefix: str) -> Rewrite:
     if rewrite.path is None:
         return Rewrite(authority=rewrite.hostname)
     full, expression, prefix = _path(rewrite.path, matched_prefix)
-    return Rewrite(authority=rewrite.hostname, full=full, regex=expression, prefix=prefix)
+    return Rewrite(authority=rewrite.hostname, full_path=full, regex=expression, prefix=prefix)
 
 
 def _path(
@@ -363,9 +365,9 @@ def _cors(cors: CorsFilterPart) -> Cors:
         ),
         methods=cors.allow_methods,
         headers=cors.allow_headers,
-        exposed=cors.expose_headers,
+        exposed_headers=cors.expose_headers,
         max_age_s=cors.max_age,
-        credentials=cors.allow_credentials or None,
+        allow_credentials=cors.allow_credentials or None,
     )
 
 
@@ -392,7 +394,7 @@ def _mirrors(
         key = host_index.resolve_backend(document, mirror.backend_ref)
         if key is not None:
             port = host_index.port_of(key, mirror.backend_ref.port)
-            yield Mirror(service=key, port=port, parts=_parts_per_million(mirror))
+            yield Mirror(service=key, port=port, per_million=_parts_per_million(mirror))
 
 
 def _parts_per_million(mirror: RequestMirrorPart) -> int:

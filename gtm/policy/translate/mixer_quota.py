@@ -71,13 +71,13 @@ class MixerResources:
     handlers: Sequence[MixerHandler | MemQuota | RedisQuota] = ()
 
     @cached_property
-    def bound(self) -> Index[GlobalService, QuotaSpecBinding]:
+    def bindings_by_service(self) -> Index[GlobalService, QuotaSpecBinding]:
         """Bindings, indexed by service."""
         return Index(
             self.bindings,
-            asks=_bound_names,
-            marks=lambda service: ("*", service.metadata.name.partition(".")[0]),
-            fits=lambda service, binding: binds(binding, service),
+            required_keys=_bound_names,
+            subject_keys=lambda service: ("*", service.metadata.name.partition(".")[0]),
+            matches=lambda service, binding: binds(binding, service),
         )
 
     @cached_property
@@ -93,7 +93,7 @@ class MixerResources:
         return _by_name(self.handlers)
 
     @cached_property
-    def rules_giving(self) -> Index[Iterable[str], MixerRule]:
+    def rules_by_instance(self) -> Index[Iterable[str], MixerRule]:
         """Rules, indexed by the names of their instances."""
         return _by_name(
             self.rules, lambda rule: [name for action in rule.spec.actions for name in action.instances]
@@ -112,9 +112,9 @@ def _by_name(
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
-        asks=lambda document: [[name.partition(".")[0]] for name in names(document)],
-        marks=lambda texts: [text.partition(".")[0] for text in texts],
-        fits=lambda *_: True,
+        required_keys=lambda document: [[name.partition(".")[0]] for name in names(document)],
+        subject_keys=lambda texts: [text.partition(".")[0] for text in texts],
+        matches=lambda *_: True,
     )
 
 
@@ -153,7 +153,7 @@ def read_mixer(documents: Iterable[DocumentBase]) -> MixerResources:
 
 
 def quota_limits(service: GlobalService, mixer: MixerResources) -> tuple[Limit, ...]:
-    return bound_limits(service, mixer.bound.of(service), mixer)
+    return bound_limits(service, mixer.bindings_by_service.of(service), mixer)
 
 
 def bound_limits(
@@ -191,28 +191,30 @@ def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[Quota
         for reference in binding.spec.quota_specs
     }
     yield from (
-        spec for spec in mixer.specs_named.of(name for name, _ in spec_keys) if spec.place in spec_keys
+        spec
+        for spec in mixer.specs_named.of(name for name, _ in spec_keys)
+        if spec.name_and_namespace in spec_keys
     )
 
 
-def refers_to(text: str, own: str, to: tuple[str, str]) -> bool:
-    """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `own`, refers to `to`."""
-    name, _, rest = text.partition(".")
-    return (name, rest.partition(".")[2] or own) == to
+def refers_to(reference: str, namespace: str, target: tuple[str, str]) -> bool:
+    """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `namespace`, refers to `target`."""
+    name, _, rest = reference.partition(".")
+    return (name, rest.partition(".")[2] or namespace) == target
 
 
 def instance_handlers(
     instance: MixerInstance | MixerQuota, mixer: MixerResources
 ) -> Iterator[tuple[MixerRule, MixerHandler | MemQuota | RedisQuota]]:
     """Yield (rule, handler) for each rule that sends an instance to a handler."""
-    for rule in mixer.rules_giving.of([instance.metadata.name]):
+    for rule in mixer.rules_by_instance.of([instance.metadata.name]):
         namespace = rule.metadata.namespace or ""
         for action in rule.spec.actions:
-            if any(refers_to(name, namespace, instance.place) for name in action.instances):
+            if any(refers_to(name, namespace, instance.name_and_namespace) for name in action.instances):
                 yield from (
                     (rule, handler)
                     for handler in mixer.handlers_named.of([action.handler])
-                    if refers_to(action.handler, namespace, handler.place)
+                    if refers_to(action.handler, namespace, handler.name_and_namespace)
                 )
 
 
@@ -230,7 +232,9 @@ def _charges(
     name: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
 ) -> Iterator[_Charge]:
     clauses = tuple(
-        _check(_resolve_value((_attribute(attribute),), service), translate_string_match(text), wanted=True)
+        _check(
+            _resolve_value((_attribute(attribute),), service), translate_string_match(text), should_match=True
+        )
         for match in rule.match
         for attribute, text in match.clause.items()
     )
@@ -250,7 +254,7 @@ def _charges(
                 (
                     quota
                     for quota in handler_quotas(handler)
-                    if refers_to(quota.name, namespace, instance.place)
+                    if refers_to(quota.name, namespace, instance.name_and_namespace)
                 ),
                 None,
             )
@@ -283,13 +287,13 @@ def _limits(charge: _Charge) -> Iterator[Limit]:
         yield Limit(
             name=f"{charge.name}-{number}",
             requests=quota.max_amount,
-            per_s=window,
+            window_s=window,
             burst=quota.max_amount,
             cost=charge.cost,
-            account=f"{charge.account} {number}",
-            when=(*charge.when, *matches),
-            unless=tuple(unless),
-            each=client_keys,
+            bucket_group=f"{charge.account} {number}",
+            matches=(*charge.when, *matches),
+            exemptions=tuple(unless),
+            bucket_keys=client_keys,
         )
         if not matches:
             return
@@ -300,7 +304,7 @@ def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> l
     if isinstance(quota, QuotaPart):
         return []
     return [
-        _check(charge.dimensions[name], TextMatch("exact", value), wanted=True)
+        _check(charge.dimensions[name], TextMatch("exact", value), should_match=True)
         if name in charge.dimensions
         else False
         for name, value in quota.dimensions.items()
@@ -308,20 +312,22 @@ def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _Charge) -> l
 
 
 def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldMatch | bool:
-    return _check(_resolve_value(comparison.value, service), comparison.text, wanted=comparison.wanted)
+    return _check(
+        _resolve_value(comparison.value, service), comparison.text, should_match=comparison.should_match
+    )
 
 
-def _check(resolved: _ResolvedValue, text: TextMatch, *, wanted: bool) -> FieldMatch | bool:
+def _check(resolved: _ResolvedValue, text: TextMatch, *, should_match: bool) -> FieldMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
     if resolved.header is None:
-        return (resolved.text is not None and _fits(resolved.text, text)) is wanted
+        return (resolved.text is not None and _fits(resolved.text, text)) is should_match
     if resolved.header == ADDRESS:
-        return not wanted  # The address is in no header, so it cannot be compared.
+        return not should_match  # The address is in no header, so it cannot be compared.
     if text.kind == "exact" and resolved.text is not None and text.value == resolved.text:
         # The fallback literal matches when the header is missing.
-        return FieldMatch(resolved.header, TextMatch("present"), invert=wanted)
+        return FieldMatch(resolved.header, TextMatch("present"), invert=should_match)
     match = path_header_match(text) if resolved.header == ":path" else FieldMatch(resolved.header, text)
-    return FieldMatch(match.name, match.text, invert=not wanted)
+    return FieldMatch(match.name, match.text, invert=not should_match)
 
 
 def _fits(value: str, text: TextMatch) -> bool:

@@ -28,42 +28,46 @@ class EffectiveMtls:
     path: str
 
     @property
-    def opens(self) -> bool:
+    def allows_plaintext(self) -> bool:
         """Return whether callers without a certificate are accepted."""
         return self.mode in _PLAINTEXT_MODES and _has_selector(self.document)
 
 
 def effective_mtls(
-    service: GlobalService, port: int, peers: Sequence[PeerAuthentication]
+    service: GlobalService, port: int, peer_authentications: Sequence[PeerAuthentication]
 ) -> EffectiveMtls | None:
     """Return the effective mTLS mode of a service port, or None if no resource sets one.
 
-    `peers` must be sorted oldest first. As in Istio, a resource with a selector overrides a namespace-wide
+    `peer_authentications` must be sorted oldest first. As in Istio, a resource with a selector overrides a namespace-wide
     one, which overrides a mesh-wide one. At each level only the oldest resource applies.
     """
-    for document in _levels(service, peers):
+    for document in _levels(service, peer_authentications):
         for path, mode in _port_modes(service, port, document):
             if mode != "UNSET":
                 return EffectiveMtls(mode, document, path)
     return None
 
 
-def plaintext_ports(service: GlobalService, peers: Sequence[PeerAuthentication]) -> frozenset[int]:
+def plaintext_ports(
+    service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
+) -> frozenset[int]:
     """Return the service ports on which the ingress listener accepts plaintext as well as mutual TLS.
 
     Only HTTP ports qualify, because other plaintext traffic doesn't identify its service.
     """
-    if not peers:
+    if not peer_authentications:
         return frozenset()
     by_port = {
-        port.port: effective_mtls(service, port.port, peers) for port in service.spec.ports if port.is_http
+        port.port: effective_mtls(service, port.port, peer_authentications)
+        for port in service.spec.ports
+        if port.is_http
     }
-    return frozenset(port for port, mtls in by_port.items() if mtls is not None and mtls.opens)
+    return frozenset(port for port, mtls in by_port.items() if mtls is not None and mtls.allows_plaintext)
 
 
-def is_strict(service: GlobalService, port: int, peers: Sequence[PeerAuthentication]) -> bool:
+def is_strict(service: GlobalService, port: int, peer_authentications: Sequence[PeerAuthentication]) -> bool:
     """Return whether a PeerAuthentication requires mutual TLS from a port's local callers too."""
-    mtls = effective_mtls(service, port, peers)
+    mtls = effective_mtls(service, port, peer_authentications)
     return mtls is not None and mtls.mode == "STRICT"
 
 
@@ -111,13 +115,15 @@ def _has_selector(document: PeerAuthentication) -> bool:
 
 def check_peer_authentications(
     services: Sequence[GlobalService],
-    peers: Sequence[PeerAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
     policies: Sequence[AuthorizationPolicy],
 ) -> Iterator[PeerAuthenticationFinding]:
     """Report PeerAuthentications that have no effect, and those that allow plaintext."""
-    peer_index = by_target(peers)
+    peer_index = by_target(peer_authentications)
     policy_index = by_target(policies)
-    oldest = {peer.metadata.namespace: peer for peer in reversed(peers) if not _has_selector(peer)}
+    oldest = {
+        peer.metadata.namespace: peer for peer in reversed(peer_authentications) if not _has_selector(peer)
+    }
     for document, matched in peer_index.among(services):
         if not _has_selector(document):
             yield from _check_without_selector(document, oldest[document.metadata.namespace])
@@ -171,7 +177,7 @@ def _check_plaintext(
     has_authorization = any(policy.action != "AUDIT" for policy in policies)
     for port in service.spec.ports:
         mtls = effective_mtls(service, port.port, peer_authentications)
-        if mtls is None or mtls.document is not document or not mtls.opens:
+        if mtls is None or mtls.document is not document or not mtls.allows_plaintext:
             continue
         target = f"{service.service} on port {port.port}"
         if not port.is_http:
@@ -189,18 +195,18 @@ def _check_plaintext(
 
 def check_strict_mtls_conflicts(
     services: Sequence[GlobalService],
-    peers: Sequence[PeerAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
     rules: Sequence[DestinationRule],
     *,
-    istio_mutual: bool = False,
+    has_workload_identity: bool = False,
 ) -> Iterator[tuple[DestinationRule, str, str, str]]:
     """Report DestinationRules without mutual TLS for endpoints that a PeerAuthentication makes STRICT."""
-    peer_index = by_target(peers)
-    if not peers:
+    peer_index = by_target(peer_authentications)
+    if not peer_authentications:
         return
     for rule, matched in index_rules_by_host(rules).among(services):
         tls = rule.spec.traffic_policy.tls
-        if tls is None or tls.mode == "MUTUAL" or (istio_mutual and tls.mode == "ISTIO_MUTUAL"):
+        if tls is None or tls.mode == "MUTUAL" or (has_workload_identity and tls.mode == "ISTIO_MUTUAL"):
             continue
         for service in matched:
             modes = [

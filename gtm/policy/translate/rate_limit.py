@@ -16,15 +16,17 @@ from gtm.policy.translate.virtual_service import translate_string_match
 
 
 def translate_rate_limits(
-    document: GlobalService, gateways: int, more: tuple[Limit, ...] = ()
+    document: GlobalService, gateway_count: int, extra_limits: tuple[Limit, ...] = ()
 ) -> ServiceLimits:
-    """Return a service's limits at each of its `gateways` gateways, followed by the limits in `more`."""
+    """Return a service's limits at each of its `gateway_count` gateways, followed by the limits in `extra_limits`."""
     settings = document.spec.rate_limits
     if settings is None:
-        return ServiceLimits(limits=more)
-    limits = tuple(_limit(rule, frozenset(settings.sides), max(gateways, 1)) for rule in settings.rules)
+        return ServiceLimits(limits=extra_limits)
+    limits = tuple(_limit(rule, frozenset(settings.sides), max(gateway_count, 1)) for rule in settings.rules)
     return ServiceLimits(
-        limits=(*limits, *more), status=settings.status, headers=tuple(sorted(settings.headers.items()))
+        limits=(*limits, *extra_limits),
+        status=settings.status,
+        headers=tuple(sorted(settings.headers.items())),
     )
 
 
@@ -37,18 +39,20 @@ def path_header_match(text: TextMatch) -> FieldMatch:
     return FieldMatch(":path", text)
 
 
-def _limit(rule: RateLimitPart, sides: frozenset[str], gateway_count: int) -> Limit:
+def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -> Limit:
     divisor = gateway_count if rule.of == "fleet" else 1
     burst = rule.burst or rule.requests
     return Limit(
         name=rule.name,
         requests=rule.requests,
         # Lengthen the interval instead of dividing the requests, which could give less than one.
-        per_s=rule.per * divisor,
+        window_s=rule.per * divisor,
         burst=math.ceil(burst / divisor),
-        when=_fields(rule.match),
-        each=_client_keys(rule.each_client),
-        sides=frozenset(listener for listener in ("egress", "public", "ingress") if listener in sides),
+        matches=_fields(rule.match),
+        bucket_keys=_client_keys(rule.each_client),
+        listeners=frozenset(
+            listener for listener in ("egress", "public", "ingress") if listener in listeners
+        ),
     )
 
 

@@ -123,7 +123,7 @@ def _external_endpoints(entry: ServiceEntry, host: str, port: EntryPortPart) -> 
 
 
 def _service(
-    key: ServiceKey, ports: Sequence[EntryPortPart], sites: dict[int, ExternalEndpoints]
+    key: ServiceKey, ports: Sequence[EntryPortPart], endpoints: dict[int, ExternalEndpoints]
 ) -> ExternalHostService:
     # HTTP ports come first. They are selected by authority, and TLS ports by SNI.
     ordered = sorted(ports, key=lambda port: _PROTOCOLS.get(port.protocol, "TCP") in {"TLS", "TCP"})
@@ -138,7 +138,7 @@ def _service(
     return ExternalHostService.model_construct(
         metadata=Metadata.model_construct(name=key.name, namespace=key.namespace, labels={}, annotations={}),
         spec=GlobalServiceSpec.model_construct(ports=service_ports, timeouts=timeouts),
-        sites=sites,
+        sites=endpoints,
     )
 
 

@@ -35,13 +35,13 @@ def inbound_ports(
     services: Iterable[GlobalService],
     sidecars: Sequence[Sidecar],
     policies: Sequence[AuthorizationPolicy],
-    tokens: Sequence[RequestAuthentication],
-    peers: Sequence[PeerAuthentication],
+    request_authentications: Sequence[RequestAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
 ) -> dict[ServiceKey, tuple[InboundPort, ...]]:
-    """Return the inbound ports of the services that have any. `sidecars` and `peers` must be oldest first."""
+    """Return the inbound ports of the services that have any. `sidecars` and `peer_authentications` must be oldest first."""
     policy_index = by_target(policies)
-    jwt_index = by_target(tokens)
-    peer_index = by_target(peers)
+    jwt_index = by_target(request_authentications)
+    peer_index = by_target(peer_authentications)
     ports: dict[ServiceKey, tuple[InboundPort, ...]] = {}
     for service, sidecar in _applied(services, sidecars):
         for ingress in sidecar.spec.ingress:
@@ -57,9 +57,9 @@ def inbound_ports(
             port = InboundPort(
                 port=ingress.port.number,
                 protocol=protocol,
-                application=ingress.application,
+                application_address=ingress.application,
                 security=security,
-                plaintext=mtls is None or mtls.mode != "STRICT",
+                accepts_plaintext=mtls is None or mtls.mode != "STRICT",
             )
             ports[service.service] = (*ports.get(service.service, ()), port)
     return ports

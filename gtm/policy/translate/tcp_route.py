@@ -28,12 +28,12 @@ _CLOSED = "its connections are closed"
 
 
 def translate_connection_routes(
-    documents: Sequence[ConnectionDocument], directory: HostIndex, services: Services
+    documents: Sequence[ConnectionDocument], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
     rules_by_port: dict[ServicePortKey, list[ConnectionRule]] = {}
     for document in documents:
-        for port_key, rule in _rules(document, directory, services):
+        for port_key, rule in _rules(document, host_index, services):
             rules_by_port.setdefault(port_key, []).append(rule)
     return {port_key: sort_by_sni_specificity(rules) for port_key, rules in rules_by_port.items()}
 
@@ -52,7 +52,7 @@ def _rules(
             (key, port),
             ConnectionRule(
                 destinations=_destinations(document, service_port, host_index, services),
-                names=names,
+                server_names=names,
                 egress=not uses_sni or (key, port) in internal,
                 public=not uses_sni or (key, port) in public,
             ),
@@ -95,9 +95,11 @@ def _public_ports(
     backends = host_index.backends_of(document)
     # A missing Gateway has no known port, so use the port of the first backend.
     assumed_backends = backends[:1] if 0 in listener_ports else []
-    guessed = {port.listens_at for key in assumed_backends for port in services[key].spec.ports}
+    guessed = {port.dedicated_gateway_port for key in assumed_backends for port in services[key].spec.ports}
     candidates = {
-        candidate for number in listener_ports | guessed for candidate in host_index.opened.get(number, ())
+        candidate
+        for number in listener_ports | guessed
+        for candidate in host_index.by_gateway_port.get(number, ())
     }
     for _, key in sorted(candidates):
         # Without this check, anyone who can create a Gateway could capture any service's connections.
@@ -106,7 +108,8 @@ def _public_ports(
         ports += [
             (key, port.port)
             for port in services[key].spec.ports
-            if port.listens_at and (port.listens_at in listener_ports or key in assumed_backends)
+            if port.dedicated_gateway_port
+            and (port.dedicated_gateway_port in listener_ports or key in assumed_backends)
         ]
     return ports
 
@@ -131,19 +134,19 @@ def _destinations(
 
 def check_tcp_and_tls_routes(
     documents: Sequence[ConnectionDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
-    taken: Mapping[ServicePortKey, object],
+    virtual_service_ports: Mapping[ServicePortKey, object],
 ) -> Iterator[ConnectionRouteFinding | Finding]:
-    """Report unused or conflicting routes and invalid backends. VirtualServices own the ports in `taken`."""
+    """Report unused or conflicting routes and invalid backends. VirtualServices own the ports in `virtual_service_ports`."""
     owners: dict[ServicePortKey, ConnectionDocument] = {}
     for document in documents:
-        port_keys = [port_key for port_key, _ in _rules(document, directory, services)]
+        port_keys = [port_key for port_key, _ in _rules(document, host_index, services)]
         if not port_keys:
-            yield _unattached_finding(document, directory)
+            yield _unattached_finding(document, host_index)
         for port_key in port_keys:
             owner = owners.setdefault(port_key, document)
-            if port_key in taken:
+            if port_key in virtual_service_ports:
                 message = f"a VirtualService already routes the connections of {port_key[0]}"
                 yield Severity.ERROR, document, "spec.parentRefs", message, "use only one of the two kinds"
             elif owner is not document and isinstance(document, TCPRoute):
@@ -151,14 +154,14 @@ def check_tcp_and_tls_routes(
                 yield Severity.ERROR, document, "spec.parentRefs", message, "merge them into one"
         for index, backend in enumerate(document.spec.rules[0].backend_refs):
             path = f"spec.rules[0].backendRefs[{index}]"
-            key = directory.backend_key(document, backend)
+            key = host_index.backend_key(document, backend)
             if not backend.has_known_kind:
                 message = f"gateways can't route to a {backend.kind}: {_CLOSED}"
                 yield undefined_destination(document, f"{path}.kind", message, "use kind: Service")
             elif key not in services:
                 hint = suggest_name(backend.name, sorted({service.name for service in services}))
                 yield undefined_destination(document, path, f"{key} names no GlobalService: {_CLOSED}", hint)
-            elif not directory.may_refer(document, key):
+            elif not host_index.may_refer(document, key):
                 message = f"no ReferenceGrant allows a reference to {key}: {_CLOSED}"
                 yield Severity.WARNING, document, path, message, f"add one in {key.namespace}"
             elif all(port.protocol not in {"TCP", "TLS"} for port in services[key].spec.ports):

@@ -70,7 +70,7 @@ class Providers:
     logs: Mapping[str, Log]
     tracers: Mapping[str, Tracer]
     metrics: frozenset[str]
-    named: frozenset[str]
+    names: frozenset[str]
     default_logs: tuple[str, ...] = ("stdout-json",)
     default_tracing: tuple[str, ...] = ()
     default_metrics: tuple[str, ...] = (_PROMETHEUS,)
@@ -96,7 +96,7 @@ def read_providers(documents: Iterable[TelemetryProviders]) -> Providers:
         metrics=frozenset(
             {_PROMETHEUS, *(name for name, provider in providers.items() if provider.prometheus)}
         ),
-        named=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
+        names=frozenset({*BUILT_IN, _PROMETHEUS, _ISTIO, *providers}),
         default_logs=first_default("access_logging", ("stdout-json",)),
         default_tracing=first_default("tracing", ()),
         default_metrics=first_default("metrics", (_PROMETHEUS,)),
@@ -154,7 +154,7 @@ def _tracer(provider: ProviderPart) -> Tracer | None:
             collector=Collector(host=_host(zipkin.service), port=zipkin.port),
             path=zipkin.path,
             max_tag_length=zipkin.max_tag_length or 256,
-            short_ids=zipkin.enable64bit_trace_id,
+            use_64bit_trace_ids=zipkin.enable64bit_trace_id,
         )
     return None
 
@@ -199,9 +199,9 @@ def telemetry_of(
 
 
 @lru_cache(maxsize=1 << 8)
-def _intern(told: ServiceTelemetry) -> ServiceTelemetry:
+def _intern(telemetry: ServiceTelemetry) -> ServiceTelemetry:
     """Intern the settings, so that equal settings share one object."""
-    return told
+    return telemetry
 
 
 def _settings_for(
@@ -226,8 +226,8 @@ def _settings_for(
             configured.add(record)
             active.add(record)
     return ListenerTelemetry(
-        known=frozenset(configured),
-        told=frozenset(active),
+        declared_records=frozenset(configured),
+        enabled_records=frozenset(active),
         sampling=_sampling(documents, providers, listener_mode),
     )
 
@@ -350,7 +350,7 @@ def tracer_of(documents: Sequence[Telemetry], providers: Providers) -> Tracer | 
         for document, entry in entries
         if scope_level(document) == 0 and entry.use_request_id_for_trace_sampling is not None
     ]
-    return replace(tracer, by_request_id=choices[-1] if choices else True)
+    return replace(tracer, sample_by_request_id=choices[-1] if choices else True)
 
 
 def fleet_telemetry(

@@ -60,17 +60,17 @@ _DEFAULT_GRPC_RETRY_ON = ("cancelled", "unavailable")
 
 def host_rules(
     documents: Ranked[VirtualService],
-    directory: HostIndex,
+    host_index: HostIndex,
     owners: HostOwners | None = None,
     memo: Memo | None = None,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
     """Return the rules for each service. `documents` are ranked by age, and `owners` is derived from them."""
     ranked = key_by_rank(documents)
     memo = memo or Memo()
-    by_service = memo.gather(
-        _by_service, ranked, directory, owners or assign_host_owners(ranked, directory, memo)
+    by_service = memo.map_grouped(
+        _by_service, ranked, host_index, owners or assign_host_owners(ranked, host_index, memo)
     )
-    return memo.each(_joined, by_service)
+    return memo.map_items(_joined, by_service)
 
 
 def _joined(by_rank: Mapping[Rank, list[HostRules]]) -> tuple[HostRules, ...]:
@@ -93,7 +93,7 @@ def _by_service(
     if not document.spec.http:
         return groups
     for key, names in matched_services(document, host_index).items():
-        for listeners, owned in owners.shares(document, names).items():
+        for listeners, owned in owners.owned_hosts(document, names).items():
             _, is_public = listeners
             host_groups = owners.group_by_merged(owned) if is_public else [((), owned)]
             for merged, hosts in host_groups:
@@ -148,7 +148,7 @@ def longest_timeouts(
 ) -> Mapping[ServiceKey, float]:
     """Return the longest route timeout for each destination service. 0 means no timeout."""
     memo = memo or Memo()
-    return memo.each(_longest, memo.gather(_timeouts, traffic))
+    return memo.map_items(_longest, memo.map_grouped(_timeouts, traffic))
 
 
 def _timeouts(groups: Sequence[HostRules]) -> dict[ServiceKey, list[float]]:
@@ -165,27 +165,27 @@ def _longest(by_service: Mapping[ServiceKey, list[float]]) -> float:
     return max(timeouts) if all(timeouts) else 0.0
 
 
-def matched_services(document: VirtualService, directory: HostIndex) -> dict[ServiceKey, frozenset[str]]:
+def matched_services(document: VirtualService, host_index: HostIndex) -> dict[ServiceKey, frozenset[str]]:
     """Return the services that a VirtualService's hosts match, each with its matching authorities."""
     matched: dict[ServiceKey, frozenset[str]] = {}
     for host in document.spec.hosts:
-        for key, names in directory.match_hosts(document, host).items():
+        for key, names in host_index.match_hosts(document, host).items():
             matched[key] = matched.get(key, frozenset()) | names
     return matched
 
 
 def translate_virtual_service(
-    document: VirtualService, service: ServiceKey, directory: HostIndex
+    document: VirtualService, service: ServiceKey, host_index: HostIndex
 ) -> tuple[Rule, ...]:
     """Translate a VirtualService's routes for one of its services. Skip routes that can never match."""
     namespace = document.metadata.namespace or ""
     rules = []
     for index, route in enumerate(document.spec.http):
-        translated = matches_of(route, document.spec.gateways, directory.ports[service][0])
+        translated = matches_of(route, document.spec.gateways, host_index.ports[service][0])
         matches = tuple(match for match in translated if match is not None)
         if matches:
             name = f"{document.metadata.name}/{route.name or index}"
-            rules.append(_rule(name, route, matches, namespace, directory))
+            rules.append(_rule(name, route, matches, namespace, host_index))
     return tuple(rules)
 
 
@@ -216,12 +216,14 @@ def _rule(
         matches=matches,
         destinations=_destinations(route.route, namespace, host_index),
         redirect=_redirect(route.redirect) if route.redirect is not None else None,
-        answer=FixedResponse(status=response.status, body=response.body.bytes or response.body.string)
+        direct_response=FixedResponse(
+            status=response.status, body=response.body.bytes or response.body.string
+        )
         if response
         else None,
         rewrite=_rewrite(route.rewrite) if route.rewrite is not None else None,
-        request=translate_header_operations(route.headers.request),
-        response=translate_header_operations(route.headers.response),
+        request_headers=translate_header_operations(route.headers.request),
+        response_headers=translate_header_operations(route.headers.response),
         timeout_s=route.timeout,
         retry=_retry(route.retries) if route.retries is not None else None,
         fault=_fault(route.fault) if route.fault is not None else None,
@@ -230,7 +232,7 @@ def _rule(
                 service=key,
                 subset=destination.subset or "",
                 port=host_index.port_of(key, destination_port(destination)),
-                parts=parts_per_million(percentage),
+                per_million=parts_per_million(percentage),
             )
             for destination, percentage in mirrors
             if (key := resolve_destination(destination, namespace, host_index)) is not None
@@ -254,7 +256,7 @@ def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> 
         path=translate_string_match(match.uri) if match.uri is not None else None,
         ignore_case=match.ignore_uri_case,
         headers=tuple(fields),
-        queries=tuple(
+        query_params=tuple(
             FieldMatch(name, translate_string_match(value)) for name, value in match.query_params.items()
         ),
         claims=tuple(
@@ -265,12 +267,12 @@ def _match(match: HttpMatchPart, gateways: tuple[str, ...], first_port: int) -> 
     )
 
 
-def translate_string_match(part: StringMatchPart) -> TextMatch:
-    if part.exact is not None:
-        return TextMatch("exact", part.exact)
-    if part.prefix is not None:
-        return TextMatch("prefix", part.prefix)
-    return TextMatch("regex", part.regex) if part.regex is not None else TextMatch("present")
+def translate_string_match(match: StringMatchPart) -> TextMatch:
+    if match.exact is not None:
+        return TextMatch("exact", match.exact)
+    if match.prefix is not None:
+        return TextMatch("prefix", match.prefix)
+    return TextMatch("regex", match.regex) if match.regex is not None else TextMatch("present")
 
 
 def _destinations(
@@ -283,37 +285,41 @@ def _destinations(
             port=host_index.port_of(key, destination_port(target.destination)),
             # A single destination gets all traffic, whatever its weight. Among several, weight 0 gets none.
             weight=target.weight if len(targets) > 1 else 1,
-            request=translate_header_operations(target.headers.request),
-            response=translate_header_operations(target.headers.response),
+            request_headers=translate_header_operations(target.headers.request),
+            response_headers=translate_header_operations(target.headers.response),
         )
         for target in targets
         if target.weight or len(targets) == 1
     )
 
 
-def resolve_destination(part: DestinationPart, namespace: str, directory: HostIndex) -> ServiceKey | None:
+def resolve_destination(
+    destination: DestinationPart, namespace: str, host_index: HostIndex
+) -> ServiceKey | None:
     """Return a destination's service, or None if the service or the subset is undefined."""
-    key = directory.find(part.host, namespace)
-    if key is None or (part.subset and part.subset not in directory.subsets.get(key, ())):
+    key = host_index.find(destination.host, namespace)
+    if key is None or (destination.subset and destination.subset not in host_index.subsets.get(key, ())):
         return None
     return key
 
 
-def destination_port(part: DestinationPart) -> int | None:
-    return part.port.number if part.port is not None else None
+def destination_port(destination: DestinationPart) -> int | None:
+    return destination.port.number if destination.port is not None else None
 
 
-def translate_header_operations(part: HeaderOperationsPart) -> HeaderChange:
+def translate_header_operations(operations: HeaderOperationsPart) -> HeaderChange:
     """Translate header operations, sorted by header name."""
-    if not (part.add or part.set or part.remove):
+    if not (operations.add or operations.set or operations.remove):
         return NO_CHANGE
     return HeaderChange(
-        add=tuple(sorted(part.add.items())), set=tuple(sorted(part.set.items())), remove=part.remove
+        add=tuple(sorted(operations.add.items())),
+        set=tuple(sorted(operations.set.items())),
+        remove=operations.remove,
     )
 
 
-def parts_per_million(percentage: PercentPart | None, otherwise: float = 100) -> int:
-    return round((otherwise if percentage is None else percentage.value) * MILLION / 100)
+def parts_per_million(percentage: PercentPart | None, default_percent: float = 100) -> int:
+    return round((default_percent if percentage is None else percentage.value) * MILLION / 100)
 
 
 def _redirect(redirect: RedirectPart) -> Redirect:
@@ -346,7 +352,7 @@ def _retry(retries: RetriesPart) -> Retry:
         attempts=retries.attempts or 0,
         per_try_s=retries.per_try_timeout,
         conditions=tuple(word for word in words if not word.isdigit()),
-        further=() if words else _DEFAULT_GRPC_RETRY_ON,
+        extra_conditions=() if words else _DEFAULT_GRPC_RETRY_ON,
         codes=tuple(int(word) for word in words if word.isdigit()),
         backoff_s=retries.backoff,
     )
@@ -357,10 +363,10 @@ def _fault(fault: FaultPart) -> InjectedHttpFault:
     abort = fault.abort or AbortPart(http_status=503)
     return InjectedHttpFault(
         delay_s=delay.fixed_delay if delay is not None else 0.0,
-        delay_parts=parts_per_million(delay.percentage, delay.percent or 0) if delay is not None else 0,
+        delay_per_million=parts_per_million(delay.percentage, delay.percent or 0) if delay is not None else 0,
         abort_status=abort.http_status if fault.abort is not None else None,
-        abort_grpc=grpc_code(abort.grpc_status) if abort.grpc_status is not None else None,
-        abort_parts=parts_per_million(abort.percentage, 0),
+        abort_grpc_status=grpc_code(abort.grpc_status) if abort.grpc_status is not None else None,
+        abort_per_million=parts_per_million(abort.percentage, 0),
     )
 
 
@@ -373,8 +379,8 @@ def _cors(cors: CorsPart) -> Cors:
         origins=(*(translate_string_match(origin) for origin in cors.allow_origins), *legacy_origins),
         methods=cors.allow_methods,
         headers=cors.allow_headers,
-        exposed=cors.expose_headers,
+        exposed_headers=cors.expose_headers,
         max_age_s=cors.max_age,
-        credentials=cors.allow_credentials,
-        forward_others={"FORWARD": True, "IGNORE": False}.get(cors.unmatched_preflights),
+        allow_credentials=cors.allow_credentials,
+        forward_unmatched_preflights={"FORWARD": True, "IGNORE": False}.get(cors.unmatched_preflights),
     )

@@ -23,7 +23,7 @@ class HostOwner(NamedTuple):
 
     document: VirtualService
     breadth: tuple[bool, int]
-    others: tuple[VirtualService, ...] = ()
+    merged: tuple[VirtualService, ...] = ()
 
 
 class _HostClaim(NamedTuple):
@@ -34,9 +34,9 @@ class _HostClaim(NamedTuple):
 
     document: VirtualService
     breadth: tuple[bool, int]
-    inside: bool
-    named: bool
-    unnamed: bool
+    internal: bool
+    public: bool
+    has_no_gateway: bool
     proxies: frozenset[str]
 
 
@@ -44,23 +44,23 @@ class _HostClaim(NamedTuple):
 class HostOwners(TrackedTables):
     """The claims on each authority, which determine its owners for internal callers and public clients."""
 
-    bids: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
+    claims: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
 
     def _owners_by_listener(self, name: str) -> tuple[VirtualService | None, VirtualService | None]:
         """Return the owner for internal callers and the owner for public clients."""
         internal = public = default = None
         for claim in reversed(self._sorted_claims(name)):
-            if claim.inside:
+            if claim.internal:
                 internal = claim.document
-            if claim.named:
+            if claim.public:
                 public = claim.document
-            if claim.unnamed:
+            if claim.has_no_gateway:
                 default = claim.document
         return internal, public or default
 
     def _gateway_owner(self, name: str) -> HostOwner | None:
         """Return the owner for public clients among the VirtualServices that name a gateway."""
-        public_claims = [claim for claim in self._sorted_claims(name) if claim.named]
+        public_claims = [claim for claim in self._sorted_claims(name) if claim.public]
         if not public_claims:
             return None
         first, *later = public_claims
@@ -72,20 +72,20 @@ class HostOwners(TrackedTables):
         return HostOwner(first.document, first.breadth, tuple(merged))
 
     def _merged_with_owner(self, name: str) -> tuple[VirtualService, ...]:
-        return owner.others if (owner := self._gateway_owner(name)) else ()
+        return owner.merged if (owner := self._gateway_owner(name)) else ()
 
     def _sorted_claims(self, name: str) -> list[_HostClaim]:
-        claims = self.bids.get(name, {})
+        claims = self.claims.get(name, {})
         if len(claims) > 1:
             return sorted(sort_by_rank(claims), key=lambda claim: claim.breadth)
         return [*claims.values()]
 
-    def owner(self, name: str, *, inside: bool, breadth: tuple[bool, int]) -> VirtualService | None:
+    def owner(self, name: str, *, internal: bool, breadth: tuple[bool, int]) -> VirtualService | None:
         """Return the VirtualService that overrides Gateway API routes for an authority, if any.
 
         For public clients, a Gateway API route wins if its host, of the given `breadth`, is more specific.
         """
-        if inside:
+        if internal:
             return self._owners_by_listener(name)[0]
         owner = self._gateway_owner(name)
         return owner.document if owner is not None and owner.breadth <= breadth else None
@@ -93,9 +93,9 @@ class HostOwners(TrackedTables):
     @property
     def merge_groups(self) -> dict[tuple[DocumentKey, ...], HostOwner]:
         """Return each distinct group of VirtualServices that share an authority."""
-        shared = [owner for owner in map(self._gateway_owner, sorted(self.bids)) if owner and owner.others]
+        shared = [owner for owner in map(self._gateway_owner, sorted(self.claims)) if owner and owner.merged]
         return {
-            tuple(document.key for document in (owner.document, *owner.others)): owner for owner in shared
+            tuple(document.key for document in (owner.document, *owner.merged)): owner for owner in shared
         }
 
     def group_by_merged(
@@ -108,7 +108,7 @@ class HostOwners(TrackedTables):
             groups.setdefault(tuple(document.key for document in merged), (merged, set()))[1].add(name)
         yield from ((merged, frozenset(hosts)) for merged, hosts in groups.values())
 
-    def shares(
+    def owned_hosts(
         self, document: VirtualService, names: Iterable[str]
     ) -> dict[tuple[bool, bool], frozenset[str]]:
         """Return the `names` that a VirtualService owns, keyed by (owned internally, owned publicly)."""
@@ -120,7 +120,7 @@ class HostOwners(TrackedTables):
                 groups.setdefault(listeners, set()).add(name)
         return {listeners: frozenset(hosts) for listeners, hosts in groups.items()}
 
-    def lost(self, document: VirtualService, name: str) -> VirtualService | None:
+    def conflicting_owner(self, document: VirtualService, name: str) -> VirtualService | None:
         """Return the other owner, if any, of an authority for traffic that `document` clearly targets."""
         internal, public, _ = _traffic_scope(document)
         internal_owner, public_owner = self._owners_by_listener(name)
@@ -137,7 +137,7 @@ NO_OWNERS = HostOwners()
 
 
 def assign_host_owners(
-    documents: Ranked[VirtualService], directory: HostIndex, memo: Memo | None = None
+    documents: Ranked[VirtualService], host_index: HostIndex, memo: Memo | None = None
 ) -> HostOwners:
     """Assign each authority to the oldest VirtualService that names it, merged with others at its Gateway.
 
@@ -145,7 +145,7 @@ def assign_host_owners(
     its Gateway accepts only for others. As in Istio, a VirtualService without gateways applies to internal
     callers. It also applies to public clients if no VirtualService for the host names a gateway.
     """
-    return HostOwners((memo or Memo()).gather(_host_claims, key_by_rank(documents), directory))
+    return HostOwners((memo or Memo()).map_grouped(_host_claims, key_by_rank(documents), host_index))
 
 
 def _traffic_scope(document: VirtualService) -> tuple[bool, bool, bool]:
@@ -172,10 +172,15 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
         return claims
     for host in sorted(document.spec.hosts, key=host_breadth):
         claim = _HostClaim(
-            document, host_breadth(host), internal, named=False, unnamed=has_no_gateway, proxies=proxies
+            document,
+            host_breadth(host),
+            internal,
+            public=False,
+            has_no_gateway=has_no_gateway,
+            proxies=proxies,
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:
                 admitted = listeners and any(listener.admits(name) for listener in listeners)
-                claims.setdefault(name, claim._replace(named=True) if admitted else claim)
+                claims.setdefault(name, claim._replace(public=True) if admitted else claim)
     return claims

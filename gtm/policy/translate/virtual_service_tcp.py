@@ -32,12 +32,12 @@ _ROUTE_FIELDS = {"TCP": "tcp", "TLS": "tls"}
 
 
 def connection_rules(
-    documents: Sequence[VirtualService], directory: HostIndex, services: Services
+    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
     return {
-        port_key: sort_by_sni_specificity(_translate(document, port, directory, services))
-        for port_key, (document, port) in _owners(documents, directory, services).items()
+        port_key: sort_by_sni_specificity(_translate(document, port, host_index, services))
+        for port_key, (document, port) in _owners(documents, host_index, services).items()
     }
 
 
@@ -45,10 +45,10 @@ def sort_by_sni_specificity(rules: Iterable[ConnectionRule]) -> tuple[Connection
     """Sort rules by SNI name, most specific first. Split a rule whose names differ in specificity."""
     ranked: list[tuple[tuple[bool, int], ConnectionRule]] = []
     for rule in rules:
-        if not rule.names:
+        if not rule.server_names:
             ranked.append((host_breadth(ANY_HOST), rule))
-        for breadth, names in groupby(sorted(rule.names, key=host_breadth), key=host_breadth):
-            ranked.append((breadth, replace(rule, names=tuple(names))))
+        for breadth, names in groupby(sorted(rule.server_names, key=host_breadth), key=host_breadth):
+            ranked.append((breadth, replace(rule, server_names=tuple(names))))
     return tuple(rule for _, rule in sorted(ranked, key=lambda entry: entry[0]))
 
 
@@ -76,7 +76,7 @@ def _translate(
 ) -> Iterator[ConnectionRule]:
     for route in _routes(document, port):
         destinations = tuple(
-            _destination(target, document, port, host_index, services, alone=len(route.route) == 1)
+            _destination(target, document, port, host_index, services, is_only_target=len(route.route) == 1)
             for target in route.route
             if target.weight or len(route.route) == 1
         )
@@ -85,9 +85,9 @@ def _translate(
                 gateways = match.gateways or document.spec.gateways
                 yield ConnectionRule(
                     destinations=destinations,
-                    names=match.sni_hosts if isinstance(match, TlsMatchPart) else (),
-                    to=match.destination_subnets,
-                    source=match.source_subnet or "",
+                    server_names=match.sni_hosts if isinstance(match, TlsMatchPart) else (),
+                    destination_cidrs=match.destination_subnets,
+                    source_cidr=match.source_subnet or "",
                     egress=not gateways or MESH in gateways,
                     public=not gateways or any(name != MESH for name in gateways),
                 )
@@ -100,7 +100,7 @@ def _destination(
     host_index: HostIndex,
     services: Services,
     *,
-    alone: bool,
+    is_only_target: bool,
 ) -> Destination:
     resolved = _destination_port(target.destination, document, port, host_index, services)
     return Destination(
@@ -109,7 +109,7 @@ def _destination(
         else None,
         subset=target.destination.subset or "",
         port=PortChoice(resolved[1] if resolved else 0),
-        weight=1 if alone else target.weight,
+        weight=1 if is_only_target else target.weight,
     )
 
 
@@ -125,15 +125,19 @@ def _destination_port(
 
 
 def resolve_connection_port(
-    key: ServiceKey | None, asked: int | None, port: ServicePortPart, directory: HostIndex, services: Services
+    key: ServiceKey | None,
+    requested_port: int | None,
+    port: ServicePortPart,
+    host_index: HostIndex,
+    services: Services,
 ) -> ServicePortKey | None:
     """Return the service and port that a destination selects for callers of `port`, if it is TCP or TLS.
 
-    `asked` is the destination's port number. The result has port 0 for the service's first port.
+    `requested_port` is the destination's port number. The result has port 0 for the service's first port.
     """
     if key is None:
         return None
-    port_number = directory.port_of(key, asked).at(port.port).number
+    port_number = host_index.port_of(key, requested_port).for_caller_port(port.port).number
     ports = services[key].spec.ports
     chosen = next((candidate for candidate in ports if candidate.port == port_number), ports[0])
     return (key, port_number) if chosen.protocol in _ROUTE_FIELDS else None
@@ -143,16 +147,16 @@ def _can_match(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
     # A listener has one address for all SNI names, so a destination subnet can't select among them.
     has_sni_and_subnet = isinstance(match, TlsMatchPart) and match.destination_subnets
     is_unmatchable = match.source_labels or match.source_namespace or has_sni_and_subnet
-    return not is_unmatchable and match.port in {None, port.port, port.listens_at}
+    return not is_unmatchable and match.port in {None, port.port, port.dedicated_gateway_port}
 
 
 def check_connection_routes(
-    documents: Sequence[VirtualService], directory: HostIndex, services: Services
+    documents: Sequence[VirtualService], host_index: HostIndex, services: Services
 ) -> Iterator[VirtualServiceFinding | Finding]:
     """Report routes that are unused, conflict with others or have undefined destinations."""
-    owners = _owners(documents, directory, services)
+    owners = _owners(documents, host_index, services)
     for document in documents:
-        matched = matched_services(document, directory)
+        matched = matched_services(document, host_index)
         protocols = {port.protocol for key in matched for port in services[key].spec.ports}
         for protocol, field in _ROUTE_FIELDS.items():
             routes = getattr(document.spec, field) or ()
@@ -160,7 +164,7 @@ def check_connection_routes(
                 message = f"no service in spec.hosts has protocol {protocol}, so these routes are ignored"
                 yield Severity.WARNING, document, f"spec.{field}", message, ""
             for index, route in enumerate(routes):
-                yield from _check_route(document, route, f"spec.{field}[{index}]", directory, services)
+                yield from _check_route(document, route, f"spec.{field}[{index}]", host_index, services)
         for key in matched:
             ports = services[key].spec.ports
             if document.spec.http and not services[key].has_requests:
@@ -205,7 +209,9 @@ def _check_route(
         if isinstance(match, TlsMatchPart) and match.destination_subnets:
             message = "never matches, because gateways have one address for all SNI names"
             yield Severity.WARNING, document, f"{field_path}.destinationSubnets", message, "remove it"
-        elif match.port is not None and all(match.port not in {port.port, port.listens_at} for port in ports):
+        elif match.port is not None and all(
+            match.port not in {port.port, port.dedicated_gateway_port} for port in ports
+        ):
             protocol = path.removeprefix("spec.")[:3].upper()
             message = f"never matches, because no service in spec.hosts has {protocol} port {match.port}"
             hint = f"set gatewayPort: {match.port} on the GlobalService's port" if protocol == "TCP" else ""

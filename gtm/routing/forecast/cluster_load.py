@@ -60,20 +60,20 @@ class PlanWithLoads(NamedTuple):
 
 
 def plan_loads(
-    world: World, plan: RoutingPlan, earlier: PlanWithLoads | None = None
+    world: World, plan: RoutingPlan, previous: PlanWithLoads | None = None
 ) -> dict[str, ServiceLoads]:
     """Return the loads of services with known demand and capacity. `plan` must be the plan of `world`.
 
-    `earlier` is the plan that this one was derived from. The loads of unchanged services are reused.
+    `previous` is the plan that this one was derived from. The loads of unchanged services are reused.
     """
-    previous_plans = earlier.plan.services if earlier is not None else {}
-    demand = demand_of(world, earlier.demand if earlier is not None else None)
+    previous_plans = previous.plan.services if previous is not None else {}
+    demand = demand_of(world, previous.demand if previous is not None else None)
     unchanged = {
         key for key, service_plan in plan.services.items() if previous_plans.get(key) is service_plan
     }
     loads_by_service = (
-        {key: loads for key, loads in earlier.loads.items() if key in unchanged}
-        if earlier is not None
+        {key: loads for key, loads in previous.loads.items() if key in unchanged}
+        if previous is not None
         else {}
     )
     if demand:
@@ -84,12 +84,16 @@ def plan_loads(
     return loads_by_service
 
 
-def service_loads(case: ServiceInputs, plan: RoutingPlan, demand: Demand) -> ServiceLoads | None:
+def service_loads(service: ServiceInputs, plan: RoutingPlan, demand: Demand) -> ServiceLoads | None:
     """Return one service's loads, or None if its demand or capacity is unknown."""
-    rates = offered_load(demand, str(case.key))
-    if not rates or not endpoint_rates(case, case.spec.capacity) or str(case.key) not in plan.services:
+    rates = offered_load(demand, str(service.key))
+    if (
+        not rates
+        or not endpoint_rates(service, service.spec.capacity)
+        or str(service.key) not in plan.services
+    ):
         return None
-    return _sum_service_loads(case, plan, rates)
+    return _sum_service_loads(service, plan, rates)
 
 
 def load_changes(
@@ -115,7 +119,7 @@ def load_changes(
 
 
 def _sum_service_loads(service: ServiceInputs, plan: RoutingPlan, rates: Mapping[str, float]) -> ServiceLoads:
-    loads: dict[str, float] = dict.fromkeys(service.names, 0.0)
+    loads: dict[str, float] = dict.fromkeys(service.cluster_names, 0.0)
     unrouted = 0.0
     for route in plan.services[str(service.key)].routes:
         rate = rates.get(str(route.source), 0.0)

@@ -74,11 +74,11 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
 class _TrafficTotals(NamedTuple):
     """One service's totals: round-trip time, timed requests, cross-cluster calls, all calls, hourly cost."""
 
-    time: float = 0.0
-    timed: float = 0.0
-    crossing: float = 0.0
-    called: float = 0.0
-    cost: float = 0.0
+    total_round_trip_ms: float = 0.0
+    timed_requests: float = 0.0
+    cross_cluster_requests: float = 0.0
+    cluster_requests: float = 0.0
+    hourly_cost: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +87,7 @@ class _ForecastDemand:
 
     rates: Rates
     is_known: bool
-    sizes: Mapping[str, float]
+    gigabytes_per_request: Mapping[str, float]
     """By service, for the services that declare a size. Empty if demand is unknown."""
 
 
@@ -95,29 +95,29 @@ class _ForecastDemand:
 class ForecastBaseline:
     """The current state, computed once as the baseline for all forecasts."""
 
-    ground: ComparisonBaseline
-    asked: _ForecastDemand
-    ways: Mapping[str, _TrafficTotals]
-    sources: int
+    comparison: ComparisonBaseline
+    demand: _ForecastDemand
+    traffic_totals: Mapping[str, _TrafficTotals]
+    client_route_count: int
     """The number of client localities, summed over all services."""
 
 
 def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
     demand = _forecast_demand(world, plan)
     return ForecastBaseline(
-        ground=comparison_baseline(world, plan),
-        asked=demand,
-        ways=_totals_by_service(world, plan, demand),
-        sources=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
+        comparison=comparison_baseline(world, plan),
+        demand=demand,
+        traffic_totals=_totals_by_service(world, plan, demand),
+        client_route_count=sum(route.source.kind is SourceKind.CLIENTS for _, route in _routes(plan)),
     )
 
 
-def forecast_from_baseline(now: ForecastBaseline, after: World, new: RoutingPlan) -> Outlook:
-    changes = compare_with_baseline(now.ground, after, new)
+def forecast_from_baseline(baseline: ForecastBaseline, new_world: World, new_plan: RoutingPlan) -> Outlook:
+    changes = compare_with_baseline(baseline.comparison, new_world, new_plan)
     return Outlook(
         **asdict(changes),
-        impact=compute_impact(now, after, new, changes),
-        addresses=tuple(_address_changes(now.ground.now.plan, new)) or msgspec.UNSET,
+        impact=compute_impact(baseline, new_world, new_plan, changes),
+        addresses=tuple(_address_changes(baseline.comparison.current.plan, new_plan)) or msgspec.UNSET,
     )
 
 
@@ -141,32 +141,34 @@ def forecast(before: World, after: World) -> Outlook:
     )
 
 
-def load_by_cluster(now: ForecastBaseline) -> dict[str, float]:
+def load_by_cluster(baseline: ForecastBaseline) -> dict[str, float]:
     loads: dict[str, float] = {}
-    for service, route in _routes(now.ground.now.plan):
-        rate = now.asked.rates.get((service, _source_name(route)), 0.0)
+    for service, route in _routes(baseline.comparison.current.plan):
+        rate = baseline.demand.rates.get((service, _source_name(route)), 0.0)
         for target in route.targets:
             loads[target.cluster] = loads.get(target.cluster, 0.0) + rate * target.weight / 100
     return loads
 
 
-def compute_impact(now: ForecastBaseline, after: World, new: RoutingPlan, changes: Comparison) -> Impact:
-    world = now.ground.world
-    old_plan = now.ground.now.plan
-    demand = now.asked
-    traffic_totals = now.ways
+def compute_impact(
+    baseline: ForecastBaseline, new_world: World, new_plan: RoutingPlan, changes: Comparison
+) -> Impact:
+    world = baseline.comparison.world
+    old_plan = baseline.comparison.current.plan
+    demand = baseline.demand
+    traffic_totals = baseline.traffic_totals
     is_same = (
-        after.documents is world.documents
-        and demand_of(after, now.ground.now.demand) is now.ground.now.demand
+        new_world.documents is world.documents
+        and demand_of(new_world, baseline.comparison.current.demand) is baseline.comparison.current.demand
     )
     if not is_same:
         # Apply the new demand to both plans, so that the result shows the cost of that demand.
-        demand = _forecast_demand(after, new)
+        demand = _forecast_demand(new_world, new_plan)
         traffic_totals = _totals_by_service(world, old_plan, demand)
-    is_same = is_same and after.vantages is world.vantages and after.profiles is world.profiles
+    is_same = is_same and new_world.vantages is world.vantages and new_world.profiles is world.profiles
     old_totals = _sum_totals(traffic_totals)
     new_totals = _sum_totals(
-        _totals_by_service(after, new, demand, (old_plan, traffic_totals) if is_same else None)
+        _totals_by_service(new_world, new_plan, demand, (old_plan, traffic_totals) if is_same else None)
     )
     return Impact(
         over_limit=tuple(
@@ -178,9 +180,9 @@ def compute_impact(now: ForecastBaseline, after: World, new: RoutingPlan, change
         crossing_before=_cross_cluster_percent(old_totals),
         crossing_after=_cross_cluster_percent(new_totals),
         egress_before=_egress_cost(old_totals, world, demand),
-        egress_after=_egress_cost(new_totals, after, demand),
+        egress_after=_egress_cost(new_totals, new_world, demand),
         moved=_moved_traffic(changes, demand),
-        stale=_stale_answers(now, changes),
+        stale=_stale_answers(baseline, changes),
     )
 
 
@@ -203,7 +205,9 @@ def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
     is_known = any(rates.values())
     if not is_known:
         rates = {(service, _source_name(route)): 1.0 for service, route in _routes(plan)}
-    return _ForecastDemand(rates=rates, is_known=is_known, sizes=_request_sizes(world) if is_known else {})
+    return _ForecastDemand(
+        rates=rates, is_known=is_known, gigabytes_per_request=_request_sizes(world) if is_known else {}
+    )
 
 
 def _source_name(route: Route) -> str:
@@ -222,7 +226,7 @@ def _request_sizes(world: World) -> dict[str, float]:
 def _totals_by_service(
     world: World,
     plan: RoutingPlan,
-    asked: _ForecastDemand,
+    demand: _ForecastDemand,
     previous: tuple[RoutingPlan, Mapping[str, _TrafficTotals]] | None = None,
 ) -> dict[str, _TrafficTotals]:
     """Return totals by service. `previous` holds an earlier plan with the same distances, and its totals."""
@@ -231,7 +235,9 @@ def _totals_by_service(
     return {
         service: traffic_totals[service]
         if previous_plans.get(service) is service_plan
-        else _service_totals(service, service_plan.routes, asked.rates, paths, asked.sizes.get(service, 0.0))
+        else _service_totals(
+            service, service_plan.routes, demand.rates, paths, demand.gigabytes_per_request.get(service, 0.0)
+        )
         for service, service_plan in plan.services.items()
     }
 
@@ -240,15 +246,17 @@ class _PathCache:
     """Caches round-trip times and egress prices from each source to each cluster."""
 
     def __init__(self, world: World) -> None:
-        self.fleet = view_fleet(world)
+        self.cluster_views = view_fleet(world)
         self._regions = Regions(world.region_table())
-        self.places = {str(origin.source): origin for origin in traffic_sources(world, self.fleet)}
+        self.sources_by_name = {
+            str(origin.source): origin for origin in traffic_sources(world, self.cluster_views)
+        }
         self._paths: dict[tuple[str, str], tuple[float, float | None]] = {}
 
-    def road(self, source: str, cluster: str) -> tuple[float, float | None]:
+    def round_trip_and_price(self, source: str, cluster: str) -> tuple[float, float | None]:
         if (source, cluster) not in self._paths:
-            origin = self.places[source]
-            view = self.fleet[cluster]
+            origin = self.sources_by_name[source]
+            view = self.cluster_views[cluster]
             price = self._regions.egress_price(origin.locality, view.locality)
             trip_ms = 0.0 if origin.cluster == cluster else round_trip_ms(origin, view, self._regions)
             self._paths[source, cluster] = trip_ms, price
@@ -262,7 +270,7 @@ def _service_totals(
     for route in routes:
         source = _source_name(route)
         rate = rates.get((service, source), 0.0)
-        origin = paths.places.get(source)
+        origin = paths.sources_by_name.get(source)
         if not rate:
             continue
         for target in route.targets:
@@ -271,9 +279,9 @@ def _service_totals(
             if route.source.kind is SourceKind.CLUSTER:
                 cluster_requests += target_rate
                 cross_cluster_requests += target_rate if name != route.source.name else 0.0
-            if origin is None or name not in paths.fleet:
+            if origin is None or name not in paths.cluster_views:
                 continue
-            trip_ms, price = paths.road(source, name)
+            trip_ms, price = paths.round_trip_and_price(source, name)
             # Clients with an unknown location do not count towards latency.
             if _has_location(origin):
                 total_round_trip_ms += target_rate * trip_ms
@@ -285,45 +293,61 @@ def _service_totals(
     )
 
 
-def _sum_totals(ways: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
-    return _TrafficTotals(*map(sum, zip(*ways.values(), strict=True)))
+def _sum_totals(traffic_totals: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
+    return _TrafficTotals(*map(sum, zip(*traffic_totals.values(), strict=True)))
 
 
 def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float | None:
-    if not old_totals.timed or not new_totals.timed or not math.isfinite(old_totals.time + new_totals.time):
+    if (
+        not old_totals.timed_requests
+        or not new_totals.timed_requests
+        or not math.isfinite(old_totals.total_round_trip_ms + new_totals.total_round_trip_ms)
+    ):
         return None
-    return round(new_totals.time / new_totals.timed - old_totals.time / old_totals.timed, 1)
+    return round(
+        new_totals.total_round_trip_ms / new_totals.timed_requests
+        - old_totals.total_round_trip_ms / old_totals.timed_requests,
+        1,
+    )
 
 
-def _egress_cost(totals: _TrafficTotals, world: World, asked: _ForecastDemand) -> float | None:
-    return round(totals.cost, 2) if asked.sizes and Regions(world.region_table()).has_prices else None
+def _egress_cost(totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
+    return (
+        round(totals.hourly_cost, 2)
+        if demand.gigabytes_per_request and Regions(world.region_table()).has_prices
+        else None
+    )
 
 
 def _cross_cluster_percent(totals: _TrafficTotals) -> float:
-    return round(100 * totals.crossing / totals.called, 1) if totals.called else 0.0
+    return (
+        round(100 * totals.cross_cluster_requests / totals.cluster_requests, 1)
+        if totals.cluster_requests
+        else 0.0
+    )
 
 
 def _has_location(origin: TrafficSource) -> bool:
     return origin.cluster is not None or origin.coordinates is not None or bool(origin.locality.region)
 
 
-def _moved_traffic(changes: Comparison, asked: _ForecastDemand) -> Moved:
+def _moved_traffic(changes: Comparison, demand: _ForecastDemand) -> Moved:
     moved_rate = sum(
-        asked.rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
+        demand.rates.get((change.service, change.source), 0.0) * (change.before - change.after) / 100
         for change in changes.shares
         if change.before > change.after
     )
-    total = sum(asked.rates.values())
+    total = sum(demand.rates.values())
     return Moved(
         percent=round(100 * moved_rate / total, 1) if total else 0.0,
-        per_second=round(moved_rate, 1) if asked.is_known else None,
+        per_second=round(moved_rate, 1) if demand.is_known else None,
     )
 
 
 def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[StaleAnswers, ...]:
     """Estimate stale answers over time. Cached answers expire evenly over one TTL."""
     clients = [
-        (change.before - change.after, baseline.ground.now.plan.services[change.service].ttl_s)
+        (change.before - change.after, baseline.comparison.current.plan.services[change.service].ttl_s)
         for change in changes.shares
         if change.source.startswith(SourceKind.CLIENTS.value) and change.before > change.after
     ]
@@ -334,7 +358,9 @@ def _stale_answers(baseline: ForecastBaseline, changes: Comparison) -> tuple[Sta
         StaleAnswers(
             after_s=(after_s := longest_ttl_s * quarter / 4),
             percent=round(
-                sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in clients) / baseline.sources, 1
+                sum(share * max(0.0, 1 - after_s / ttl) for share, ttl in clients)
+                / baseline.client_route_count,
+                1,
             ),
         )
         for quarter in range(5)

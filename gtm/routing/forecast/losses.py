@@ -36,29 +36,29 @@ class AfterLoss:
 
 
 def after_loss(
-    world: World, planned: Replanned, lost: Collection[str], *, connected: bool = True
+    world: World, current: Replanned, lost_clusters: Collection[str], *, is_connected: bool = True
 ) -> AfterLoss:
-    """Return what happens when these clusters are lost at once. `planned` is the plan of `world`.
+    """Return what happens when these clusters are lost at once. `current` is the plan of `world`.
 
-    `connected` says whether etcd is reachable.
+    `is_connected` says whether etcd is reachable.
     """
-    fleet = planned.memory.scene
+    fleet = current.memory.fleet
     after = world
-    sites = {fleet.fleet[name].site for name in lost}
+    sites = {fleet.cluster_views[name].site for name in lost_clusters}
     undetected = {
         (key, name): reason
-        for key, name, reason in _undetected(world, fleet, lost, sites, connected=connected)
+        for key, name, reason in _undetected(world, fleet, lost_clusters, sites, is_connected=is_connected)
     }
-    for name in lost:
-        after = after if fleet.fleet[name].is_agentless else mark_cluster_lost(after, name)
+    for name in lost_clusters:
+        after = after if fleet.cluster_views[name].is_agentless else mark_cluster_lost(after, name)
     for key, resource in fleet.services.items():
-        detected = [name for name in lost if (key, name) not in undetected]
+        detected = [name for name in lost_clusters if (key, name) not in undetected]
         after = _fail_targets(after, fleet, key, detected) if resource.spec.targets else after
-    after, replanned = settle_and_plan(planned.memory, after)
+    after, replanned = settle_and_plan(current.memory, after)
     services = dict(replanned.plan.services)
     for key in {key for key, name in undetected if fleet.service_inputs(key).targets_of(name) is None}:
         # Gateways fail over by themselves, but DNS goes on as if these agents' clusters were there.
-        undetected_clusters = [name for name in lost if (key, name) in undetected]
+        undetected_clusters = [name for name in lost_clusters if (key, name) in undetected]
         dns_plan = replan(
             replanned.memory, _with_agents_of(after, world, key, undetected_clusters)
         ).plan.services[str(key)]
@@ -78,7 +78,7 @@ def _undetected(
     lost_clusters: Collection[str],
     sites: Collection[str],
     *,
-    connected: bool,
+    is_connected: bool,
 ) -> Iterator[tuple[ServiceKey, str, str]]:
     """Yield (service, cluster, why) for each lost cluster that would stay in a service's DNS answers."""
     voters = target_voters(world)
@@ -97,7 +97,7 @@ def _undetected(
                 elif not checks_locally:
                     reason = "too few witnesses would be left for a quorum, and no DNS node is a Witness"
             in_dns = spec.hosts or (name in reports and reports[name].hosts)
-            if reason is None and not connected and in_dns and spec.without_quorum == "hold":
+            if reason is None and not is_connected and in_dns and spec.without_quorum == "hold":
                 reason = "etcd is unreachable, and withoutQuorum is hold"
             if reason is not None:
                 yield key, name, reason
@@ -105,7 +105,7 @@ def _undetected(
 
 def _has_quorum(world: World, fleet: FleetInputs, name: str, sites: Collection[str]) -> bool:
     """Return whether the witnesses that outlive these sites could vote an agent's cluster out."""
-    view = fleet.fleet[name]
+    view = fleet.cluster_views[name]
     all_witnesses = electorate(world)
     lost_witnesses = frozenset(
         witness.name for witness in all_witnesses.registered.values() if witness.site in sites
@@ -116,7 +116,7 @@ def _has_quorum(world: World, fleet: FleetInputs, name: str, sites: Collection[s
     counted = counted_witnesses(survivors, name, view.site, view.region)
     return (
         view.ledger.lost is not None
-        or tally(survivors, counted, lambda _: False, stale=False, silence=None).carried
+        or tally(survivors, counted, lambda _: False, is_stale=False, silence=None).has_quorum
     )
 
 

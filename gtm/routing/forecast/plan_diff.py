@@ -69,8 +69,8 @@ class ComparisonBaseline:
     """The baseline state and plan for comparisons. `unchanged_loads` holds its loads as unchanged entries."""
 
     world: World
-    now: PlanWithLoads
-    still: Mapping[str, tuple[LoadChange, ...]]
+    current: PlanWithLoads
+    unchanged_loads: Mapping[str, tuple[LoadChange, ...]]
 
 
 def comparison_baseline(world: World, plan: RoutingPlan) -> ComparisonBaseline:
@@ -117,18 +117,20 @@ def compare_worlds(before: World, after: World) -> Comparison:
     )
 
 
-def compare_with_baseline(before: ComparisonBaseline, after: World, new: RoutingPlan) -> Comparison:
-    old_loads, new_loads = before.now.loads, plan_loads(after, new, before.now)
+def compare_with_baseline(
+    baseline: ComparisonBaseline, new_world: World, new_plan: RoutingPlan
+) -> Comparison:
+    old_loads, new_loads = baseline.current.loads, plan_loads(new_world, new_plan, baseline.current)
     loads: list[LoadChange] = []
     for service in sorted(old_loads.keys() | new_loads.keys()):
         old_service_loads, new_service_loads = old_loads.get(service), new_loads.get(service)
         loads += (
-            before.still[service]
+            baseline.unchanged_loads[service]
             if old_service_loads is new_service_loads
             else load_changes(service, old_service_loads, new_service_loads)
         )
     return replace(
-        compare_plans(before.now.plan, new),
+        compare_plans(baseline.current.plan, new_plan),
         loads=tuple(loads),
         totals=_totals(loads),
         unserved={

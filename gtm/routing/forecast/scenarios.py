@@ -25,11 +25,11 @@ from gtm.store import keys
 K = TypeVar("K")
 R = TypeVar("R")
 
-ROUNDS = 10
+MAX_SETTLE_ROUNDS = 10
 """The maximum number of rounds to reach a fixed point. A ledger write causes only a few further writes."""
 Wanted = Mapping[str, Mapping[str, float]]
 """Requests per second by service and source."""
-SHARD = "whatif"
+SCENARIO_SHARD = "whatif"
 """The name of the load report that holds hypothetical demand."""
 
 
@@ -38,14 +38,14 @@ def without_cluster(world: World, cluster: str) -> World:
     return settle_ledgers(mark_cluster_lost(world, cluster))
 
 
-def without_clusters(world: World, planned: Replanned, clusters: Iterable[str]) -> tuple[World, Replanned]:
+def without_clusters(world: World, current: Replanned, clusters: Iterable[str]) -> tuple[World, Replanned]:
     """Return the settled state and its plan after several clusters are lost at once.
 
-    `planned` is the plan of `world`. Only the affected services are replanned.
+    `current` is the plan of `world`. Only the affected services are replanned.
     """
     for cluster in clusters:
         world = mark_cluster_lost(world, cluster)
-    return settle_and_plan(planned.memory, world)
+    return settle_and_plan(current.memory, world)
 
 
 def mark_cluster_lost(world: World, cluster: str) -> World:
@@ -65,10 +65,10 @@ def without_links(world: World, links: Iterable[tuple[str, str]]) -> World:
     return settle_ledgers(mark_links_down(world, links))
 
 
-def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, public: bool = True) -> World:
+def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, includes_public: bool = True) -> World:
     """Return the state with these links failed, before any resulting ledger writes.
 
-    If `public` is false, the public listeners stay reachable. The failures are recorded as the clusters'
+    If `includes_public` is false, the public listeners stay reachable. The failures are recorded as the clusters'
     agents would report them. In a large fleet not every agent probes every cluster, but a gateway then
     detects the failure itself, with the same effect.
     """
@@ -82,7 +82,7 @@ def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, public: b
         observed = vantages.get(source, Map())
         if cluster in observed:
             observations = {
-                name: replace(observation, ingress=False, public=observation.public and not public)
+                name: replace(observation, ingress=False, public=observation.public and not includes_public)
                 for name, observation in observed[cluster].gateways.items()
             }
             vantages = vantages.set(
@@ -104,11 +104,11 @@ def with_drain(world: World, cluster: str) -> World:
     return with_override_changes(world, (), [drain])
 
 
-def with_override_changes(world: World, ended: Iterable[str], added: Iterable[Override]) -> World:
+def with_override_changes(world: World, ended_ids: Iterable[str], added: Iterable[Override]) -> World:
     """Return the settled state after ending these override ids and adding others, with all ramps complete."""
     overrides = world.overrides
     returning = set()
-    for name in ended:
+    for name in ended_ids:
         if name in overrides:
             returning.add(overrides[name].cluster)
             overrides = overrides.delete(name)
@@ -131,17 +131,17 @@ def _without_history(ledger: ServiceLedger, clusters: Container[str]) -> Service
     return replace(ledger, **{name: without_clusters_facts(getattr(ledger, name)) for name in field_names})
 
 
-def with_demand(world: World, wanted: Wanted) -> World:
-    """Return the settled state with this demand. Demand that `wanted` does not name is unchanged.
+def with_demand(world: World, demand: Wanted) -> World:
+    """Return the settled state with this demand. Demand that `demand` does not name is unchanged.
 
-    `wanted` holds requests/s by service (`namespace/name`) and source (`cluster:eu`, `clients:us`). Client
+    `demand` holds requests/s by service (`namespace/name`) and source (`cluster:eu`, `clients:us`). Client
     demand goes into the first cluster's report, because only its sum matters.
     """
-    replaced = {(service, source) for service, rates in wanted.items() for source in rates}
+    replaced = {(service, source) for service, rates in demand.items() for source in rates}
     reports = {cluster: _without_loads(shards, replaced) for cluster, shards in world.loads.items()}
     first_cluster = next(iter(world.clusters()), "")
     loads_by_cluster: dict[str, list[ServiceLoad]] = {}
-    for service, rates in sorted(wanted.items()):
+    for service, rates in sorted(demand.items()):
         for source, rate in sorted(rates.items()):
             kind, _, name = source.partition(":")
             reporter = name if kind == SourceKind.CLUSTER.value else first_cluster
@@ -149,7 +149,7 @@ def with_demand(world: World, wanted: Wanted) -> World:
             loads_by_cluster.setdefault(reporter, []).append(load)
     for cluster, loads in loads_by_cluster.items():
         shards = reports.get(cluster, Map())
-        reports[cluster] = shards.set(SHARD, LoadReport(loads=tuple(loads)))
+        reports[cluster] = shards.set(SCENARIO_SHARD, LoadReport(loads=tuple(loads)))
     return settle_ledgers(world.evolve(loads=Map(reports)))
 
 
@@ -162,7 +162,7 @@ def settle_and_plan(memory: PlanMemory | None, world: World) -> tuple[World, Rep
     """Do the same as `settle_ledgers`, reusing the `memory` of an earlier `replan`, and also return the
     plan."""
     result = replan(memory, world)
-    for _ in range(ROUNDS):
+    for _ in range(MAX_SETTLE_ROUNDS):
         if not result.writes:
             break
         before, world = world, apply_facts(world, result.writes)
@@ -195,9 +195,9 @@ def apply_facts(world: World, writes: Iterable[LedgerWrite]) -> World:
     return world
 
 
-def failure_combinations(clusters: Sequence[str], *, each: bool, pairs: bool) -> list[tuple[str, ...]]:
+def failure_combinations(clusters: Sequence[str], *, singles: bool, pairs: bool) -> list[tuple[str, ...]]:
     """Return the sets of clusters to fail together: each single cluster, each pair, or both."""
-    cluster_sets: list[tuple[str, ...]] = [(name,) for name in clusters] if each else []
+    cluster_sets: list[tuple[str, ...]] = [(name,) for name in clusters] if singles else []
     return cluster_sets + (list(combinations(clusters, 2)) if pairs else [])
 
 

@@ -19,20 +19,20 @@ from gtm.routing.compute import compute_plan
 from gtm.routing.forecast.scenarios import settle_ledgers, with_override_changes
 from gtm.routing.guards.wait_period import check_wait
 
-NEEDED_PERCENT = 50
+MIN_HEALTHY_PERCENT = 50
 """The percentage of all endpoints that must remain healthy and in rotation."""
 
 
-def check_switch(world: World, ended: Sequence[str], added: Sequence[Override]) -> list[str]:
+def check_switch(world: World, ended_ids: Sequence[str], added: Sequence[Override]) -> list[str]:
     """Return the failed safety checks for ending these override ids and adding others in one step."""
     overrides = world.overrides
-    for name in ended:
+    for name in ended_ids:
         overrides = overrides.delete(name) if name in overrides else overrides
     rejections: list[str] = []
     for number, override in enumerate(added):
         rejections += check_override(world.evolve(overrides=overrides), override)
         overrides = overrides.set(f"switch-{number}", override)
-    return rejections + check_wait(world, ended, added)
+    return rejections + check_wait(world, ended_ids, added)
 
 
 def check_override(world: World, override: Override) -> list[str]:
@@ -142,7 +142,7 @@ def _check_endpoints_left(
         return []  # one target may be a load balancer or a CDN, so their number says nothing about capacity
     healthy_after, total = _endpoints_left(after, service)
     healthy_before, _ = _endpoints_left(before, service)
-    needed = -(-total * NEEDED_PERCENT // 100)
+    needed = -(-total * MIN_HEALTHY_PERCENT // 100)
     if healthy_after >= needed or healthy_after >= healthy_before or healthy_after == 0:
         return []
     route = after.services[service].routes[0]

@@ -18,13 +18,13 @@ Waits = dict[str, tuple[float, str]]
 """The remaining wait in seconds and a description of the last override, by service."""
 
 
-def check_wait(world: World, ended: Sequence[str], added: Sequence[Override]) -> list[str]:
+def check_wait(world: World, ended_ids: Sequence[str], added: Sequence[Override]) -> list[str]:
     """Return why these override ids cannot be ended, or others added, yet. An empty list means they can.
 
     A change is rejected if, within a service's waitPeriod, it moves that service's traffic to or from a
     cluster that was not just overridden. Changes made together count as one.
     """
-    ended_overrides = [world.overrides[name] for name in ended if name in world.overrides]
+    ended_overrides = [world.overrides[name] for name in ended_ids if name in world.overrides]
     changed = [override for override in ended_overrides if in_force(override, world.clock)] + list(added)
     waits: Waits = {}
     for service, period_s in _periods(world):
@@ -35,26 +35,26 @@ def check_wait(world: World, ended: Sequence[str], added: Sequence[Override]) ->
     if not waits:
         return []
     changes_by_service: dict[str, list[ShareChange]] = {}
-    for share in compare_worlds(settle_ledgers(world), with_override_changes(world, ended, added)).shares:
+    for share in compare_worlds(settle_ledgers(world), with_override_changes(world, ended_ids, added)).shares:
         if share.service in waits:
             changes_by_service.setdefault(share.service, []).append(share)
     return _rejections({service: waits[service] for service in changes_by_service}, changes_by_service)
 
 
-def check_drill_wait(world: World, only: str = "") -> list[str]:
-    """Return why a drill, or a rollout of the service `only`, must wait: an override was changed recently."""
+def check_drill_wait(world: World, only_service: str = "") -> list[str]:
+    """Return why a drill, or a rollout of the service `only_service`, must wait: an override was changed recently."""
     waits = {
         service: _remaining_wait(world, last_change_at, period_s)
         for service, period_s in _periods(world)
-        if only in ("", service) and (last_change_at := _recent_overrides(world, service, period_s))
+        if only_service in ("", service) and (last_change_at := _recent_overrides(world, service, period_s))
     }
     return _rejections(waits, {})
 
 
-def override_end_records(world: World, ended: Sequence[str]) -> dict[str, ClearedOverrides]:
+def override_end_records(world: World, ended_ids: Sequence[str]) -> dict[str, ClearedOverrides]:
     """Return, by cluster, the end times to record for these overrides. Drill overrides are ignored."""
     end_times: dict[str, dict[str, float]] = {}
-    for name in ended:
+    for name in ended_ids:
         override = world.overrides.get(name)
         if override is None or name.startswith(DRILL_PREFIX):
             continue

@@ -8,7 +8,7 @@ from gtm.model.document import CapacityPart
 from gtm.routing.inputs.service import ServiceInputs
 
 
-def endpoint_rates(case: ServiceInputs, capacity: CapacityPart | None) -> Mapping[str, float]:
+def endpoint_rates(service: ServiceInputs, capacity: CapacityPart | None) -> Mapping[str, float]:
     """Return requests/s per healthy endpoint, by cluster. The result is empty if capacity is unknown.
 
     A per-cluster figure covers all of that cluster's endpoints. Other clusters use the service's per-endpoint
@@ -18,8 +18,8 @@ def endpoint_rates(case: ServiceInputs, capacity: CapacityPart | None) -> Mappin
         return {}
     if not capacity.requests_per_second:
         rate = capacity.requests_per_second_per_endpoint
-        return dict.fromkeys(case.names, rate) if rate is not None else {}
-    totals = {name: case.counts[name].total for name in case.names}
+        return dict.fromkeys(service.cluster_names, rate) if rate is not None else {}
+    totals = {name: service.counts[name].total for name in service.cluster_names}
     cluster_rates = {
         name: cluster_rate
         for name, cluster_rate in capacity.requests_per_second.items()
@@ -33,13 +33,13 @@ def endpoint_rates(case: ServiceInputs, capacity: CapacityPart | None) -> Mappin
         default_rate = sum(cluster_rates.values()) / endpoint_count
     return {
         name: cluster_rates[name] / totals[name] if name in cluster_rates else default_rate
-        for name in case.names
+        for name in service.cluster_names
     }
 
 
-def endpoints_needed(demand: Mapping[str, float], rates: Mapping[str, float]) -> float | None:
+def endpoints_needed(demand: Mapping[str, float], rates_per_endpoint: Mapping[str, float]) -> float | None:
     """Return how many endpoints the demand needs, or None if demand or capacity is unknown."""
-    if not demand or not rates:
+    if not demand or not rates_per_endpoint:
         return None
-    needed = sum(demand.values()) * len(rates) / sum(rates.values())
+    needed = sum(demand.values()) * len(rates_per_endpoint) / sum(rates_per_endpoint.values())
     return needed if math.isfinite(needed) else None

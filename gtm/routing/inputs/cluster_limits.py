@@ -33,12 +33,12 @@ Ceilings = Mapping[Ceiling, float]
 """Requests or megabits per second."""
 
 
-def ceilings_of(world: World, fleet: Mapping[str, ClusterView]) -> Ceilings:
+def ceilings_of(world: World, cluster_views: Mapping[str, ClusterView]) -> Ceilings:
     """Return the ceilings from Cluster resources, and those that agents report for gateways in use."""
     ceilings: dict[Ceiling, float] = {}
     for name, cluster in world.clusters().items():
         limits = cluster.spec.limits or ClusterLimitsPart()
-        gateways = _gateways_in_use(fleet[name]) if name in fleet else ()
+        gateways = _gateways_in_use(cluster_views[name]) if name in cluster_views else ()
         amounts = {
             Meter.SERVED: limits.requests_per_second,
             Meter.INGRESS: limits.ingress_requests_per_second

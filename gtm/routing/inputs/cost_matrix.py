@@ -14,12 +14,12 @@ import numpy.typing as npt
 from gtm.health.fleet import ClusterView
 from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, Regions, TrafficSource, price_ms
 
-NAMES, DISTANCES = 200, 40
-RING = NAMES * DISTANCES
+NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
+COST_PER_MS = NAME_TIE_BREAKS * DISTANCE_TIE_BREAKS
 """One millisecond of cost. Smaller amounts break ties, by distance (in 40ths of half the globe) and then by
 name, so that a small change does not switch between equal optima.
 """
-MAX_PATH_COST = (MAX_COST_MS + 1) * RING
+MAX_PATH_COST = (MAX_COST_MS + 1) * COST_PER_MS
 
 
 Matrix = npt.NDArray[np.int64]
@@ -33,25 +33,25 @@ class CostMatrix:
     client_rows: tuple[int, ...]
     columns: Mapping[str, int]
     matrix: Matrix
-    crosses: Matrix
+    crosses_region: Matrix
     """1 where the source and the cluster are in different regions, otherwise 0."""
 
 
 def build_cost_matrix(
     origins: Sequence[TrafficSource],
-    fleet: Mapping[str, ClusterView],
+    cluster_views: Mapping[str, ClusterView],
     regions: Regions = NO_REGIONS,
     previous: tuple[Sequence[TrafficSource], CostMatrix] | None = None,
-    moved: Collection[str] = (),
+    moved_clusters: Collection[str] = (),
 ) -> CostMatrix:
     """Build the matrix, reusing entries from `previous`, which must have the same regions.
 
-    `moved` names the clusters whose location has changed since `previous`.
+    `moved_clusters` names the clusters whose location has changed since `previous`.
     """
-    columns = {name: index for index, name in enumerate(fleet)}
+    columns = {name: index for index, name in enumerate(cluster_views)}
     rows = {str(origin.source): index for index, origin in enumerate(origins)}
     matrix = np.empty((len(origins), len(columns)), dtype=np.int64)
-    crosses_region = np.zeros(matrix.shape, dtype=np.int64)
+    crosses_region = np.zeros(matrix.object_type, dtype=np.int64)
     reused_rows: dict[int, int] = {}
     reused_columns: set[str] = set()
     if previous is not None:
@@ -62,30 +62,33 @@ def build_cost_matrix(
             for index, origin in enumerate(origins)
             if old_origins.get(origin.source) is origin
         }
-        reused_columns = (columns.keys() & old.columns.keys()).difference(moved)
+        reused_columns = (columns.keys() & old.columns.keys()).difference(moved_clusters)
         new_cells = np.ix_(list(reused_rows), [columns[name] for name in reused_columns])
         old_cells = np.ix_(list(reused_rows.values()), [old.columns[name] for name in reused_columns])
         # Drop the tie-break by name, which depends on the column's position.
         matrix[new_cells], crosses_region[new_cells] = (
-            old.matrix[old_cells] // NAMES * NAMES,
-            old.crosses[old_cells],
+            old.matrix[old_cells] // NAME_TIE_BREAKS * NAME_TIE_BREAKS,
+            old.crosses_region[old_cells],
         )
     new_columns = columns.keys() - reused_columns
     for index, origin in enumerate(origins):
         columns_to_compute = new_columns if index in reused_rows else columns
         for name in columns_to_compute:
-            price, tie_breaker = price_ms(origin, fleet[name], regions)
+            price, tie_breaker = price_ms(origin, cluster_views[name], regions)
             matrix[index, columns[name]] = (
-                price * RING + min(DISTANCES - 1, int(tie_breaker * DISTANCES)) * NAMES
+                price * COST_PER_MS
+                + min(DISTANCE_TIE_BREAKS - 1, int(tie_breaker * DISTANCE_TIE_BREAKS)) * NAME_TIE_BREAKS
             )
-            crosses_region[index, columns[name]] = _crosses(origin, fleet[name])
-    matrix += np.minimum(np.arange(len(columns)), NAMES - 1)
+            crosses_region[index, columns[name]] = _crosses(origin, cluster_views[name])
+    matrix += np.minimum(np.arange(len(columns)), NAME_TIE_BREAKS - 1)
     if previous is not None and not new_columns:
         old = previous[1]
         if rows == old.rows and np.array_equal(matrix, old.matrix):
             return old
     clients = tuple(index for index, origin in enumerate(origins) if origin.cluster is None)
-    return CostMatrix(rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses=crosses_region)
+    return CostMatrix(
+        rows=rows, client_rows=clients, columns=columns, matrix=matrix, crosses_region=crosses_region
+    )
 
 
 def changed_costs(before: CostMatrix, after: CostMatrix) -> Matrix:

@@ -35,11 +35,11 @@ class ClusterLoadReports(NamedTuple):
     source: str
     """The name of the cluster's own callers as a traffic source."""
     reports: Map[str, LoadReport]
-    landed: bool
+    demand_has_moved: bool
     """Whether the cluster has been LOST for so long that its demand is dropped."""
-    own: Mapping[str, float]
+    local_demand: Mapping[str, float]
     """The demand of the cluster's own callers, by service."""
-    clients: Offered
+    client_demand: Offered
     """The demand of clients, by service and source."""
 
 
@@ -54,7 +54,7 @@ def demand_of(world: World, previous: Demand | None = None) -> Demand:
     for cluster, reports in sorted(world.loads.items()):
         demand_has_moved = _demand_has_moved(world, cluster)
         old = previous_demand.get(cluster)
-        if old is not None and old.reports is reports and old.landed == demand_has_moved:
+        if old is not None and old.reports is reports and old.demand_has_moved == demand_has_moved:
             demand[cluster] = old
         elif reports:
             demand[cluster] = _sum_load_reports(cluster, reports, demand_has_moved)
@@ -72,9 +72,9 @@ def next_demand_expiry(world: World, demand: Demand) -> float | None:
     times = [
         ledger.lost.at + LOST_DEMAND_EXPIRY_S
         for cluster, report in demand.items()
-        if not report.landed
+        if not report.demand_has_moved
         and (ledger := world.cluster_ledgers.get(cluster, ClusterLedger())).lost is not None
-        and (report.clients or report.own)
+        and (report.client_demand or report.local_demand)
     ]
     return min((at for at in times if math.isfinite(at) and at > world.clock), default=None)
 
@@ -84,10 +84,10 @@ def offered_load(demand: Demand, service: str) -> dict[str, float]:
 
     Unreported client localities are omitted. They count as unknown only if all of them are unreported.
     """
-    rates = {report.source: report.own.get(service, 0.0) for report in demand.values()}
+    rates = {report.source: report.local_demand.get(service, 0.0) for report in demand.values()}
     for report in demand.values():
-        if report.clients:
-            for source, rate in report.clients.get(service, {}).items():
+        if report.client_demand:
+            for source, rate in report.client_demand.get(service, {}).items():
                 rates[source] = min(MAX_REQUEST_RATE, rates.get(source, 0.0) + rate)
     return rates if any(rates.values()) else {}
 
@@ -106,11 +106,13 @@ def changed_services(before: Demand, after: Demand) -> frozenset[str]:
         old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        changed |= _differing(old.own, new.own) | _differing(old.clients, new.clients)
+        changed |= _differing(old.local_demand, new.local_demand) | _differing(
+            old.client_demand, new.client_demand
+        )
         if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
             for report in (*before.values(), *after.values()):
-                changed |= report.own.keys() | report.clients.keys()
+                changed |= report.local_demand.keys() | report.client_demand.keys()
     return frozenset(changed)
 
 

@@ -22,15 +22,15 @@ DEFAULT_CLIENTS = "default"
 RINGS_MS = ((5.0, 10), (20.0, 20), (50.0, 40), (90.0, 75), (140.0, 120), (200.0, 170))
 """(upper bound of the round-trip time, cost) for clusters in other regions. Anything slower costs FAR."""
 SELF, SAME_ZONE, SAME_REGION, FAR = 0, 1, 5, 250
-EGRESS_AT_MOST = 500
+MAX_EGRESS_COST_MS = 500
 """The maximum cost of an egress price, in milliseconds."""
-CROSSING_AT_MOST = 250
+MAX_CROSSING_COST_MS = 250
 """The maximum penalty for crossing regions, in milliseconds."""
-MAX_COST_MS = FAR + EGRESS_AT_MOST + CROSSING_AT_MOST
-LONGEST_MS = 60_000.0
+MAX_COST_MS = FAR + MAX_EGRESS_COST_MS + MAX_CROSSING_COST_MS
+MAX_ROUND_TRIP_MS = 60_000.0
 """Measured round-trip times above this are ignored."""
 KM_PER_MS = 100.0
-HALF_ROUND_KM = 20_040.0
+HALF_CIRCUMFERENCE_KM = 20_040.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,8 +54,8 @@ class Regions:
         )
         self._ms_per_price_unit = table.spec.egress_worth * 1000 if table is not None else 0.0
 
-    def round_trip_ms(self, source: Locality, place: Locality) -> float | None:
-        for pair in self._matching_pairs(source, place):
+    def round_trip_ms(self, source: Locality, destination: Locality) -> float | None:
+        for pair in self._matching_pairs(source, destination):
             if pair.round_trip is not None:
                 return pair.round_trip * 1000
         return None
@@ -64,16 +64,19 @@ class Regions:
     def has_prices(self) -> bool:
         return any(pair.egress_price is not None for pair in self._pairs.values())
 
-    def egress_price(self, source: Locality, place: Locality) -> float | None:
+    def egress_price(self, source: Locality, destination: Locality) -> float | None:
         """Return the price per gigabyte, or None if it is unknown."""
-        for pair in self._matching_pairs(source, place):
+        for pair in self._matching_pairs(source, destination):
             if pair.egress_price is not None:
                 return pair.egress_price
         return None
 
-    def egress_ms(self, source: Locality, place: Locality) -> int:
+    def egress_ms(self, source: Locality, destination: Locality) -> int:
         """Return the egress price converted to milliseconds, or 0 if it is unknown."""
-        return min(EGRESS_AT_MOST, round((self.egress_price(source, place) or 0.0) * self._ms_per_price_unit))
+        return min(
+            MAX_EGRESS_COST_MS,
+            round((self.egress_price(source, destination) or 0.0) * self._ms_per_price_unit),
+        )
 
     def _matching_pairs(self, source: Locality, destination: Locality) -> list[RegionPairPart]:
         """Return matching pairs, most specific first. On a tie, the forward direction comes first."""
@@ -101,10 +104,12 @@ class Regions:
 NO_REGIONS = Regions(None)
 
 
-def traffic_sources(world: World, fleet: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
+def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
     """Return all sources, sorted: every client locality (or `default`) and every active agent."""
     sources = [
-        _cluster_origin(world, view) for view in fleet.values() if view.active and not view.is_agentless
+        _cluster_origin(world, view)
+        for view in cluster_views.values()
+        if view.active and not view.is_agentless
     ]
     client_map = world.client_map()
     if client_map is None:
@@ -125,10 +130,10 @@ def traffic_sources(world: World, fleet: Mapping[str, ClusterView]) -> tuple[Tra
 
 
 def nearest_first(
-    origin: TrafficSource, fleet: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
+    origin: TrafficSource, cluster_views: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
 ) -> tuple[str, ...]:
     """Sort clusters: itself, same zone, same region, then by ring and egress price, distance and name."""
-    sort_keys = {name: (*price_ms(origin, view, regions), name) for name, view in fleet.items()}
+    sort_keys = {name: (*price_ms(origin, view, regions), name) for name, view in cluster_views.items()}
     return tuple(sorted(sort_keys, key=lambda name: sort_keys[name]))
 
 
@@ -140,7 +145,7 @@ def price_ms(origin: TrafficSource, view: ClusterView, regions: Regions = NO_REG
     if origin.cluster == view.name:
         return SELF, 0.0
     distance_km = _distance_km(origin, view)
-    tie_breaker = min(1.0, distance_km / HALF_ROUND_KM)
+    tie_breaker = min(1.0, distance_km / HALF_CIRCUMFERENCE_KM)
     egress = regions.egress_ms(origin.locality, view.locality)
     if origin.locality.region and origin.locality.region == view.locality.region:
         same_zone = origin.locality.zone and origin.locality.zone == view.locality.zone
@@ -156,15 +161,15 @@ def round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions = N
 def _round_trip_ms(origin: TrafficSource, view: ClusterView, regions: Regions, distance_km: float) -> float:
     light_ms = distance_km / KM_PER_MS
     measured = origin.round_trip_ms.get(view.name, math.nan)
-    if 0 <= measured <= LONGEST_MS:
+    if 0 <= measured <= MAX_ROUND_TRIP_MS:
         return max(measured, light_ms) if light_ms < math.inf else measured
     configured = regions.round_trip_ms(origin.locality, view.locality)
     return configured if configured is not None else light_ms
 
 
-def latency_ring_cost(round_trip: float) -> int:
+def latency_ring_cost(trip_ms: float) -> int:
     """Return the cost of a round-trip time in milliseconds. An invalid value costs FAR."""
-    return next((price for upper_bound_ms, price in RINGS_MS if 0 <= round_trip < upper_bound_ms), FAR)
+    return next((price for upper_bound_ms, price in RINGS_MS if 0 <= trip_ms < upper_bound_ms), FAR)
 
 
 def locality_tier(origin: TrafficSource, view: ClusterView) -> int:

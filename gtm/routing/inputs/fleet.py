@@ -26,17 +26,19 @@ class FleetInputs:
 
     world: World
     services: Mapping[ServiceKey, GlobalService]
-    fleet: Mapping[str, ClusterView]
+    cluster_views: Mapping[str, ClusterView]
     origins: tuple[TrafficSource, ...]
-    prices: CostMatrix
+    costs: CostMatrix
     overrides: Overrides
-    cut: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    failed_links: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: Demand = field(default_factory=dict)
     ceilings: Ceilings = field(default_factory=dict)
     voters: TargetVoters = field(default_factory=TargetVoters)
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
-        return service_inputs_of(self.world, self.fleet, self.overrides, key, self.services[key], self.voters)
+        return service_inputs_of(
+            self.world, self.cluster_views, self.overrides, key, self.services[key], self.voters
+        )
 
 
 def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetInputs:
@@ -48,29 +50,31 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
     return FleetInputs(
         world=world,
         services=previous.services if previous is not None and same_documents else world.global_services(),
-        fleet=cluster_views,
+        cluster_views=cluster_views,
         origins=sources,
-        prices=_cost_matrix(world, cluster_views, sources, previous),
+        costs=_cost_matrix(world, cluster_views, sources, previous),
         overrides=previous.overrides
         if previous is not None and world.overrides is previous.world.overrides
         else overrides_by_cluster(world),
-        cut=previous.cut
-        if previous is not None and cluster_views is previous.fleet
+        failed_links=previous.failed_links
+        if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
         voters=target_voters(world),
         demand=demand,
         ceilings=previous.ceilings
-        if previous is not None and same_documents and cluster_views is previous.fleet
+        if previous is not None and same_documents and cluster_views is previous.cluster_views
         else ceilings_of(world, cluster_views),
     )
 
 
 def changed_clusters(before: FleetInputs, after: FleetInputs) -> frozenset[str]:
     """Return the declared clusters that were changed, added or removed."""
-    if before.fleet is after.fleet:
+    if before.cluster_views is after.cluster_views:
         return frozenset()
-    names = before.fleet.keys() | after.fleet.keys()
-    return frozenset(name for name in names if before.fleet.get(name) is not after.fleet.get(name))
+    names = before.cluster_views.keys() | after.cluster_views.keys()
+    return frozenset(
+        name for name in names if before.cluster_views.get(name) is not after.cluster_views.get(name)
+    )
 
 
 def changed_overrides(before: FleetInputs, after: FleetInputs) -> tuple[Override, ...]:
@@ -87,16 +91,16 @@ def _cluster_views(world: World, previous: FleetInputs | None) -> Mapping[str, C
     if previous is None:
         return view_fleet(world)
     if _cluster_inputs_unchanged(world, previous):
-        return previous.fleet
+        return previous.cluster_views
     views = view_fleet(world)
     merged = {
-        name: old if (old := previous.fleet.get(name)) is not None and old == view else view
+        name: old if (old := previous.cluster_views.get(name)) is not None and old == view else view
         for name, view in views.items()
     }
-    is_unchanged = len(merged) == len(previous.fleet) and all(
-        merged[name] is previous.fleet.get(name) for name in merged
+    is_unchanged = len(merged) == len(previous.cluster_views) and all(
+        merged[name] is previous.cluster_views.get(name) for name in merged
     )
-    return previous.fleet if is_unchanged else merged
+    return previous.cluster_views if is_unchanged else merged
 
 
 def _cluster_inputs_unchanged(world: World, previous: FleetInputs) -> bool:
@@ -108,19 +112,24 @@ def _cluster_inputs_unchanged(world: World, previous: FleetInputs) -> bool:
         and world.vantages is old.vantages
         and (
             world.heartbeats is old.heartbeats
-            or all((name in world.heartbeats) == (name in old.heartbeats) for name in previous.fleet)
+            or all((name in world.heartbeats) == (name in old.heartbeats) for name in previous.cluster_views)
         )
-        and all(view.stands_at is None or view.ledger.silent is not None for view in previous.fleet.values())
+        and all(
+            view.ramps_paused_at is None or view.ledger.silent is not None
+            for view in previous.cluster_views.values()
+        )
     )
 
 
 def _traffic_origins(
-    world: World, fleet: Mapping[str, ClusterView], previous: FleetInputs | None
+    world: World, cluster_views: Mapping[str, ClusterView], previous: FleetInputs | None
 ) -> tuple[TrafficSource, ...]:
     if previous is None:
-        return traffic_sources(world, fleet)
+        return traffic_sources(world, cluster_views)
     old = previous.world
-    same_locations = fleet is previous.fleet or _locations(fleet) == _locations(previous.fleet)
+    same_locations = cluster_views is previous.cluster_views or _locations(cluster_views) == _locations(
+        previous.cluster_views
+    )
     if same_locations and world.vantages is old.vantages and world.documents is old.documents:
         return previous.origins
     old_origins = {origin.source: origin for origin in previous.origins}
@@ -128,40 +137,46 @@ def _traffic_origins(
         old_origin
         if (old_origin := old_origins.get(origin.source)) is not None and old_origin == origin
         else origin
-        for origin in traffic_sources(world, fleet)
+        for origin in traffic_sources(world, cluster_views)
     )
     return previous.origins if origins == previous.origins else origins
 
 
-def _locations(fleet: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
+def _locations(cluster_views: Mapping[str, ClusterView]) -> set[tuple[str, object]]:
     """Return the cluster fields that costs and sources depend on."""
     return {
         (view.name, (view.active, view.is_agentless, view.locality, view.coordinates))
-        for view in fleet.values()
+        for view in cluster_views.values()
     }
 
 
 def _cost_matrix(
     world: World,
-    fleet: Mapping[str, ClusterView],
+    cluster_views: Mapping[str, ClusterView],
     sources: tuple[TrafficSource, ...],
     previous: FleetInputs | None,
 ) -> CostMatrix:
     table = world.region_table()
     if previous is None:
-        return build_cost_matrix(sources, fleet, Regions(table))
+        return build_cost_matrix(sources, cluster_views, Regions(table))
     if world.documents is not previous.world.documents and table != previous.world.region_table():
-        return build_cost_matrix(sources, fleet, Regions(table))
-    changed = set() if fleet is previous.fleet else _locations(fleet) ^ _locations(previous.fleet)
+        return build_cost_matrix(sources, cluster_views, Regions(table))
+    changed = (
+        set()
+        if cluster_views is previous.cluster_views
+        else _locations(cluster_views) ^ _locations(previous.cluster_views)
+    )
     if sources is previous.origins and not changed:
-        return previous.prices
+        return previous.costs
     moved = {name for name, _ in changed}
-    return build_cost_matrix(sources, fleet, Regions(table), (previous.origins, previous.prices), moved)
+    return build_cost_matrix(
+        sources, cluster_views, Regions(table), (previous.origins, previous.costs), moved
+    )
 
 
-def _failed_links(fleet: Mapping[str, ClusterView]) -> dict[str, tuple[str, ...]]:
+def _failed_links(cluster_views: Mapping[str, ClusterView]) -> dict[str, tuple[str, ...]]:
     failed_links: dict[str, tuple[str, ...]] = {}
-    for view in fleet.values():
+    for view in cluster_views.values():
         for source in view.ledger.links:
             failed_links[source] = (*failed_links.get(source, ()), view.name)
     return failed_links

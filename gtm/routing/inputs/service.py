@@ -39,7 +39,7 @@ class EndpointCounts(NamedTuple):
     total: int
     healthy: int
     degraded: int
-    factor: int = DEFAULT_FACTOR
+    overprovisioning_factor: int = DEFAULT_FACTOR
     are_targets: bool = False
 
 
@@ -56,16 +56,16 @@ class ServiceInputs:
     spec: GlobalServiceSpec
     now: float
     ledger: ServiceLedger
-    fleet: Mapping[str, ClusterView]
-    names: tuple[str, ...]
+    cluster_views: Mapping[str, ClusterView]
+    cluster_names: tuple[str, ...]
     """The known clusters that export the service or that it names, sorted."""
     reports: Mapping[str, ServiceReport]
     counts: Mapping[str, EndpointCounts]
-    intents: Mapping[str, ActiveOverrides]
+    active_overrides: Mapping[str, ActiveOverrides]
     """The overrides that are in force, by cluster."""
     overrides: Mapping[str, Override]
     """The overrides of those clusters and their targets by id, including expired ones."""
-    is_eventful: bool
+    has_ledger_history: bool
     """Whether the ledger records an absence, a return, a paused ramp, a drain or a shift."""
     destinations: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
@@ -78,11 +78,15 @@ class ServiceInputs:
 
     def view(self, name: str, access: Access) -> ClusterView:
         """Return the cluster on one access path. Its agent has no bearing on its targets."""
-        return self.fleet[name] if self.targets_of(name, access) is None else without_agent(self.fleet[name])
+        return (
+            self.cluster_views[name]
+            if self.targets_of(name, access) is None
+            else without_agent(self.cluster_views[name])
+        )
 
     def overrides_for(self, name: str, access: Access) -> ActiveOverrides:
         """Return a cluster's overrides on one access path. Draining all its healthy targets drains it."""
-        active = self.intents[name]
+        active = self.active_overrides[name]
         targets = self.targets_of(name, access)
         drain = targets.drain if targets is not None and self.overrides else None
         return active if drain is None else dataclasses.replace(active, drains=(*active.drains, drain))
@@ -104,15 +108,15 @@ def overrides_by_cluster(world: World) -> dict[str, list[tuple[str, Override]]]:
 
 
 def all_service_inputs(
-    world: World, fleet: Mapping[str, ClusterView], without: Container[str] = ()
+    world: World, cluster_views: Mapping[str, ClusterView], skipped_services: Container[str] = ()
 ) -> tuple[ServiceInputs, ...]:
-    """Return the inputs of each GlobalService that is not in `without`, sorted by service."""
+    """Return the inputs of each GlobalService that is not in `skipped_services`, sorted by service."""
     overrides = overrides_by_cluster(world)
     voters = target_voters(world)
     return tuple(
-        service_inputs_of(world, fleet, overrides, key, resource, voters)
+        service_inputs_of(world, cluster_views, overrides, key, resource, voters)
         for key, resource in world.global_services().items()
-        if str(key) not in without
+        if str(key) not in skipped_services
     )
 
 
@@ -121,10 +125,10 @@ def ledger_key(cluster: str, access: Access) -> str:
     return f"{cluster}/{access}"
 
 
-def involved_clusters(world: World, key: ServiceKey, document: GlobalService) -> set[str]:
+def involved_clusters(world: World, key: ServiceKey, resource: GlobalService) -> set[str]:
     """Return the clusters that export a service or that it names, even if undeclared."""
-    routing = document.spec.routing
-    targets = document.spec.targets or ()
+    routing = resource.spec.routing
+    targets = resource.spec.targets or ()
     return {
         *world.services.get(key, ()),
         *routing.weights,
@@ -135,19 +139,21 @@ def involved_clusters(world: World, key: ServiceKey, document: GlobalService) ->
 
 def service_inputs_of(
     world: World,
-    fleet: Mapping[str, ClusterView],
+    cluster_views: Mapping[str, ClusterView],
     overrides: Overrides,
     key: ServiceKey,
-    document: GlobalService,
+    resource: GlobalService,
     voters: TargetVoters | None = None,
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
-    cluster_names = tuple(sorted(name for name in involved_clusters(world, key, document) if name in fleet))
+    cluster_names = tuple(
+        sorted(name for name in involved_clusters(world, key, resource) if name in cluster_views)
+    )
     service_name = str(key)
     ledger = world.service_ledgers.get(key, ServiceLedger())
     reports = {name: _drop_invalid_counts(reported[name]) for name in cluster_names if name in reported}
-    spec = document.spec
+    spec = resource.spec
     destinations = {}
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
     counts = {name: _counts(reports.get(name), factor) for name in cluster_names}
@@ -159,7 +165,7 @@ def service_inputs_of(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock
         )
         service_votes = ServiceVotes(spec, voters or target_voters(world), votes, failed, drains)
-        destinations = _external_gateways(service_votes, fleet, reports) | service_votes.of_targets()
+        destinations = _external_gateways(service_votes, cluster_views, reports) | service_votes.of_targets()
         counts |= {
             name: _target_counts(spec, cluster_destinations)
             for name, cluster_destinations in destinations.items()
@@ -169,16 +175,16 @@ def service_inputs_of(
             subjects += sorted(drainable_addresses(destinations).intersection(addresses))
     return ServiceInputs(
         key=key,
-        spec=document.spec,
+        spec=resource.spec,
         now=world.clock,
         ledger=ledger,
-        fleet=fleet,
-        names=cluster_names,
+        cluster_views=cluster_views,
+        cluster_names=cluster_names,
         reports=reports,
         counts=counts,
         destinations=destinations,
         rollout=world.rollouts.get(key),
-        intents={
+        active_overrides={
             name: resolve_overrides(overrides[name], service_name, world.clock)
             if name in overrides
             else NO_OVERRIDES
@@ -190,7 +196,7 @@ def service_inputs_of(
             for override_id, override in overrides.get(name, ())
             if override.service in ("", service_name)
         },
-        is_eventful=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
+        has_ledger_history=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
         or any(impairment.percent < 100 for impairment in (ledger.impaired or {}).values()),
     )
 
@@ -217,13 +223,15 @@ def overprovisioning_factor(spec: GlobalServiceSpec, default: int) -> int:
 
 
 def _external_gateways(
-    service_votes: ServiceVotes, fleet: Mapping[str, ClusterView], reports: Mapping[str, ServiceReport]
+    service_votes: ServiceVotes,
+    cluster_views: Mapping[str, ClusterView],
+    reports: Mapping[str, ServiceReport],
 ) -> dict[str, ClusterDestinations]:
     destinations = {}
     for name, report in reports.items():
-        usable = usable_gateways(fleet[name], report, Side.PUBLIC)
+        usable = usable_gateways(cluster_views[name], report, Side.PUBLIC)
         cluster_destinations = service_votes.of_gateways(
-            gateway for gateway in fleet[name].verdict.gateways if gateway.name in usable
+            gateway for gateway in cluster_views[name].verdict.gateways if gateway.name in usable
         )
         if any(address.checked for address in cluster_destinations.all):
             destinations[name] = cluster_destinations
@@ -238,7 +246,7 @@ def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> End
 def _counts(report: ServiceReport | None, factor: int) -> EndpointCounts:
     if report is None:
         return NOT_EXPORTED
-    localities = report.whole
+    localities = report.service_wide_counts
     if len(localities) == 1:
         return EndpointCounts(
             True, localities[0].total, localities[0].healthy, localities[0].degraded, factor

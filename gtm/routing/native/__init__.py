@@ -41,26 +41,26 @@ def library() -> ctypes.CDLL | None:
 
 def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
     """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
-    sources, clusters = instance.cost.shape
+    sources, clusters = instance.cost.object_type
     matrices = [
         None if matrix is None else np.ascontiguousarray(matrix, dtype=np.int64)
         for matrix in (
             instance.supply,
             instance.cost,
-            instance.widths,
-            np.array(instance.units),
-            instance.easy,
-            instance.kept,
+            instance.step_widths,
+            np.array(instance.step_costs),
+            instance.soft_caps,
+            instance.settled_flows,
         )
     ]
     flows = np.empty((sources, clusters), dtype=np.int64)
     native_instance = _Instance(
         sources,
         clusters,
-        len(instance.units),
-        instance.unserved,
-        instance.beyond,
-        instance.sticks,
+        len(instance.step_costs),
+        instance.unserved_cost,
+        instance.over_cap_cost,
+        instance.settled_discount,
         *[None if matrix is None else matrix.ctypes.data for matrix in matrices],
     )
     if library.gtm_flow(ctypes.byref(native_instance), ctypes.c_void_p(flows.ctypes.data)):

@@ -38,26 +38,26 @@ class UniformSources:
     clusters: tuple[str, ...]
     """The clusters in rotation, sorted."""
     costs: Matrix
-    order: Matrix
+    cost_order: Matrix
     """One row per source with indexes into `clusters`, nearest first."""
-    counts: Sequence[int]
+    usable_counts: Sequence[int]
     """How many entries of its `cost_order` row can serve a source. The rest serve only their own callers."""
-    chains: Objects
+    fallback_table: Objects
     """Entry `[k, j]` is cluster j as fallback k + 1."""
-    gone: Mapping[Access, Mapping[str, CandidateCluster]]
+    excluded_by_access: Mapping[Access, Mapping[str, CandidateCluster]]
     """The excluded members, by access path and cluster."""
-    told: Mapping[str, Because]
+    local_only_reasons: Mapping[str, Because]
     """The reasons, if any, of the clusters that serve only their own callers."""
 
-    def routes(self, flows: Matrix, binding: Mapping[str, Because]) -> dict[int, Route]:
+    def routes(self, flows: Matrix, binding_limits: Mapping[str, Because]) -> dict[int, Route]:
         """Return routes by row, omitting sources that no cluster may serve."""
-        binding = {**binding, **self.told}
-        limited_targets = {name: (_target(name, TOTAL, because),) for name, because in binding.items()}
+        binding_limits = {**binding_limits, **self.local_only_reasons}
+        limited_targets = {name: (_target(name, TOTAL, because),) for name, because in binding_limits.items()}
         chosen = flows.argmax(axis=1)
         target_counts = (flows > 0).sum(axis=1).tolist()
         columns = chosen.tolist()
         fallbacks_by_source = self._single_target_fallbacks(chosen)
-        nearest_columns = self.order[:, 0].tolist()
+        nearest_columns = self.cost_order[:, 0].tolist()
         routes = {}
         for index, origin in enumerate(self.origins):
             name = self.clusters[columns[index]]
@@ -67,10 +67,10 @@ class UniformSources:
                     name, _reason(name, self.clusters[nearest_columns[index]], origin)
                 )
             elif target_counts[index]:
-                targets, fallbacks = self._split_route(index, flows[index], binding)
+                targets, fallbacks = self._split_route(index, flows[index], binding_limits)
             else:
                 continue
-            excluded = self._excluded(origin) if self.gone[Access.INGRESS] else ()
+            excluded = self._excluded(origin) if self.excluded_by_access[Access.INGRESS] else ()
             routes[self.rows[index]] = Route(
                 source=origin.source, targets=targets, fallbacks=fallbacks, excluded=excluded
             )
@@ -79,12 +79,13 @@ class UniformSources:
     def _single_target_fallbacks(self, chosen: Matrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
         count = len(self.clusters) - 1
-        others = self.order[self.order != chosen[:, None]].reshape(len(chosen), count)
-        chains = self.chains.take(others + np.arange(count) * (count + 1)).tolist()
-        if min(self.counts) > count:
+        others = self.cost_order[self.cost_order != chosen[:, None]].reshape(len(chosen), count)
+        chains = self.fallback_table.take(others + np.arange(count) * (count + 1)).tolist()
+        if min(self.usable_counts) > count:
             return list(map(tuple, chains))
         return [
-            tuple(chain[: usable_count - 1]) for chain, usable_count in zip(chains, self.counts, strict=True)
+            tuple(chain[: usable_count - 1])
+            for chain, usable_count in zip(chains, self.usable_counts, strict=True)
         ]
 
     def _split_route(
@@ -92,7 +93,7 @@ class UniformSources:
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
         origin = self.origins[index]
-        usable_columns = self.order[index, : self.counts[index]]
+        usable_columns = self.cost_order[index, : self.usable_counts[index]]
         order = [self.clusters[column] for column in usable_columns.tolist()]
         first = order[0]
         shares = shares_of(
@@ -111,8 +112,8 @@ class UniformSources:
         return tuple(targets), tuple(map(plain_fallback, others, range(1, len(others) + 1)))
 
     def _excluded(self, origin: TrafficSource) -> tuple[Exclusion, ...]:
-        remote_excluded = self.gone[Access.PUBLIC if origin.cluster is None else Access.INGRESS]
-        local_excluded = self.gone[Access.LOCAL]
+        remote_excluded = self.excluded_by_access[Access.PUBLIC if origin.cluster is None else Access.INGRESS]
+        local_excluded = self.excluded_by_access[Access.LOCAL]
         return tuple(
             [
                 exclusion_of(local_excluded[name] if name == origin.cluster else candidate)
@@ -123,34 +124,38 @@ class UniformSources:
 
 
 def group_uniform_sources(
-    case: ServiceInputs,
-    parts: CandidateClusters,
-    scene: FleetInputs,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
     demand: Mapping[int, float],
     costs: Matrix,
     *,
-    is_calm: bool,
+    all_eligible: bool,
 ) -> UniformSources | None:
     """Group these sources for the fast path. Returns None if a cluster or source needs the general path.
 
-    `demand` is by row. `costs` has a row per source and a column per cluster of the service. `is_calm` means
+    `demand` is by row. `costs` has a row per source and a column per cluster of the service. `all_eligible` means
     that all clusters are fully in rotation. The caller must rule out overrides, residency and panic.
     """
-    routing = case.spec.routing
-    if not demand or not allows_fast_path(routing) or scene.cut:
+    routing = service.spec.routing
+    if not demand or not allows_fast_path(routing) or fleet.failed_links:
         return None
-    if case.ledger.settled is not msgspec.UNSET:
+    if service.ledger.settled is not msgspec.UNSET:
         return None
     in_rotation, local_only = (
-        (case.names, dict[str, CandidateCluster]()) if is_calm else _clusters_in_rotation(case, parts)
+        (service.cluster_names, dict[str, CandidateCluster]())
+        if all_eligible
+        else _clusters_in_rotation(service, candidates)
     )
     if len(in_rotation) == len(local_only):
         return None
     rows = tuple(sorted(demand))
-    origins = [scene.origins[row] for row in rows]
-    columns = [index for index, name in enumerate(case.names) if is_calm or name in in_rotation]
+    origins = [fleet.origins[row] for row in rows]
+    columns = [
+        index for index, name in enumerate(service.cluster_names) if all_eligible or name in in_rotation
+    ]
     group_costs = costs[np.ix_(rows, columns)]
-    forbidden = np.zeros(group_costs.shape, dtype=bool)
+    forbidden = np.zeros(group_costs.object_type, dtype=bool)
     if local_only:
         for column, name in enumerate(in_rotation):
             forbidden[:, column] = [name in local_only and origin.cluster != name for origin in origins]
@@ -160,18 +165,24 @@ def group_uniform_sources(
         origins=origins,
         clusters=tuple(in_rotation),
         costs=np.where(forbidden, -1, group_costs) if local_only else group_costs,
-        order=columns_by_cost(np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs),
-        counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
-        chains=fallbacks_of(list(in_rotation), scene),
-        gone={
+        cost_order=columns_by_cost(
+            np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
+        ),
+        usable_counts=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
+        fallback_table=fallbacks_of(list(in_rotation), fleet),
+        excluded_by_access={
             access: {
-                name: parts[name, access]
-                for name in (case.names if len(in_rotation) - len(local_only) < len(case.names) else ())
+                name: candidates[name, access]
+                for name in (
+                    service.cluster_names
+                    if len(in_rotation) - len(local_only) < len(service.cluster_names)
+                    else ()
+                )
                 if name not in in_rotation or (name in local_only and access is not Access.LOCAL)
             }
             for access in ACCESSES
         },
-        told={
+        local_only_reasons={
             name: candidate.because for name, candidate in local_only.items() if candidate.because is not None
         },
     )
@@ -186,7 +197,7 @@ def _clusters_in_rotation(
     """
     in_rotation = []
     local_only = {}
-    for name in service.names:
+    for name in service.cluster_names:
         local, *remote = [
             candidates[name, access] for access in (Access.LOCAL, Access.INGRESS, Access.PUBLIC)
         ]

@@ -23,7 +23,7 @@ OVER_CAP_COST = 150 * MAX_PATH_COST
 """The cost of exceeding a ramp, drain or weight. It outweighs any order, but not an overload."""
 OVERLOAD_COST = 600 * MAX_PATH_COST
 """The cost of the first step above a limit. Each further step adds the same amount."""
-STEPS = (0.1, 0.15, 0.25, 0.5, 1.0, 2.0)
+OVERLOAD_STEP_WIDTHS = (0.1, 0.15, 0.25, 0.5, 1.0, 2.0)
 """The widths of the steps above a limit, as multiples of the limit."""
 EVEN_STEPS = 20
 
@@ -33,49 +33,51 @@ class LoadLimits:
     """A cluster's limit, extra capacity from degraded endpoints, minimum and hard maximum, in requests/s."""
 
     limit: float
-    spare: float
-    at_least: float
-    at_most: float
+    degraded_capacity: float
+    min_load: float
+    max_load: float
 
 
 def load_limits_of(
-    case: ServiceInputs, capacity: CapacityPart, rate: float, name: str, percent: int
+    service: ServiceInputs, capacity: CapacityPart, rate_per_endpoint: float, cluster_name: str, percent: int
 ) -> LoadLimits:
-    """Return a cluster's limits at this ramp or drain percentage. `rate` is requests/s per endpoint."""
-    counts = case.counts[name]
-    target_rate = rate * capacity.target_utilisation
-    is_forced_up = case.intents[name].force_up is not None
-    bounds = capacity.limits.get(name)
+    """Return a cluster's limits at this ramp or drain percentage. `rate_per_endpoint` is requests/s per endpoint."""
+    counts = service.counts[cluster_name]
+    target_rate = rate_per_endpoint * capacity.target_utilisation
+    is_forced_up = service.active_overrides[cluster_name].force_up is not None
+    bounds = capacity.limits.get(cluster_name)
     limit = (counts.total if is_forced_up else counts.healthy) * target_rate * percent / 100
     at_most = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     at_least = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, at_most)
     return LoadLimits(
         limit=limit,
-        spare=0.0 if is_forced_up else min(counts.degraded * target_rate * percent / 100, at_most - limit),
-        at_least=min(at_least * percent / 100, limit),
-        at_most=at_most,
+        degraded_capacity=0.0
+        if is_forced_up
+        else min(counts.degraded * target_rate * percent / 100, at_most - limit),
+        min_load=min(at_least * percent / 100, limit),
+        max_load=at_most,
     )
 
 
-def limit_scale_factor(total: float, sinks: Sequence[LoadLimits], *, evenly: bool) -> float:
+def limit_scale_factor(total_demand: float, cluster_limits: Sequence[LoadLimits], *, evenly: bool) -> float:
     """Return the factor by which all limits must grow to hold the demand, or 1 if they already do.
 
     With `evenly`, limits also shrink, so that all clusters reach the same utilisation. Hard maximums never
     grow.
     """
-    total_limit = sum(limits.limit for limits in sinks)
-    if total_limit <= 0 or (total <= total_limit and not evenly):
+    total_limit = sum(limits.limit for limits in cluster_limits)
+    if total_limit <= 0 or (total_demand <= total_limit and not evenly):
         return 1.0
-    limit_factor = total / total_limit
-    for _ in sinks:
-        capped = [limits for limits in sinks if limits.limit * limit_factor > limits.at_most]
+    limit_factor = total_demand / total_limit
+    for _ in cluster_limits:
+        capped = [limits for limits in cluster_limits if limits.limit * limit_factor > limits.max_load]
         uncapped_limit = sum(
-            limits.limit for limits in sinks if limits.limit * limit_factor <= limits.at_most
+            limits.limit for limits in cluster_limits if limits.limit * limit_factor <= limits.max_load
         )
         if not capped or uncapped_limit <= 0:
             break
-        next_factor = (total - sum(limits.at_most for limits in capped)) / uncapped_limit
+        next_factor = (total_demand - sum(limits.max_load for limits in capped)) / uncapped_limit
         if next_factor <= limit_factor:
             break
         limit_factor = next_factor
@@ -83,20 +85,20 @@ def limit_scale_factor(total: float, sinks: Sequence[LoadLimits], *, evenly: boo
 
 
 def cost_steps(
-    sinks: Sequence[LoadLimits], scale: float, stretch: float, *, evenly: bool
+    cluster_limits: Sequence[LoadLimits], units_per_request: float, limit_factor: float, *, evenly: bool
 ) -> tuple[Matrix, tuple[int, ...]]:
     """Return the convex cost steps: their widths (one row per cluster) and the unit cost of each.
 
     The steps are the minimum (at a negative cost), the limit, degraded endpoints, and increasing overload.
     """
-    at_most = np.array([limits.at_most for limits in sinks])
-    limit = np.minimum([limits.limit * stretch for limits in sinks], at_most)
-    floor = np.minimum([limits.at_least for limits in sinks], limit)
-    spare = np.array([limits.spare for limits in sinks])
+    at_most = np.array([limits.max_load for limits in cluster_limits])
+    limit = np.minimum([limits.limit * limit_factor for limits in cluster_limits], at_most)
+    floor = np.minimum([limits.min_load for limits in cluster_limits], limit)
+    spare = np.array([limits.degraded_capacity for limits in cluster_limits])
     steps: list[tuple[Matrix, int]] = []
     if floor.any():
-        steps.append((_units(floor * scale), -OVER_CAP_COST // 2))
-    width = _units((limit - floor) * scale)
+        steps.append((_units(floor * units_per_request), -OVER_CAP_COST // 2))
+    width = _units((limit - floor) * units_per_request)
     if evenly:
         steps += [
             (width * (k + 1) // EVEN_STEPS - width * k // EVEN_STEPS, k * PRIORITY_COST // (2 * EVEN_STEPS))
@@ -104,14 +106,14 @@ def cost_steps(
         ]
     else:
         steps.append((width, 0))
-    steps.append((_units(spare * scale), OVERLOAD_COST // 2))
+    steps.append((_units(spare * units_per_request), OVERLOAD_COST // 2))
     base = np.maximum(limit + spare, 0.0)
-    remaining = _units((at_most - base) * scale)
-    for number, step in enumerate(STEPS, start=1):
-        taken = np.minimum(remaining, _units(base * step * scale))
+    remaining = _units((at_most - base) * units_per_request)
+    for number, step in enumerate(OVERLOAD_STEP_WIDTHS, start=1):
+        taken = np.minimum(remaining, _units(base * step * units_per_request))
         steps.append((taken, number * OVERLOAD_COST))
         remaining = remaining - taken
-    steps.append((remaining, (len(STEPS) + 1) * OVERLOAD_COST))
+    steps.append((remaining, (len(OVERLOAD_STEP_WIDTHS) + 1) * OVERLOAD_COST))
     return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 

@@ -16,7 +16,7 @@ from gtm.routing import native
 from gtm.routing.flow_instance import FlowInstance
 from gtm.routing.inputs.cost_matrix import Matrix
 
-BARRED = 1 << 60
+INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""
 
 
@@ -29,33 +29,33 @@ class _Arcs:
     """
 
     def __init__(self, instance: FlowInstance) -> None:
-        sources, clusters = instance.cost.shape
+        sources, clusters = instance.cost.object_type
         self.flow = np.zeros((sources, clusters + 1), dtype=np.int64)
-        self._base = np.full(self.flow.shape, instance.unserved - instance.units[0])
-        self._base[:, :-1] = np.where(instance.cost < 0, BARRED, instance.cost)
-        self.is_plain = instance.easy is None and instance.kept is None
-        self._soft_caps = np.full(self.flow.shape, BARRED)
+        self._base = np.full(self.flow.object_type, instance.unserved_cost - instance.step_costs[0])
+        self._base[:, :-1] = np.where(instance.cost < 0, INFINITE, instance.cost)
+        self.is_linear = instance.soft_caps is None and instance.settled_flows is None
+        self._soft_caps = np.full(self.flow.object_type, INFINITE)
         self._settled = np.zeros_like(self.flow)
-        if instance.easy is not None:
-            self._soft_caps[:, :-1] = instance.easy
-        if instance.kept is not None:
-            self._settled[:, :-1] = np.minimum(instance.kept, self._soft_caps[:, :-1])
-        self._settled_discount, self._over_cap_cost = instance.sticks, instance.beyond
-        self.more, self.less = self._base, self._base
-        if not self.is_plain:
-            self.more, self.less = self._base.copy(), self._base.copy()
-            self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
+        if instance.soft_caps is not None:
+            self._soft_caps[:, :-1] = instance.soft_caps
+        if instance.settled_flows is not None:
+            self._settled[:, :-1] = np.minimum(instance.settled_flows, self._soft_caps[:, :-1])
+        self._settled_discount, self._over_cap_cost = instance.settled_discount, instance.over_cap_cost
+        self.next_unit_cost, self.last_unit_cost = self._base, self._base
+        if not self.is_linear:
+            self.next_unit_cost, self.last_unit_cost = self._base.copy(), self._base.copy()
+            self._refresh(*np.indices(self.flow.object_type).reshape(2, -1))
 
     def room(self, i: Matrix, j: Matrix) -> Matrix:
         """Return how many units these arcs can gain before their unit cost rises."""
-        if self.is_plain:
-            return np.array([BARRED])
+        if self.is_linear:
+            return np.array([INFINITE])
         flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
-        return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, BARRED))
+        return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
 
-    def held(self, i: Matrix, j: Matrix) -> Matrix:
+    def removable(self, i: Matrix, j: Matrix) -> Matrix:
         """Return how many units these arcs can lose before their unit saving falls."""
-        if self.is_plain:
+        if self.is_linear:
             return self.flow[i, j]
         flow, settled, soft_cap = self.flow[i, j], self._settled[i, j], self._soft_caps[i, j]
         return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
@@ -63,7 +63,7 @@ class _Arcs:
     def add(self, i: Matrix, j: Matrix, units: Matrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
         self.flow[i, j] += units
-        if not self.is_plain:
+        if not self.is_linear:
             self._refresh(i, j)
 
     def _refresh(self, i: Matrix, j: Matrix) -> None:
@@ -72,8 +72,12 @@ class _Arcs:
         soft_cap = self._soft_caps[i, j]
         base = self._base[i, j]
         discounted, penalized = base - self._settled_discount, base + self._over_cap_cost
-        self.more[i, j] = np.where(flow < settled, discounted, np.where(flow < soft_cap, base, penalized))
-        self.less[i, j] = np.where(flow <= settled, discounted, np.where(flow <= soft_cap, base, penalized))
+        self.next_unit_cost[i, j] = np.where(
+            flow < settled, discounted, np.where(flow < soft_cap, base, penalized)
+        )
+        self.last_unit_cost[i, j] = np.where(
+            flow <= settled, discounted, np.where(flow <= soft_cap, base, penalized)
+        )
 
 
 def solve_flow(instance: FlowInstance) -> Matrix:
@@ -98,7 +102,7 @@ def _fill(arcs: _Arcs, supply: Matrix) -> None:
     remaining = supply.copy()
     rows = np.arange(len(supply))
     while len(rows):
-        nearest = arcs.more[rows].argmin(axis=1)
+        nearest = arcs.next_unit_cost[rows].argmin(axis=1)
         units = np.minimum(remaining[rows], arcs.room(rows, nearest))
         arcs.add(rows, nearest, units)
         remaining[rows] -= units
@@ -114,16 +118,16 @@ class _ResidualGraph:
     """
 
     def __init__(self, instance: FlowInstance, arcs: _Arcs) -> None:
-        count = arcs.flow.shape[1]
+        count = arcs.flow.object_type[1]
         self._arcs = arcs
-        self._step_costs = [step_cost - instance.units[0] for step_cost in instance.units]
-        self._widths = [*instance.widths.tolist(), [BARRED] + [0] * (len(self._step_costs) - 1)]
+        self._step_costs = [step_cost - instance.step_costs[0] for step_cost in instance.step_costs]
+        self._widths = [*instance.step_widths.tolist(), [INFINITE] + [0] * (len(self._step_costs) - 1)]
         self._step = [0] * count
         self.room: list[int] = [widths[0] for widths in self._widths]
         self.price = np.zeros(count, dtype=np.int64)
         self.excess: list[int] = arcs.flow.sum(axis=0).tolist()
-        self.detour = np.full((count, count), BARRED)
-        self.by = np.zeros_like(self.detour)
+        self.detour = np.full((count, count), INFINITE)
+        self.detour_source = np.zeros_like(self.detour)
 
     def run(self) -> None:
         """Assign all excess load to steps."""
@@ -141,7 +145,7 @@ class _ResidualGraph:
         while not self.room[cluster]:
             self._step[cluster] += 1
             if self._step[cluster] == len(self._step_costs):
-                self.price[cluster], self.room[cluster] = BARRED, BARRED
+                self.price[cluster], self.room[cluster] = INFINITE, INFINITE
             else:
                 self.price[cluster] = self._step_costs[self._step[cluster]]
                 self.room[cluster] = self._widths[cluster][self._step[cluster]]
@@ -150,11 +154,14 @@ class _ResidualGraph:
         """Recompute the cheapest moves from `origin`, over all its sources. The first wins a tie."""
         sources = np.flatnonzero(self._arcs.flow[:, origin])
         if len(sources):
-            costs = self._arcs.more[sources] - self._arcs.less[sources, origin][:, None]
+            costs = self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, origin][:, None]
             first = costs.argmin(axis=0)
-            self.detour[origin], self.by[origin] = costs[first, np.arange(len(self.excess))], sources[first]
+            self.detour[origin], self.detour_source[origin] = (
+                costs[first, np.arange(len(self.excess))],
+                sources[first],
+            )
         else:
-            self.detour[origin] = BARRED
+            self.detour[origin] = INFINITE
 
     def _augment(self, origin: int) -> None:
         """Move as much excess of `origin` as one shortest path can carry to a step with room."""
@@ -167,16 +174,16 @@ class _ResidualGraph:
         units = min(self.excess[origin], self.room[last])
         if hops:
             from_clusters, to_clusters = np.array(hops).T
-            i = self.by[from_clusters, to_clusters]
+            i = self.detour_source[from_clusters, to_clusters]
             units = min(
                 units,
-                int(self._arcs.held(i, from_clusters).min()),
+                int(self._arcs.removable(i, from_clusters).min()),
                 int(self._arcs.room(i, to_clusters).min()),
             )
             self._arcs.add(i, from_clusters, -units)
             self._arcs.add(i, to_clusters, units)
             touched = {last, *from_clusters.tolist()}
-            if not self._arcs.is_plain:
+            if not self._arcs.is_linear:
                 touched |= set(np.nonzero(self._arcs.flow[i])[1].tolist())
             for cluster in touched:
                 self._refresh(cluster)
@@ -187,7 +194,7 @@ class _ResidualGraph:
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
-        costs = np.full(len(self.excess), BARRED)
+        costs = np.full(len(self.excess), INFINITE)
         predecessor = np.full(len(self.excess), origin)
         costs[origin] = 0
         improved = np.array([origin])

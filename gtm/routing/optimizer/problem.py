@@ -19,7 +19,7 @@ from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.eligibility import CandidateCluster, FallbackRank
 from gtm.routing.flow_instance import UNLIMITED, FlowInstance
-from gtm.routing.inputs.cost_matrix import RING, Matrix
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.optimizer.bulk_sources import UniformSources
 from gtm.routing.optimizer.load_cost import (
@@ -40,7 +40,7 @@ from gtm.routing.shares.waterfall import RouteRequest, by_order, by_weight, near
 UNITS = 1_000_000
 """A service's total demand in solver units, so shares are exact to one part in a million."""
 UNSERVED = 50 * OVERLOAD_COST
-SETTLED_DISCOUNT = 3 * RING
+SETTLED_DISCOUNT = 3 * COST_PER_MS
 """The discount for keeping settled shares. It is less than the smallest gap between two latency rings."""
 Mask = npt.NDArray[np.bool_]
 
@@ -63,14 +63,14 @@ class FlowProblem:
     """One service's flow problem."""
 
     capacity: CapacityPart
-    asked: Sequence[SourceDemand] | UniformSources
+    sources: Sequence[SourceDemand] | UniformSources
     clusters: tuple[str, ...]
-    sinks: Mapping[str, LoadLimits]
-    scale: float
+    cluster_limits: Mapping[str, LoadLimits]
+    units_per_request: float
     """Solver units for one request per second."""
-    stretch: float
+    limit_factor: float
     """The factor by which all limits are scaled to fit the demand."""
-    own: Mask
+    is_local: Mask
     """Entry `[i, j]` is true if source i is cluster j."""
     instance: FlowInstance
 
@@ -84,65 +84,71 @@ class ConstrainedFlows:
 
 
 def build_flow_problem(
-    case: ServiceInputs,
+    service: ServiceInputs,
     capacity: CapacityPart,
-    rates: Mapping[str, float],
-    asks: Sequence[SourceDemand],
+    rates_per_endpoint: Mapping[str, float],
+    sources: Sequence[SourceDemand],
     costs: Matrix,
 ) -> FlowProblem | None:
     """Build the problem for these sources. Returns None if there is no demand or no cluster can serve.
 
-    `rates` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a column per
+    `rates_per_endpoint` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a column per
     cluster of the service.
     """
-    cluster_limits = _limits_by_cluster(case, capacity, rates, asks)
-    total = sum([source.demand for source in asks])
+    cluster_limits = _limits_by_cluster(service, capacity, rates_per_endpoint, sources)
+    total = sum([source.demand for source in sources])
     if total <= 0 or not cluster_limits:
         return None
     units_per_request = UNITS / total
-    evenly = STRATEGIES[case.spec.routing.strategy].fill is Fill.EVEN
+    evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
     limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=evenly)
-    columns = [index for index, name in enumerate(case.names) if name in cluster_limits]
-    service_costs = costs[np.ix_([source.row for source in asks], columns)]
+    columns = [index for index, name in enumerate(service.cluster_names) if name in cluster_limits]
+    service_costs = costs[np.ix_([source.row for source in sources], columns)]
     return FlowProblem(
         capacity=capacity,
-        asked=asks,
+        sources=sources,
         clusters=tuple(cluster_limits),
-        sinks=cluster_limits,
-        scale=units_per_request,
-        stretch=limit_factor,
-        own=_local_mask([source.question.caller for source in asks], tuple(cluster_limits)),
-        instance=_instance(case, asks, service_costs, cluster_limits, units_per_request, limit_factor),
+        cluster_limits=cluster_limits,
+        units_per_request=units_per_request,
+        limit_factor=limit_factor,
+        is_local=_local_mask([source.question.caller for source in sources], tuple(cluster_limits)),
+        instance=_instance(service, sources, service_costs, cluster_limits, units_per_request, limit_factor),
     )
 
 
 def build_uniform_flow_problem(
-    case: ServiceInputs, capacity: CapacityPart, rates: Mapping[str, float], crowd: UniformSources
+    service: ServiceInputs,
+    capacity: CapacityPart,
+    rates_per_endpoint: Mapping[str, float],
+    sources: UniformSources,
 ) -> FlowProblem | None:
     """Build the same problem as `build_flow_problem`, faster, for sources that all see the same clusters."""
-    total = sum(crowd.demand)
+    total = sum(sources.demand)
     if total <= 0:
         return None
-    cluster_limits = {name: load_limits_of(case, capacity, rates[name], name, 100) for name in crowd.clusters}
+    cluster_limits = {
+        name: load_limits_of(service, capacity, rates_per_endpoint[name], name, 100)
+        for name in sources.clusters
+    }
     units_per_request = UNITS / total
     limit_factor = limit_scale_factor(total, list(cluster_limits.values()), evenly=False)
     widths, units = cost_steps(list(cluster_limits.values()), units_per_request, limit_factor, evenly=False)
     return FlowProblem(
         capacity=capacity,
-        asked=crowd,
-        clusters=crowd.clusters,
-        sinks=cluster_limits,
-        scale=units_per_request,
-        stretch=limit_factor,
-        own=_local_mask([origin.cluster for origin in crowd.origins], crowd.clusters),
+        sources=sources,
+        clusters=sources.clusters,
+        cluster_limits=cluster_limits,
+        units_per_request=units_per_request,
+        limit_factor=limit_factor,
+        is_local=_local_mask([origin.cluster for origin in sources.origins], sources.clusters),
         instance=FlowInstance(
-            supply=np.maximum(1, np.rint(np.array(crowd.demand) * units_per_request).astype(np.int64)),
-            cost=crowd.costs,
-            widths=widths,
-            units=units,
-            unserved=UNSERVED,
-            beyond=OVER_CAP_COST,
-            sticks=SETTLED_DISCOUNT,
+            supply=np.maximum(1, np.rint(np.array(sources.demand) * units_per_request).astype(np.int64)),
+            cost=sources.costs,
+            step_widths=widths,
+            step_costs=units,
+            unserved_cost=UNSERVED,
+            over_cap_cost=OVER_CAP_COST,
+            settled_discount=SETTLED_DISCOUNT,
         ),
     )
 
@@ -156,21 +162,25 @@ def _local_mask(callers: Sequence[str | None], clusters: tuple[str, ...]) -> Mas
     return is_local
 
 
-def optimize_routes(problem: FlowProblem, pressed: ConstrainedFlows | None = None) -> dict[int, Route]:
-    """Return routes by row, omitting sources that no cluster may serve. `pressed` holds solved flows."""
-    flows = pressed.flows if pressed is not None else solve_flow(problem.instance)
-    binding_limits = _find_binding_limits(problem, flows, pressed.ceilings if pressed is not None else {})
-    if isinstance(problem.asked, UniformSources):
-        return problem.asked.routes(flows, binding_limits)
-    flows = _pool_equal_sources(problem.asked, problem.instance.cost, flows)
-    amounts: list[dict[str, int]] = [{} for _ in problem.asked]
+def optimize_routes(
+    problem: FlowProblem, constrained_flows: ConstrainedFlows | None = None
+) -> dict[int, Route]:
+    """Return routes by row, omitting sources that no cluster may serve. `constrained_flows` holds solved flows."""
+    flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.instance)
+    binding_limits = _find_binding_limits(
+        problem, flows, constrained_flows.ceilings if constrained_flows is not None else {}
+    )
+    if isinstance(problem.sources, UniformSources):
+        return problem.sources.routes(flows, binding_limits)
+    flows = _pool_equal_sources(problem.sources, problem.instance.cost, flows)
+    amounts: list[dict[str, int]] = [{} for _ in problem.sources]
     rows, columns = np.nonzero(flows)
     units = flows[rows, columns].tolist()
     for row, column, unit in zip(rows.tolist(), columns.tolist(), units, strict=True):
         amounts[row][problem.clusters[column]] = unit
     return {
         source.row: _route(source, source_amounts, binding_limits)
-        for source, source_amounts in zip(problem.asked, amounts, strict=True)
+        for source, source_amounts in zip(problem.sources, amounts, strict=True)
         if source_amounts
     }
 
@@ -198,29 +208,31 @@ def _find_binding_limits(
 ) -> dict[str, Because]:
     """Return the binding limit of each cluster that has one."""
     binding_limits: dict[str, Because] = {}
-    for name, load in zip(problem.clusters, (flows.sum(axis=0) / problem.scale).tolist(), strict=True):
-        limits = problem.sinks[name]
+    for name, load in zip(
+        problem.clusters, (flows.sum(axis=0) / problem.units_per_request).tolist(), strict=True
+    ):
+        limits = problem.cluster_limits[name]
         is_over = load > limits.limit * 1.001
-        if is_over or load * (1 + 1e-4) >= limits.limit * max(1.0, problem.stretch):
+        if is_over or load * (1 + 1e-4) >= limits.limit * max(1.0, problem.limit_factor):
             binding_limits[name] = _limit_reason(limits, name, load, is_over)
         elif name in ceilings:
             binding_limits[name] = Because(Reason.AT_CEILING, {"cluster": name, "limit": ceilings[name]})
     return binding_limits
 
 
-def _route(ask: SourceDemand, amounts: Mapping[str, int], binding: Mapping[str, Because]) -> Route:
-    request = ask.question
+def _route(source: SourceDemand, amounts: Mapping[str, int], binding_limits: Mapping[str, Because]) -> Route:
+    request = source.question
     routing, chain = request.routing, request.chain
     if chain is not None and len(amounts) == 1 and allows_fast_path(routing):
         first = request.members[0].cluster
-        if first in amounts and first not in binding:
-            route = nearest_route(request.source, request.caller, request.members, chain, is_calm=True)
+        if first in amounts and first not in binding_limits:
+            route = nearest_route(request.source, request.caller, request.members, chain, all_eligible=True)
             if route is not None:
                 return route
-        if first in amounts and first in binding:
-            target = Target(cluster=first, weight=TOTAL, because=binding[first])
+        if first in amounts and first in binding_limits:
+            target = Target(cluster=first, weight=TOTAL, because=binding_limits[first])
             return Route(source=request.source, targets=(target,), fallbacks=chain)
-    explainer = _ShareExplainer(ask=ask, binding=binding)
+    explainer = _ShareExplainer(source=source, binding_limits=binding_limits)
     return route_of(request, by_order(request), shares_of(amounts), explainer.because)
 
 
@@ -235,34 +247,36 @@ def _limit_reason(limits: LoadLimits, name: str, load: float, is_over: bool) -> 
 class _ShareExplainer:
     """Explains one source's shares. A binding limit takes precedence over distance."""
 
-    ask: SourceDemand
-    binding: Mapping[str, Because]
+    source: SourceDemand
+    binding_limits: Mapping[str, Because]
 
-    def because(self, m: CandidateCluster) -> Because:
-        if m.because is not None:
-            return m.because
-        return self.binding.get(m.cluster) or share_reason(self.ask.question, m, self.ask.able[0].cluster)
+    def because(self, candidate: CandidateCluster) -> Because:
+        if candidate.because is not None:
+            return candidate.because
+        return self.binding_limits.get(candidate.cluster) or share_reason(
+            self.source.question, candidate, self.source.able[0].cluster
+        )
 
 
-def source_demand_of(question: RouteRequest, row: int, demand: float) -> SourceDemand | None:
+def source_demand_of(request: RouteRequest, row: int, demand: float) -> SourceDemand | None:
     """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
-    if question.panics:
+    if request.panics:
         return None
-    usable: Sequence[CandidateCluster] = question.members
-    rules = STRATEGIES[question.routing.strategy]
-    if not question.is_calm or rules.uses_order or rules.uses_weights:
+    usable: Sequence[CandidateCluster] = request.members
+    rules = STRATEGIES[request.routing.strategy]
+    if not request.is_calm or rules.uses_order or rules.uses_weights:
         if rules.uses_order:
-            usable = by_order(question)
+            usable = by_order(request)
         usable = [candidate for candidate in usable if candidate.rank is FallbackRank.ABLE]
         if rules.uses_weights:
             usable = [candidate for candidate in usable if candidate.weight > 0] or usable
-        elif question.overridden:
+        elif request.overridden:
             usable = [
                 candidate
                 for candidate in usable
-                if candidate.weight > 0 or candidate.cluster not in question.overridden
+                if candidate.weight > 0 or candidate.cluster not in request.overridden
             ] or usable
-    return SourceDemand(question=question, row=row, able=tuple(usable), demand=demand) if usable else None
+    return SourceDemand(question=request, row=row, able=tuple(usable), demand=demand) if usable else None
 
 
 def _limits_by_cluster(
@@ -291,12 +305,12 @@ def _instance(
     service: ServiceInputs,
     sources: Sequence[SourceDemand],
     cost: Matrix,
-    sinks: Mapping[str, LoadLimits],
-    scale: float,
-    stretch: float,
+    cluster_limits: Mapping[str, LoadLimits],
+    units_per_request: float,
+    limit_factor: float,
 ) -> FlowInstance:
-    column_of = {name: index for index, name in enumerate(sinks)}
-    supply = np.array([_supply(source, scale) for source in sources], dtype=np.int64)
+    column_of = {name: index for index, name in enumerate(cluster_limits)}
+    supply = np.array([_supply(source, units_per_request) for source in sources], dtype=np.int64)
     soft_caps: Matrix | None = None
     for index, source in enumerate(sources):
         if len(source.able) < len(column_of):
@@ -305,14 +319,16 @@ def _instance(
             cost[index, forbidden] = -1
         if _is_distance_only(source):
             continue
-        soft_caps = soft_caps if soft_caps is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
+        soft_caps = (
+            soft_caps if soft_caps is not None else np.full(cost.object_type, UNLIMITED, dtype=np.int64)
+        )
         _apply_preferences(source, int(supply[index]), column_of, cost[index], soft_caps[index])
     if soft_caps is not None and (soft_caps >= supply[:, None]).all():
         soft_caps = None
     settled_flows = (
         np.array(
             [
-                [_settled_share(service, source, name) * int(units) // FULL_SHARE for name in sinks]
+                [_settled_share(service, source, name) * int(units) // FULL_SHARE for name in cluster_limits]
                 for source, units in zip(sources, supply, strict=True)
             ]
         )
@@ -320,58 +336,58 @@ def _instance(
         else None
     )
     evenly = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
-    widths, units = cost_steps(list(sinks.values()), scale, stretch, evenly=evenly)
+    widths, units = cost_steps(list(cluster_limits.values()), units_per_request, limit_factor, evenly=evenly)
     return FlowInstance(
         supply=supply,
         cost=cost,
-        widths=widths,
-        units=units,
-        unserved=UNSERVED,
-        easy=soft_caps,
-        beyond=OVER_CAP_COST,
-        kept=settled_flows,
-        sticks=SETTLED_DISCOUNT,
+        step_widths=widths,
+        step_costs=units,
+        unserved_cost=UNSERVED,
+        soft_caps=soft_caps,
+        over_cap_cost=OVER_CAP_COST,
+        settled_flows=settled_flows,
+        settled_discount=SETTLED_DISCOUNT,
     )
 
 
-def _supply(ask: SourceDemand, scale: float) -> int:
+def _supply(source: SourceDemand, units_per_request: float) -> int:
     """Return a source's demand in solver units.
 
     A gateway without callers of its own still forwards public requests. It needs one unit per percent, or a
     ramp's or a shift's share of its route would round to nothing.
     """
-    is_partial = not ask.question.is_calm and any(member.percent < 100 for member in ask.able)
-    return max(TOTAL if is_partial else 1, round(ask.demand * scale))
+    is_partial = not source.question.is_calm and any(member.percent < 100 for member in source.able)
+    return max(TOTAL if is_partial else 1, round(source.demand * units_per_request))
 
 
-def _settled_share(service: ServiceInputs, ask: SourceDemand, name: str) -> int:
-    return max(0, min(FULL_SHARE, settled_shares(service, str(ask.question.source)).get(name, 0)))
+def _settled_share(service: ServiceInputs, source: SourceDemand, name: str) -> int:
+    return max(0, min(FULL_SHARE, settled_shares(service, str(source.question.source)).get(name, 0)))
 
 
-def _is_distance_only(ask: SourceDemand) -> bool:
+def _is_distance_only(source: SourceDemand) -> bool:
     """Return whether distance costs alone describe this source's preferences."""
-    request = ask.question
-    if not STRATEGIES[request.routing.strategy].fast_path or request.overridden:
+    request = source.question
+    if not STRATEGIES[request.routing.strategy].allows_fast_path or request.overridden:
         return False
-    return request.is_calm or all(candidate.percent >= 100 for candidate in ask.able)
+    return request.is_calm or all(candidate.percent >= 100 for candidate in source.able)
 
 
 def _apply_preferences(
-    ask: SourceDemand, supply: int, column_of: Mapping[str, int], cost: Matrix, easy: Matrix
+    source: SourceDemand, supply: int, column_of: Mapping[str, int], cost: Matrix, soft_caps: Matrix
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
-    request = ask.question
+    request = source.question
     rules = STRATEGIES[request.routing.strategy]
-    if rules.uses_weights and any(candidate.weight > 0 for candidate in ask.able):
-        for name, share in by_weight(ask.able).items():
-            easy[column_of[name]] = -(-supply * share // 100)
+    if rules.uses_weights and any(candidate.weight > 0 for candidate in source.able):
+        for name, share in by_weight(source.able).items():
+            soft_caps[column_of[name]] = -(-supply * share // 100)
         return
-    for position, candidate in enumerate(ask.able):
+    for position, candidate in enumerate(source.able):
         index = column_of[candidate.cluster]
         if rules.priority is not None:
             cost[index] = rules.priority(request, candidate, position) * PRIORITY_COST
-        if (percent := _cap_percent(ask, candidate)) < 100:
-            easy[index] = supply * percent // 100
+        if (percent := _cap_percent(source, candidate)) < 100:
+            soft_caps[index] = supply * percent // 100
 
 
 def _cap_percent(source: SourceDemand, member: CandidateCluster) -> int:

@@ -15,7 +15,7 @@ import numpy as np
 from gtm.model.ids import ServiceKey
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cluster_limits import Ceiling, Ceilings, Meter, cost_per_request, render_limit
-from gtm.routing.inputs.cost_matrix import RING, Matrix
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
 from gtm.routing.optimizer.load_cost import OVER_CAP_COST
 from gtm.routing.optimizer.min_cost_flow import solve_flow
 from gtm.routing.optimizer.problem import ConstrainedFlows, FlowProblem, Mask
@@ -32,39 +32,41 @@ class _ServiceFlows:
     problem: FlowProblem
     flows: Matrix
     prices: Matrix
-    easy: Matrix
+    soft_caps: Matrix
 
     def load(self, ceiling: Ceiling) -> float:
         flows = self.flows[self._rows(ceiling), self._column(ceiling)]
-        return float(flows.sum()) / self.problem.scale * self.weight(ceiling)
+        return float(flows.sum()) / self.problem.units_per_request * self.weight(ceiling)
 
     def weight(self, ceiling: Ceiling) -> float:
         return cost_per_request(self.problem.capacity, ceiling[1])
 
-    def price(self, ceiling: Ceiling, change: int) -> None:
+    def add_price(self, ceiling: Ceiling, change: int) -> None:
         self.prices[self._rows(ceiling), self._column(ceiling)] += change
 
-    def cut(self, ceiling: Ceiling, part: float) -> None:
+    def cut(self, ceiling: Ceiling, fraction: float) -> None:
         rows = self._rows(ceiling)
         column = self._column(ceiling)
-        allowed = np.floor(self.flows[rows, column] * part).astype(np.int64)
-        self.easy[rows, column] = np.minimum(self.easy[rows, column], allowed)
+        allowed = np.floor(self.flows[rows, column] * fraction).astype(np.int64)
+        self.soft_caps[rows, column] = np.minimum(self.soft_caps[rows, column], allowed)
 
     def _column(self, ceiling: Ceiling) -> int:
         return self.problem.clusters.index(ceiling[0])
 
     def _rows(self, ceiling: Ceiling) -> Mask:
         """Return the sources that count towards a ceiling. Gateway ceilings exclude local callers."""
-        is_local = self.problem.own[:, self._column(ceiling)]
+        is_local = self.problem.is_local[:, self._column(ceiling)]
         return ~is_local if ceiling[1] is not Meter.SERVED else np.ones(len(is_local), dtype=bool)
 
     def solve(self) -> None:
         instance = self.problem.instance
         cost = np.where(instance.cost >= 0, instance.cost + self.prices, instance.cost)
-        soft_caps = self.easy if instance.easy is None else np.minimum(instance.easy, self.easy)
+        soft_caps = (
+            self.soft_caps if instance.soft_caps is None else np.minimum(instance.soft_caps, self.soft_caps)
+        )
         is_cut = bool((soft_caps < instance.supply[:, None]).any())
         self.flows = solve_flow(
-            replace(instance, cost=cost, easy=soft_caps if is_cut else None, beyond=OVER_CAP_COST)
+            replace(instance, cost=cost, soft_caps=soft_caps if is_cut else None, over_cap_cost=OVER_CAP_COST)
         )
 
 
@@ -97,13 +99,13 @@ def _price_and_cut(
             break
         _apply_prices(users, searches)
     for search in searches.values():
-        search.wanted = search.low
+        search.next_price = search.too_low_price
     _apply_prices(users, searches)
     for _ in range(CUT_ROUNDS):
         loads = _loads(users)
         exceeded = [ceiling for ceiling in users if loads[ceiling] > ceilings[ceiling] * (1 + 1e-6)]
         for ceiling in exceeded:
-            searches[ceiling].binds = True
+            searches[ceiling].is_binding = True
             for state in users[ceiling]:
                 state.cut(ceiling, ceilings[ceiling] / loads[ceiling])
         _solve([state for ceiling in exceeded for state in users[ceiling]])
@@ -111,7 +113,7 @@ def _price_and_cut(
             break
     descriptions: dict[str, str] = {}
     for (name, meter), search in searches.items():
-        if search.binds:
+        if search.is_binding:
             descriptions.setdefault(name, render_limit(meter, ceilings[name, meter]))
     return {key: ConstrainedFlows(flows=state.flows, ceilings=descriptions) for key, state in states.items()}
 
@@ -123,23 +125,30 @@ class _PriceSearch:
     The final price is `too_low_price`. The ceiling is still exceeded there, so the cuts fill it exactly.
     """
 
-    now: int = 0
-    wanted: int = 0
-    low: int = 0
-    high: int | None = None
-    binds: bool = False
+    current_price: int = 0
+    next_price: int = 0
+    too_low_price: int = 0
+    sufficient_price: int | None = None
+    is_binding: bool = False
 
     def update(self, load: float, ceiling: float) -> bool:
         """Choose the next price after a round, and return whether it differs from the current one."""
         if load > ceiling * (1 + 1e-6):
-            self.binds = True
-            self.low = max(self.low, self.now)
-            rise = int(STEP_MS * RING * min(4.0, load / ceiling)) + self.now
-            self.wanted = self.now + rise if self.high is None else (self.low + self.high) // 2
-        elif self.now > 0:
-            self.high = min(self.now, self.high if self.high is not None else self.now)
-            self.wanted = (self.low + self.high) // 2
-        return self.wanted != self.now
+            self.is_binding = True
+            self.too_low_price = max(self.too_low_price, self.current_price)
+            rise = int(STEP_MS * COST_PER_MS * min(4.0, load / ceiling)) + self.current_price
+            self.next_price = (
+                self.current_price + rise
+                if self.sufficient_price is None
+                else (self.too_low_price + self.sufficient_price) // 2
+            )
+        elif self.current_price > 0:
+            self.sufficient_price = min(
+                self.current_price,
+                self.sufficient_price if self.sufficient_price is not None else self.current_price,
+            )
+            self.next_price = (self.too_low_price + self.sufficient_price) // 2
+        return self.next_price != self.current_price
 
 
 Users = Mapping[Ceiling, list[_ServiceFlows]]
@@ -153,16 +162,18 @@ def _apply_prices(users: Users, searches: Mapping[Ceiling, _PriceSearch]) -> Non
     """Apply the new prices and solve the affected services again."""
     touched: list[_ServiceFlows] = []
     for ceiling, search in searches.items():
-        change = search.wanted - search.now
+        change = search.next_price - search.current_price
         if change:
             touched += [state for state in users[ceiling] if change < 0 or state.load(ceiling) > 0]
             heaviest = max([state.weight(ceiling) for state in users[ceiling]], default=1.0)
             for state in users[ceiling]:
                 relative_weight = state.weight(ceiling) / heaviest  # larger requests pay more
-                state.price(
-                    ceiling, round(search.wanted * relative_weight) - round(search.now * relative_weight)
+                state.add_price(
+                    ceiling,
+                    round(search.next_price * relative_weight)
+                    - round(search.current_price * relative_weight),
                 )
-        search.now = search.wanted
+        search.current_price = search.next_price
     _solve(touched)
 
 
@@ -177,6 +188,6 @@ def _state(problem: FlowProblem) -> _ServiceFlows:
     return _ServiceFlows(
         problem=problem,
         flows=solve_flow(problem.instance),
-        prices=np.zeros(cost.shape, dtype=np.int64),
-        easy=np.full(cost.shape, UNLIMITED, dtype=np.int64),
+        prices=np.zeros(cost.object_type, dtype=np.int64),
+        soft_caps=np.full(cost.object_type, UNLIMITED, dtype=np.int64),
     )

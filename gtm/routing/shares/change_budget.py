@@ -45,24 +45,24 @@ class BudgetedRoutes:
 
     routes: tuple[Route, ...]
     settled: BudgetedShares | msgspec.UnsetType | None = None
-    due: float | None = None
+    next_step_at: float | None = None
 
 
 @dataclass(slots=True, kw_only=True)
 class _Row:
     """One route's shares: the settled ones that may stay, the desired ones, and the amount to move."""
 
-    stands: Shares
-    wanted: Shares
-    moves: int
+    current: Shares
+    desired: Shares
+    amount_to_move: int
 
 
 def within_budget(
-    case: ServiceInputs, routes: tuple[Route, ...], demand: Mapping[int, float]
+    service: ServiceInputs, routes: tuple[Route, ...], demand: Mapping[int, float]
 ) -> BudgetedRoutes:
     """Return the routes that may be published now. `demand` (requests/s by row) weights each route."""
-    budget = case.spec.routing.change_budget
-    settled = case.ledger.settled
+    budget = service.spec.routing.change_budget
+    settled = service.ledger.settled
     if budget is None:
         return BudgetedRoutes(routes=routes, settled=None if settled is msgspec.UNSET else msgspec.UNSET)
     desired_shares = {
@@ -71,14 +71,14 @@ def within_budget(
     if isinstance(settled, msgspec.UnsetType):
         return BudgetedRoutes(
             routes=routes,
-            settled=BudgetedShares(at=case.now, shares=desired_shares) if desired_shares else None,
+            settled=BudgetedShares(at=service.now, shares=desired_shares) if desired_shares else None,
         )
     settled_by_source = {
         str(route.source): settled.shares[str(route.source)]
         for route in routes
         if str(route.source) in settled.shares
     }
-    rows = [_row(case, route, settled_by_source.get(str(route.source))) for route in routes]
+    rows = [_row(service, route, settled_by_source.get(str(route.source))) for route in routes]
     moved_fraction = _moved_fraction(rows, demand)
     max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
@@ -88,22 +88,22 @@ def within_budget(
         if row is not None
     }
     due_at = settled.at + budget.every
-    must_wait = settled.at <= case.now < due_at
+    must_wait = settled.at <= service.now < due_at
     published = (
         routes if fraction >= 1 and not must_wait else tuple(map(_route_at_current_shares, routes, rows))
     )
     if settled_by_source | next_shares == settled.shares:
         return BudgetedRoutes(routes=published)
-    if must_wait or not math.isfinite(case.now):
-        return BudgetedRoutes(routes=published, due=due_at)
+    if must_wait or not math.isfinite(service.now):
+        return BudgetedRoutes(routes=published, next_step_at=due_at)
     return BudgetedRoutes(
-        routes=published, settled=BudgetedShares(at=case.now, shares=settled_by_source | next_shares)
+        routes=published, settled=BudgetedShares(at=service.now, shares=settled_by_source | next_shares)
     )
 
 
-def settled_shares(case: ServiceInputs, source: str) -> Mapping[str, int]:
+def settled_shares(service: ServiceInputs, source: str) -> Mapping[str, int]:
     """Return a source's settled shares, which may be empty."""
-    settled = case.ledger.settled
+    settled = service.ledger.settled
     return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source, {})
 
 
@@ -125,7 +125,7 @@ def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None
     if settled is None or any(
         impairment.penalty and name in desired for name, impairment in impaired.items()
     ):
-        return _Row(stands=desired, wanted=desired, moves=0)
+        return _Row(current=desired, desired=desired, amount_to_move=0)
     exempt = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
@@ -144,30 +144,30 @@ def _row(service: ServiceInputs, route: Route, settled: Mapping[str, int] | None
             current[name] = share
     current = _normalize_shares({name: share for name, share in current.items() if share > 0}, desired)
     amount_to_move = sum(max(0, share - current.get(name, 0)) for name, share in desired.items())
-    return _Row(stands=current, wanted=desired, moves=amount_to_move)
+    return _Row(current=current, desired=desired, amount_to_move=amount_to_move)
 
 
-def _normalize_shares(stands: Shares, wanted: Shares) -> Shares:
+def _normalize_shares(current: Shares, desired: Shares) -> Shares:
     """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, or scale all down."""
-    shortfall = FULL_SHARE - sum(stands.values())
+    shortfall = FULL_SHARE - sum(current.values())
     if shortfall > 0:
-        deficits = {name: max(0, share - stands.get(name, 0)) for name, share in wanted.items()}
-        gains = _divide_by_remainder(deficits if any(deficits.values()) else wanted, shortfall)
-        return {name: stands.get(name, 0) + gains.get(name, 0) for name in stands.keys() | gains.keys()}
-    return _divide_by_remainder(stands, FULL_SHARE) if shortfall < 0 else stands
+        deficits = {name: max(0, share - current.get(name, 0)) for name, share in desired.items()}
+        gains = _divide_by_remainder(deficits if any(deficits.values()) else desired, shortfall)
+        return {name: current.get(name, 0) + gains.get(name, 0) for name in current.keys() | gains.keys()}
+    return _divide_by_remainder(current, FULL_SHARE) if shortfall < 0 else current
 
 
 def _step_towards(row: _Row, fraction: float) -> Shares:
     """Return the shares after this fraction of the change."""
     if fraction >= 1:
-        return row.wanted
-    next_shares = dict(row.stands)
+        return row.desired
+    next_shares = dict(row.current)
     moved = 0
-    for name, share in sorted(row.stands.items()):
-        released = math.ceil(max(0, share - row.wanted.get(name, 0)) * fraction)
+    for name, share in sorted(row.current.items()):
+        released = math.ceil(max(0, share - row.desired.get(name, 0)) * fraction)
         next_shares[name] = share - released
         moved += released
-    deficits = {name: max(0, share - row.stands.get(name, 0)) for name, share in row.wanted.items()}
+    deficits = {name: max(0, share - row.current.get(name, 0)) for name, share in row.desired.items()}
     for name, gain in _divide_by_remainder(deficits, moved).items():
         next_shares[name] = next_shares.get(name, 0) + gain
     return {name: share for name, share in sorted(next_shares.items()) if share > 0}
@@ -183,16 +183,16 @@ def _moved_fraction(rows: Sequence[_Row | None], demand: Mapping[int, float]) ->
     if not any(weights):
         weights = [1.0] * len(rows)
     total_moved = sum(
-        weight * row.moves for weight, row in zip(weights, rows, strict=True) if row is not None
+        weight * row.amount_to_move for weight, row in zip(weights, rows, strict=True) if row is not None
     )
     return total_moved / FULL_SHARE / sum(weights)
 
 
 def _route_at_current_shares(route: Route, row: _Row | None) -> Route:
     """Return the route at its current shares. Shares that are still moving get the reason `stepped`."""
-    if row is None or not row.moves:
+    if row is None or not row.amount_to_move:
         return route
-    shares = apportion(row.stands)
+    shares = apportion(row.current)
     reasons = {target.cluster: target.because for target in route.targets}
     goals = route.weights
     targets = []

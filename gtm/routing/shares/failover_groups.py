@@ -26,18 +26,18 @@ Group = tuple[str, str]
 Place = tuple[str, Access]
 
 
-def group_of(key: ServiceKey, document: GlobalService | None) -> Group | None:
-    name = document.spec.group if document is not None else None
+def group_of(key: ServiceKey, resource: GlobalService | None) -> Group | None:
+    name = resource.spec.group if resource is not None else None
     return (key.namespace, name) if name is not None else None
 
 
 def with_group_members(
-    dirty: Iterable[ServiceKey],
+    keys: Iterable[ServiceKey],
     before: Mapping[ServiceKey, GlobalService],
     after: Mapping[ServiceKey, GlobalService],
 ) -> list[ServiceKey]:
     """Return these services and all others in their current or previous groups, in order."""
-    selected = set(dirty)
+    selected = set(keys)
     affected = selected if before is after else selected | (before.keys() - after.keys())
     groups = {group_of(key, resources.get(key)) for key in affected for resources in (before, after)} - {None}
     if not groups:
@@ -46,23 +46,24 @@ def with_group_members(
 
 
 def apply_failover_groups(
-    found: Sequence[tuple[ServiceInputs, CandidateClusters]], needed: Callable[[ServiceInputs], float | None]
+    services: Sequence[tuple[ServiceInputs, CandidateClusters]],
+    endpoints_needed: Callable[[ServiceInputs], float | None],
 ) -> list[tuple[ServiceInputs, CandidateClusters]]:
-    """Apply the group rules to the services' members, keeping the order. `found` must hold whole groups.
+    """Apply the group rules to the services' members, keeping the order. `services` must hold whole groups.
 
-    `needed` returns how many endpoints a service's demand needs, or None if unknown.
+    `endpoints_needed` returns how many endpoints a service's demand needs, or None if unknown.
     """
     groups: dict[Group, list[int]] = {}
-    for index, (service, _) in enumerate(found):
+    for index, (service, _) in enumerate(services):
         if service.spec.group is not None:
             groups.setdefault((service.key.namespace, service.spec.group), []).append(index)
-    result = list(found)
+    result = list(services)
     for indices in groups.values():
         if len(indices) > 1:
             for index, candidates in zip(
-                indices, _apply_group([found[i] for i in indices], needed), strict=True
+                indices, _apply_group([services[i] for i in indices], endpoints_needed), strict=True
             ):
-                result[index] = (found[index][0], candidates)
+                result[index] = (services[index][0], candidates)
     return result
 
 
@@ -102,7 +103,7 @@ def _places_in_panic(
     This is evaluated for callers with no failed links.
     """
     below_half_since = {
-        name: service.now for name in service.names if is_below_half_healthy(service.counts[name])
+        name: service.now for name in service.cluster_names if is_below_half_healthy(service.counts[name])
     } | service.ledger.declined
     if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
         return set()

@@ -22,24 +22,24 @@ Gone = Mapping[str, CandidateCluster]
 
 
 def remove_failed_clusters(
-    case: ServiceInputs,
-    parts: CandidateClusters,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
     origins: Sequence[TrafficSource],
-    cut: Mapping[str, tuple[str, ...]],
+    failed_links: Mapping[str, tuple[str, ...]],
     routes: Sequence[Route],
-    answer: Callable[[Sequence[int]], Mapping[int, Route]],
+    waterfall_routes: Callable[[Sequence[int]], Mapping[int, Route]],
 ) -> tuple[Route, ...] | None:
     """Return the routes without failed clusters, or None if a full plan is needed.
 
-    `answer` builds the waterfall routes for the given rows.
+    `waterfall_routes` builds the waterfall routes for the given rows.
     """
-    if case.ledger.declined or [route.source for route in routes] != [origin.source for origin in origins]:
+    if service.ledger.declined or [route.source for route in routes] != [origin.source for origin in origins]:
         return None
     out_by_access = {
         access: {
             name: candidate
-            for name in case.names
-            if (candidate := parts[name, access]).rank is not FallbackRank.ABLE
+            for name in service.cluster_names
+            if (candidate := candidates[name, access]).rank is not FallbackRank.ABLE
         }
         for access in Access
     }
@@ -52,9 +52,9 @@ def remove_failed_clusters(
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
             if caller in out_by_access[Access.LOCAL]:
                 removed = {**removed, caller: out_by_access[Access.LOCAL][caller]}
-        for name in cut.get(caller or "", ()):
-            if (name, Access.INGRESS) in parts:
-                removed = {**removed, name: build_candidate(case, name, Access.INGRESS, caller)}
+        for name in failed_links.get(caller or "", ()):
+            if (name, Access.INGRESS) in candidates:
+                removed = {**removed, name: build_candidate(service, name, Access.INGRESS, caller)}
         if not removed:
             new_routes.append(route)
             continue
@@ -65,7 +65,7 @@ def remove_failed_clusters(
         if not remaining_targets:
             rows_without_targets.append(row)
     if rows_without_targets:
-        for row, route in answer(rows_without_targets).items():
+        for row, route in waterfall_routes(rows_without_targets).items():
             new_routes[row] = route
     return tuple(new_routes)
 

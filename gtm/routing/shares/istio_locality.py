@@ -25,7 +25,7 @@ CLUSTER = "topology.istio.io/cluster"
 REGION = "topology.kubernetes.io/region"
 ZONE = "topology.kubernetes.io/zone"
 SUB_ZONE = "topology.istio.io/subzone"
-STEPS = 5
+LOCALITY_LEVELS = 5
 """The number of locality levels. Istio multiplies a label level by this number."""
 
 
@@ -37,34 +37,36 @@ class LabelledLocality:
     labels: Mapping[str, str] = field(default_factory=dict)
 
 
-def place_of(name: str | None, locality: Locality, labels: Mapping[str, str]) -> LabelledLocality:
+def labelled_locality(name: str | None, locality: Locality, labels: Mapping[str, str]) -> LabelledLocality:
     """Return the place of a cluster, or of a client locality if `name` is None. Unknowns get no label."""
     return LabelledLocality(locality, topology_labels(locality, name or "") | dict(labels))
 
 
-def locality_level(source: Locality, place: Locality, failover_to: str | None = None) -> int:
+def locality_level(source: Locality, destination: Locality, failover_to: str | None = None) -> int:
     """Return 0 for the same sub-zone, 1 zone, 2 region, 3 elsewhere, and 4 outside the failover region."""
-    if source.region != place.region:
-        return 4 if failover_to is not None and place.region != failover_to else 3
-    if source.zone != place.zone:
+    if source.region != destination.region:
+        return 4 if failover_to is not None and destination.region != failover_to else 3
+    if source.zone != destination.zone:
         return 2
-    return 1 if source.sub_zone != place.sub_zone else 0
+    return 1 if source.sub_zone != destination.sub_zone else 0
 
 
-def label_level(wanted: Sequence[str], source: Mapping[str, str], place: Mapping[str, str]) -> int:
-    """Return 0 if all labels match. The earlier the first mismatch is in `wanted`, the higher the level.
+def label_level(
+    label_keys: Sequence[str], source_labels: Mapping[str, str], destination_labels: Mapping[str, str]
+) -> int:
+    """Return 0 if all labels match. The earlier the first mismatch is in `label_keys`, the higher the level.
 
     A missing label counts as empty. `key=value` compares with that value instead of the source's.
     """
-    for index, entry in enumerate(wanted):
+    for index, entry in enumerate(label_keys):
         key, has_value, value = entry.partition("=")
-        if (value if has_value else source.get(key, "")) != place.get(key, ""):
-            return len(wanted) - index
+        if (value if has_value else source_labels.get(key, "")) != destination_labels.get(key, ""):
+            return len(label_keys) - index
     return 0
 
 
 def istio_priorities(
-    routing: Routing, source: LabelledLocality, places: Mapping[str, LabelledLocality]
+    routing: Routing, source: LabelledLocality, destinations: Mapping[str, LabelledLocality]
 ) -> dict[str, int]:
     """Return each place's priority as Istio numbers them: consecutively from 0, nearest first.
 
@@ -74,12 +76,14 @@ def istio_priorities(
     by_label = bool(routing.failover_priority)
     failover_to = routing.locality_failover.get(source.locality.region)
     levels = {}
-    for name, destination in places.items():
+    for name, destination in destinations.items():
         level = 0
         if by_label and source.labels:
             level = label_level(routing.failover_priority, source.labels, destination.labels)
         if not by_label or routing.locality_failover:
-            level = level * STEPS + locality_level(source.locality, destination.locality, failover_to)
+            level = level * LOCALITY_LEVELS + locality_level(
+                source.locality, destination.locality, failover_to
+            )
         levels[name] = level
     priority_by_level = {level: index for index, level in enumerate(sorted(set(levels.values())))}
     return {name: priority_by_level[level] for name, level in levels.items()}
@@ -97,9 +101,9 @@ def matches_locality(locality: Locality, pattern: str) -> bool:
 
 
 def distribute_weights(
-    rules: Iterable[DistributePart], source: Locality, places: Mapping[str, tuple[Locality, int]]
+    rules: Iterable[DistributePart], source: Locality, destinations: Mapping[str, tuple[Locality, int]]
 ) -> dict[str, int] | None:
-    """Return a source's weights by place, or None if no rule matches. `places` includes endpoint counts.
+    """Return a source's weights by place, or None if no rule matches. `destinations` includes endpoint counts.
 
     Places that match one entry divide its percentage by endpoint count, rounded up as in Istio. A place that
     matches several entries uses the most specific (Istio picks arbitrarily). Unmatched places are omitted.
@@ -108,7 +112,7 @@ def distribute_weights(
     if rule is None:
         return None
     weights: dict[str, int] = {}
-    unmatched = dict(places)
+    unmatched = dict(destinations)
     for pattern, percent in sorted(rule.to.items(), key=_closest_first):
         matching = {
             name: max(1, count)
@@ -134,13 +138,13 @@ def apply_istio_locality(
     routing: Routing,
     origin: TrafficSource,
     members: Sequence[CandidateCluster],
-    fleet: Mapping[str, ClusterView],
-    overridden: Iterable[str],
+    cluster_views: Mapping[str, ClusterView],
+    weight_overrides: Iterable[str],
 ) -> TieredMembers:
-    labels = fleet[origin.cluster].labels if origin.cluster is not None else {}
-    source = place_of(origin.cluster, origin.locality, labels)
-    views = {candidate.cluster: fleet[candidate.cluster] for candidate in members}
-    places = {name: place_of(view.name, view.locality, view.labels) for name, view in views.items()}
+    labels = cluster_views[origin.cluster].labels if origin.cluster is not None else {}
+    source = labelled_locality(origin.cluster, origin.locality, labels)
+    views = {candidate.cluster: cluster_views[candidate.cluster] for candidate in members}
+    places = {name: labelled_locality(view.name, view.locality, view.labels) for name, view in views.items()}
     tiers = istio_priorities(routing, source, places)
     ordered = tuple(sorted(members, key=lambda candidate: tiers[candidate.cluster]))
     endpoints = {
@@ -149,7 +153,7 @@ def apply_istio_locality(
     weights = distribute_weights(routing.distribute, origin.locality, endpoints)
     if weights is None:
         return TieredMembers(routing, ordered, tiers)
-    overridden_clusters = set(overridden)
+    overridden_clusters = set(weight_overrides)
     weighted = tuple(
         candidate
         if candidate.cluster in overridden_clusters

@@ -14,26 +14,29 @@ from gtm.routing.eligibility import CandidateCluster
 from gtm.routing.inputs.service import EndpointCounts
 from gtm.routing.shares.waterfall import panic_candidates
 
-WITHIN_S = 300.0
+PANIC_WINDOW_S = 300.0
 
 
 def is_in_panic(
-    members: Sequence[CandidateCluster], declined: Mapping[str, float], needed: float | None = None
+    members: Sequence[CandidateCluster],
+    below_half_since: Mapping[str, float],
+    endpoints_needed: float | None = None,
 ) -> bool:
-    """Return whether one source is in panic. `declined` holds when each cluster dropped below half healthy.
+    """Return whether one source is in panic. `below_half_since` holds when each cluster dropped below half healthy.
 
-    `needed` is the number of endpoints that the demand needs. None means half of all endpoints.
+    `endpoints_needed` is the number of endpoints that the demand needs. None means half of all endpoints.
     """
-    if len(declined) < 2:
+    if len(below_half_since) < 2:
         return False
     candidates = panic_candidates(members)
     declining = [
         candidate
         for candidate in candidates
-        if candidate.cluster in declined and (2 * candidate.fit < candidate.nominal or is_damped(candidate))
+        if candidate.cluster in below_half_since
+        and (2 * candidate.fit < candidate.nominal or is_damped(candidate))
     ]
-    times = sorted(declined[candidate.cluster] for candidate in declining)
-    if not any(later - earlier <= WITHIN_S for earlier, later in pairwise(times)):
+    times = sorted(below_half_since[candidate.cluster] for candidate in declining)
+    if not any(later - earlier <= PANIC_WINDOW_S for earlier, later in pairwise(times)):
         return False
     names = {candidate.cluster for candidate in declining}
     healthy_elsewhere = sum(
@@ -42,15 +45,15 @@ def is_in_panic(
         if candidate.cluster not in names and not is_damped(candidate)
     )
     return (
-        healthy_elsewhere < needed
-        if needed is not None
+        healthy_elsewhere < endpoints_needed
+        if endpoints_needed is not None
         else 2 * healthy_elsewhere < sum(candidate.nominal for candidate in candidates)
     )
 
 
-def is_damped(m: CandidateCluster) -> bool:
+def is_damped(candidate: CandidateCluster) -> bool:
     """Return whether a cluster has recovered but is suppressed by flap damping."""
-    return m.because is not None and m.because.reason is Reason.DAMPED
+    return candidate.because is not None and candidate.because.reason is Reason.DAMPED
 
 
 def is_below_half_healthy(counts: EndpointCounts) -> bool:
@@ -60,4 +63,8 @@ def is_below_half_healthy(counts: EndpointCounts) -> bool:
     clusters say about themselves, but witnesses check targets from outside.
     """
     is_low = counts.total > 0 and 2 * counts.healthy < counts.total
-    return is_low and not counts.are_targets and counts.factor * counts.healthy < 100 * counts.total
+    return (
+        is_low
+        and not counts.are_targets
+        and counts.overprovisioning_factor * counts.healthy < 100 * counts.total
+    )

@@ -24,8 +24,8 @@ from gtm.routing.eligibility import (
     RotationPhase,
     build_candidate,
 )
-from gtm.routing.inputs.cost_matrix import RING, Matrix, columns_by_cost
-from gtm.routing.inputs.distance import CROSSING_AT_MOST, TrafficSource
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix, columns_by_cost
+from gtm.routing.inputs.distance import MAX_CROSSING_COST_MS, TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.waterfall import plain_fallback
@@ -39,53 +39,58 @@ MAX_SHARED_TABLE = 500
 class RankedCandidates:
     """A service's candidate clusters as each source sees them."""
 
-    seen: Mapping[int, tuple[CandidateCluster, ...]]
+    members: Mapping[int, tuple[CandidateCluster, ...]]
     """Each source's members, nearest first, by row."""
-    chains: Mapping[int, tuple[Fallback, ...]]
+    fallback_chains: Mapping[int, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
 
-def costs_of(case: ServiceInputs, scene: FleetInputs) -> Matrix:
+def costs_of(service: ServiceInputs, fleet: FleetInputs) -> Matrix:
     """Return the request costs, with a row per source and a column per cluster of the service."""
-    columns = [scene.prices.columns[name] for name in case.names]
-    costs = scene.prices.matrix[:, columns]
-    policy = case.spec.routing.policy
+    columns = [fleet.costs.columns[name] for name in service.cluster_names]
+    costs = fleet.costs.matrix[:, columns]
+    policy = service.spec.routing.policy
     if policy is not None and policy.region_crossing > 0:
-        penalty = RING * min(CROSSING_AT_MOST, round(policy.region_crossing * 1000))
-        costs = costs + penalty * scene.prices.crosses[:, columns]
+        penalty = COST_PER_MS * min(MAX_CROSSING_COST_MS, round(policy.region_crossing * 1000))
+        costs = costs + penalty * fleet.costs.crosses_region[:, columns]
     return costs
 
 
 def rank_candidates(
-    case: ServiceInputs, parts: CandidateClusters, scene: FleetInputs, costs: Matrix, which: Sequence[int]
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
+    costs: Matrix,
+    source_rows: Sequence[int],
 ) -> RankedCandidates:
-    """Rank a service's members for the sources in the rows `which`."""
-    if not which:
-        return RankedCandidates(seen={}, chains={})
-    policy = case.spec.routing.policy
-    order = columns_by_cost(costs if len(which) == len(costs) else costs[which])
-    origins = [scene.origins[row] for row in which]
+    """Rank a service's members for the sources in the rows `source_rows`."""
+    if not source_rows:
+        return RankedCandidates(members={}, fallback_chains={})
+    policy = service.spec.routing.policy
+    order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
+    origins = [fleet.origins[row] for row in source_rows]
     remote_members = [
-        _objects([parts[name, access] for name in case.names]) for access in (Access.INGRESS, Access.PUBLIC)
+        _objects([candidates[name, access] for name in service.cluster_names])
+        for access in (Access.INGRESS, Access.PUBLIC)
     ]
     rows: list[list[CandidateCluster]] = remote_members[0][order].tolist()
     for index, origin in enumerate(origins):
         caller = origin.cluster
         if caller is None:
             rows[index] = remote_members[1][order[index]].tolist()
-        elif caller in scene.cut:
-            rows[index] = [_as_seen_by(case, parts, caller, candidate) for candidate in rows[index]]
-        elif (caller, Access.LOCAL) in parts:
-            rows[index][0] = parts[caller, Access.LOCAL]  # a cluster is always nearest to itself
+        elif caller in fleet.failed_links:
+            rows[index] = [_as_seen_by(service, candidates, caller, candidate) for candidate in rows[index]]
+        elif (caller, Access.LOCAL) in candidates:
+            rows[index][0] = candidates[caller, Access.LOCAL]  # a cluster is always nearest to itself
     if policy is not None and policy.residency:
         rows = [
-            _apply_residency(case, policy, origin, row) for origin, row in zip(origins, rows, strict=True)
+            _apply_residency(service, policy, origin, row) for origin, row in zip(origins, rows, strict=True)
         ]
-    positions = np.arange(max(0, len(case.names) - 1))
-    fallback_chains = fallbacks_of(case.names, scene)[positions, order[:, 1:]]
+    positions = np.arange(max(0, len(service.cluster_names) - 1))
+    fallback_chains = fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]]
     return RankedCandidates(
-        seen=dict(zip(which, map(tuple, rows), strict=True)),
-        chains=dict(zip(which, map(tuple, fallback_chains.tolist()), strict=True)),
+        members=dict(zip(source_rows, map(tuple, rows), strict=True)),
+        fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains.tolist()), strict=True)),
     )
 
 
@@ -95,7 +100,7 @@ def _as_seen_by(
     """Return a member as a calling cluster sees it: locally, or over the link between the two."""
     if caller == candidate.cluster:
         return candidates[candidate.cluster, Access.LOCAL]
-    if caller in service.fleet[candidate.cluster].ledger.links:
+    if caller in service.cluster_views[candidate.cluster].ledger.links:
         return build_candidate(service, candidate.cluster, Access.INGRESS, caller)
     return candidate
 
@@ -107,17 +112,22 @@ def _apply_residency(
     source_region = origin.locality.region
     return [
         candidate
-        if policy.residency_allows(source_region, service.fleet[candidate.cluster].region)
+        if policy.residency_allows(source_region, service.cluster_views[candidate.cluster].region)
         else exclude_by_policy(candidate, f"residency of {source_region}")
         for candidate in row
     ]
 
 
-def exclude_by_policy(m: CandidateCluster, policy: str) -> CandidateCluster:
-    because = Because(Reason.FORBIDDEN, {"cluster": m.cluster, "policy": policy})
-    status = RotationStatus(is_in=False, addressable=False, because=because)
+def exclude_by_policy(candidate: CandidateCluster, policy: str) -> CandidateCluster:
+    because = Because(Reason.FORBIDDEN, {"cluster": candidate.cluster, "policy": policy})
+    status = RotationStatus(is_in_rotation=False, addressable=False, because=because)
     return replace(
-        m, phase=RotationPhase.OUT, rank=FallbackRank.NONE, percent=0, standing=status, because=because
+        candidate,
+        phase=RotationPhase.OUT,
+        rank=FallbackRank.NONE,
+        percent=0,
+        standing=status,
+        because=because,
     )
 
 
@@ -127,28 +137,32 @@ def _objects(values: Sequence[object]) -> Objects:
     return array
 
 
-def fallbacks_of(names: Sequence[str], scene: FleetInputs) -> Objects:
+def fallbacks_of(names: Sequence[str], fleet: FleetInputs) -> Objects:
     """Return the fallback table of these clusters. In all but huge fleets, services share a few."""
-    if len(scene.fleet) > MAX_SHARED_TABLE:
+    if len(fleet.cluster_views) > MAX_SHARED_TABLE:
         return fallback_table(tuple(names))
     # Round up to a power of two, so that services of similar size share a table.
-    shared = fallback_table(tuple(scene.fleet), min(len(scene.fleet), 1 << len(names).bit_length()))
-    return shared[: len(names), [scene.prices.columns[name] for name in names]]
+    shared = fallback_table(
+        tuple(fleet.cluster_views), min(len(fleet.cluster_views), 1 << len(names).bit_length())
+    )
+    return shared[: len(names), [fleet.costs.columns[name] for name in names]]
 
 
 @lru_cache(maxsize=1 << 6)
-def fallback_table(names: tuple[str, ...], places: int | None = None) -> Objects:
-    """Return a table of fallbacks with a column per cluster and a row per position, up to `places`."""
-    places = len(names) if places is None else places
-    table = np.empty((places, len(names)), dtype=object)
-    for position in range(places):
+def fallback_table(names: tuple[str, ...], positions: int | None = None) -> Objects:
+    """Return a table of fallbacks with a column per cluster and a row per position, up to `positions`."""
+    positions = len(names) if positions is None else positions
+    table = np.empty((positions, len(names)), dtype=object)
+    for position in range(positions):
         table[position] = [plain_fallback(name, position + 1) for name in names]
     return table
 
 
-def demand_rows(scene: FleetInputs, rates: Mapping[str, float], *, clients: bool) -> dict[int, float]:
-    """Return the known demand in requests/s by row. `clients` says that client demand is known."""
-    rows = scene.prices.rows
-    demand = dict.fromkeys(scene.prices.client_rows, 0.0) if clients else {}
+def demand_rows(
+    fleet: FleetInputs, rates: Mapping[str, float], *, has_client_demand: bool
+) -> dict[int, float]:
+    """Return the known demand in requests/s by row. `has_client_demand` says that client demand is known."""
+    rows = fleet.costs.rows
+    demand = dict.fromkeys(fleet.costs.client_rows, 0.0) if has_client_demand else {}
     demand.update({rows[source]: rate for source, rate in rates.items() if source in rows})
     return demand

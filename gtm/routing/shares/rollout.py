@@ -27,17 +27,17 @@ _CAP_REASONS = frozenset(
 
 
 def split_subsets(
-    record: RolloutRecord, routes: Iterable[Route], reports: Mapping[str, ServiceReport]
+    rollout: RolloutRecord, routes: Iterable[Route], reports: Mapping[str, ServiceReport]
 ) -> SubsetSplit:
     """Return the percentage that each cluster's gateways send to the new subset."""
-    old, new = (_clusters_with(subset, reports) for subset in (record.old_subset, record.new_subset))
+    old, new = (_clusters_with(subset, reports) for subset in (rollout.old_subset, rollout.new_subset))
     weights = {}
     for route in routes:
         if route.source.kind is SourceKind.CLUSTER:
-            weight = _possible_weight(record, route, old, new)
+            weight = _possible_weight(rollout, route, old, new)
             if weight is not None:
                 weights[route.source.name] = weight
-    return SubsetSplit(old=record.old_subset, new=record.new_subset, weights=weights)
+    return SubsetSplit(old=rollout.old_subset, new=rollout.new_subset, weights=weights)
 
 
 def _clusters_with(subset: str, reports: Mapping[str, ServiceReport]) -> set[str]:
@@ -64,7 +64,7 @@ def _possible_weight(rollout: RolloutRecord, route: Route, old: set[str], new: s
 
 
 def move_between_clusters(
-    record: RolloutRecord,
+    rollout: RolloutRecord,
     routes: Sequence[Route],
     requests: Sequence[RouteRequest],
     demand: Mapping[int, float],
@@ -77,12 +77,12 @@ def move_between_clusters(
     """
     before = [{target.cluster: float(target.weight) for target in route.targets} for route in routes]
     desired = [
-        _desired_shares(record, request, shares) if route.outcome is None else shares
+        _desired_shares(rollout, request, shares) if route.outcome is None else shares
         for route, request, shares in zip(routes, requests, before, strict=True)
     ]
     fraction = _fraction_within_limits(_loads(before, demand), _loads(desired, demand), limits)
     return tuple(
-        _with_shares(record, route, _interpolate(old, new, fraction)) if route.outcome is None else route
+        _with_shares(rollout, route, _interpolate(old, new, fraction)) if route.outcome is None else route
         for route, old, new in zip(routes, before, desired, strict=True)
     )
 

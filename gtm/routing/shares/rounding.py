@@ -4,7 +4,7 @@
 from collections.abc import Mapping
 
 TOTAL = 100
-KEEP = 200
+MIN_SHARE_DIVISOR = 200
 """A share below 1/KEEP is dropped."""
 
 
@@ -13,7 +13,9 @@ def shares_of(amounts: Mapping[str, int]) -> dict[str, int]:
     if len(amounts) == 1:
         return dict.fromkeys(amounts, TOTAL)
     total = sum(amounts.values())
-    return apportion({name: amount for name, amount in amounts.items() if amount * KEEP >= total})
+    return apportion(
+        {name: amount for name, amount in amounts.items() if amount * MIN_SHARE_DIVISOR >= total}
+    )
 
 
 def apportion(amounts: Mapping[str, int]) -> dict[str, int]:
@@ -34,13 +36,13 @@ def apportion(amounts: Mapping[str, int]) -> dict[str, int]:
     return dict(sorted(weights.items()))
 
 
-def largest_remainder(amounts: Mapping[str, int], seats: int) -> dict[str, int]:
-    """Divide `seats` in proportion to `amounts`, breaking ties by name."""
+def largest_remainder(amounts: Mapping[str, int], total_weight: int) -> dict[str, int]:
+    """Divide `total_weight` in proportion to `amounts`, breaking ties by name."""
     total = sum(amounts.values())
     if total <= 0:
         return {}
-    weights = {name: amount * seats // total for name, amount in amounts.items()}
-    by_remainder = sorted(amounts, key=lambda name: (-(amounts[name] * seats % total), name))
-    for name in by_remainder[: seats - sum(weights.values())]:
+    weights = {name: amount * total_weight // total for name, amount in amounts.items()}
+    by_remainder = sorted(amounts, key=lambda name: (-(amounts[name] * total_weight % total), name))
+    for name in by_remainder[: total_weight - sum(weights.values())]:
         weights[name] += 1
     return weights

@@ -66,14 +66,16 @@ class StrategyRules:
     """Whether the optimizer ranks members by `routing.order`."""
     uses_weights: bool = False
     """Whether the optimizer divides demand by weight."""
-    fast_path: bool = False
+    allows_fast_path: bool = False
     """Whether the shortcuts that send all traffic to the nearest healthy cluster give the right result."""
 
 
 def _rules_for(strategy: Strategy) -> StrategyRules:
     match strategy:
         case Strategy.NEAREST:
-            return StrategyRules(split=_split_by_cost, priority=None, reason=_nearest_reason, fast_path=True)
+            return StrategyRules(
+                split=_split_by_cost, priority=None, reason=_nearest_reason, allows_fast_path=True
+            )
         case Strategy.FAILOVER:
             return StrategyRules(
                 split=_split_in_order, priority=_position, reason=_order_reason, uses_order=True
@@ -104,25 +106,25 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
             assert_never(strategy)
 
 
-def route_source(question: RouteRequest) -> Route:
+def route_source(request: RouteRequest) -> Route:
     """Return one source's route. Its weights sum to 100, or it has no targets and `outcome` says why."""
-    ordered = by_order(question)
+    ordered = by_order(request)
     in_rotation = [candidate for candidate in ordered if candidate.rank is FallbackRank.ABLE]
-    rules = STRATEGIES[question.routing.strategy]
-    keeps_split = not in_rotation and (rules.uses_order or rules.uses_weights or question.has_targets)
-    if question.panics:
-        chosen = panic_candidates(question.members)
+    rules = STRATEGIES[request.routing.strategy]
+    keeps_split = not in_rotation and (rules.uses_order or rules.uses_weights or request.has_targets)
+    if request.panics:
+        chosen = panic_candidates(request.members)
         if keeps_split:
             shares = _shares_if_healthy(
-                question, [candidate for candidate in chosen if candidate.served_last] or chosen
+                request, [candidate for candidate in chosen if candidate.served_last] or chosen
             )
         else:
             shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
         return route_of(
-            question, ordered, shares, lambda candidate: Because(Reason.PANIC), Because(Reason.PANIC)
+            request, ordered, shares, lambda candidate: Because(Reason.PANIC), Because(Reason.PANIC)
         )
     if in_rotation:
-        return rules.split(question, ordered, in_rotation)
+        return rules.split(request, ordered, in_rotation)
     drained = [
         candidate
         for candidate in ordered
@@ -130,9 +132,9 @@ def route_source(question: RouteRequest) -> Route:
     ]
     if drained:
         return route_of(
-            question, ordered, waterfall(drained), lambda candidate: reason_for(Reason.LAST_RESORT, candidate)
+            request, ordered, waterfall(drained), lambda candidate: reason_for(Reason.LAST_RESORT, candidate)
         )
-    return route_all_down(question, ordered, partial(_shares_if_healthy, question) if keeps_split else None)
+    return route_all_down(request, ordered, partial(_shares_if_healthy, request) if keeps_split else None)
 
 
 def _shares_if_healthy(request: RouteRequest, members: Sequence[CandidateCluster]) -> dict[str, int]:
@@ -153,15 +155,15 @@ def _shares_if_healthy(request: RouteRequest, members: Sequence[CandidateCluster
     return STRATEGIES[request.routing.strategy].split(healthy_request, ordered, ordered).weights
 
 
-def share_reason(question: RouteRequest, m: CandidateCluster, first: str) -> Because:
-    """Return the reason for a cluster's share when no limit binds. `first` is the first-choice cluster."""
-    because = m.because or question.overridden.get(m.cluster)
-    return because or STRATEGIES[question.routing.strategy].reason(question, m, first)
+def share_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
+    """Return the reason for a cluster's share when no limit binds. `first_choice` is the first-choice cluster."""
+    because = candidate.because or request.overridden.get(candidate.cluster)
+    return because or STRATEGIES[request.routing.strategy].reason(request, candidate, first_choice)
 
 
 def allows_fast_path(routing: Routing) -> bool:
     """Return whether distance alone decides the order of both targets and fallbacks."""
-    return STRATEGIES[routing.strategy].fast_path and not routing.order
+    return STRATEGIES[routing.strategy].allows_fast_path and not routing.order
 
 
 def can_use_nearest_route(routing: Routing, members: Iterable[CandidateCluster]) -> bool:
@@ -288,5 +290,5 @@ def _zone_tier(origin: TrafficSource, view: ClusterView) -> int:
 STRATEGIES: Mapping[Strategy, StrategyRules] = {strategy: _rules_for(strategy) for strategy in Strategy}
 TIERED = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.priority is _tier)
 """Strategies that treat all clusters in a locality tier equally."""
-STEPWISE = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.tiers is not None)
+SOURCE_DEPENDENT = frozenset(strategy for strategy, rules in STRATEGIES.items() if rules.tiers is not None)
 """Strategies whose tiers depend on the source, so two sources cannot share a route."""

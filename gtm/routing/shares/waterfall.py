@@ -47,11 +47,11 @@ class RouteRequest(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether the service has targets."""
 
 
-def is_fully_in_or_out(m: CandidateCluster) -> bool:
+def is_fully_in_or_out(candidate: CandidateCluster) -> bool:
     """Return whether a cluster is either at full strength with no special reason, or excluded entirely."""
-    if m.rank is _ABLE:
-        return m.healthy >= 100 and m.percent >= 100 and m.because is None
-    return m.rank is FallbackRank.NONE
+    if candidate.rank is _ABLE:
+        return candidate.healthy >= 100 and candidate.percent >= 100 and candidate.because is None
+    return candidate.rank is FallbackRank.NONE
 
 
 def all_fully_eligible(members: Iterable[CandidateCluster]) -> bool:
@@ -66,24 +66,26 @@ def all_fully_eligible(members: Iterable[CandidateCluster]) -> bool:
 def nearest_route(
     source: Source,
     caller: str | None,
-    seen: Sequence[CandidateCluster],
-    chain: tuple[Fallback, ...],
+    members: Sequence[CandidateCluster],
+    fallback_chain: tuple[Fallback, ...],
     *,
-    is_calm: bool,
+    all_eligible: bool,
 ) -> Route | None:
     """Return the same route as `route_source`, much faster, when `can_use_nearest_route` holds.
 
-    Returns None if no member is in rotation. `chain` holds the fallbacks to use when `is_calm` is true.
+    Returns None if no member is in rotation. `fallback_chain` holds the fallbacks to use when `all_eligible` is true.
     """
-    if is_calm:
-        first = seen[0].cluster
+    if all_eligible:
+        first = members[0].cluster
         reason = Reason.LOCAL if first == caller else Reason.NEAREST
-        return Route(source=source, targets=single_target(first, reason), fallbacks=chain)
-    names = [candidate.cluster for candidate in seen if candidate.rank is _ABLE]
+        return Route(source=source, targets=single_target(first, reason), fallbacks=fallback_chain)
+    names = [candidate.cluster for candidate in members if candidate.rank is _ABLE]
     if not names:
         return None
     first = names[0]
-    excluded = [candidate for candidate in seen if candidate.rank is _NONE] if len(names) < len(seen) else []
+    excluded = (
+        [candidate for candidate in members if candidate.rank is _NONE] if len(names) < len(members) else []
+    )
     if len(excluded) > 1:
         excluded.sort(key=_by_name)
     return Route(
@@ -111,16 +113,16 @@ def panic_candidates(members: Sequence[CandidateCluster]) -> list[CandidateClust
     ]
 
 
-def waterfall(sequence: Sequence[CandidateCluster]) -> dict[str, int]:
+def waterfall(candidates: Sequence[CandidateCluster]) -> dict[str, int]:
     """Fill each cluster in order and spill the rest to the next. The shares are positive and sum to 100."""
-    if _scale_by_ramp(sequence[0].healthy, sequence[0].percent) >= 100:
-        return {sequence[0].cluster: 100}
-    healthy = [_scale_by_ramp(candidate.healthy, candidate.percent) for candidate in sequence]
-    degraded = [_scale_by_ramp(candidate.degraded, candidate.percent) for candidate in sequence]
+    if _scale_by_ramp(candidates[0].healthy, candidates[0].percent) >= 100:
+        return {candidates[0].cluster: 100}
+    healthy = [_scale_by_ramp(candidate.healthy, candidate.percent) for candidate in candidates]
+    degraded = [_scale_by_ramp(candidate.degraded, candidate.percent) for candidate in candidates]
     loads = distribute_load(healthy, degraded)
     return {
         candidate.cluster: loads[0][index] + loads[1][index]
-        for index, candidate in enumerate(sequence)
+        for index, candidate in enumerate(candidates)
         if loads[0][index] + loads[1][index] > 0
     }
 
@@ -152,25 +154,25 @@ def by_weight(weighted: Sequence[CandidateCluster]) -> dict[str, int]:
     return apportion(exact)
 
 
-def tier_of(question: RouteRequest, m: CandidateCluster) -> int:
+def tier_of(request: RouteRequest, candidate: CandidateCluster) -> int:
     """Return a cluster's locality tier, or 0 if the strategy has no tiers."""
-    return question.tiers.get(m.cluster, 0)
+    return request.tiers.get(candidate.cluster, 0)
 
 
 def by_tier(
-    question: RouteRequest, able: Sequence[CandidateCluster], counted: Sequence[CandidateCluster]
+    request: RouteRequest, in_rotation: Sequence[CandidateCluster], counted: Sequence[CandidateCluster]
 ) -> dict[str, int]:
     """Fill locality tiers in order, like Envoy priorities, and split each tier by endpoint count.
 
-    A tier's health is measured against the endpoints of its members in `counted`, or in `able` if empty.
+    A tier's health is measured against the endpoints of its members in `counted`, or in `in_rotation` if empty.
     """
-    caps = _override_caps(question, able)
+    caps = _override_caps(request, in_rotation)
     tiers: dict[int, list[CandidateCluster]] = {}
-    for candidate in apply_weight_overrides(question, able):
-        tiers.setdefault(tier_of(question, candidate), []).append(candidate)
+    for candidate in apply_weight_overrides(request, in_rotation):
+        tiers.setdefault(tier_of(request, candidate), []).append(candidate)
     tier_members = [tiers[tier] for tier in sorted(tiers)]
     counted_members = [
-        [candidate for candidate in counted if tier_of(question, candidate) == tier] or tiers[tier]
+        [candidate for candidate in counted if tier_of(request, candidate) == tier] or tiers[tier]
         for tier in sorted(tiers)
     ]
     endpoint_counts = [sum([candidate.nominal for candidate in members]) for members in counted_members]
@@ -219,24 +221,22 @@ def _tier_degraded_percent(members: Sequence[CandidateCluster], endpoint_count: 
 
 
 def route_all_down(
-    question: RouteRequest,
+    request: RouteRequest,
     ordered: Sequence[CandidateCluster],
     split: Callable[[Sequence[CandidateCluster]], Mapping[str, int]] | None = None,
 ) -> Route:
     """Apply `allDown`. `split` divides the traffic among the clusters that served last, if it is given."""
-    policy = question.routing.all_down
+    policy = request.routing.all_down
     if policy == "noData":
-        return route_of(question, ordered, {}, _because_none, Because(Reason.ALL_DOWN_NO_DATA))
+        return route_of(request, ordered, {}, _because_none, Because(Reason.ALL_DOWN_NO_DATA))
     if policy != "failOpen":
-        return route_of(question, ordered, {}, _because_none, Because(Reason.ALL_DOWN_FALLBACK))
+        return route_of(request, ordered, {}, _because_none, Because(Reason.ALL_DOWN_FALLBACK))
     offered = [
-        candidate
-        for candidate in question.members
-        if candidate.standing.addressable and candidate.nominal > 0
+        candidate for candidate in request.members if candidate.standing.addressable and candidate.nominal > 0
     ]
     undrained = [candidate for candidate in offered if candidate.phase is not RotationPhase.DRAINED]
     healthy = [candidate for candidate in undrained if candidate.phase is RotationPhase.HELD]
-    chosen = healthy or undrained or offered or _unreachable(question.members)
+    chosen = healthy or undrained or offered or _unreachable(request.members)
     shares: Mapping[str, int]
     if split is not None and chosen:
         shares = split([candidate for candidate in chosen if candidate.served_last] or chosen)
@@ -244,7 +244,7 @@ def route_all_down(
         shares = apportion({candidate.cluster: candidate.nominal for candidate in chosen})
     outcome = Because(Reason.FAIL_OPEN if shares else Reason.ALL_DOWN_NO_DATA, {"cluster": ", ".join(shares)})
     return route_of(
-        question, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
+        request, ordered, shares, lambda candidate: reason_for(Reason.FAIL_OPEN, candidate), outcome
     )
 
 
@@ -259,17 +259,20 @@ def _unreachable(members: Sequence[CandidateCluster]) -> list[CandidateCluster]:
 
 
 def route_of(
-    question: RouteRequest,
+    request: RouteRequest,
     ordered: Sequence[CandidateCluster],
     shares: Mapping[str, int],
-    because: Callable[[CandidateCluster], Because],
+    explain_share: Callable[[CandidateCluster], Because],
     outcome: Because | None = None,
 ) -> Route:
     """Build a route. Fallbacks are clusters in rotation, then those awaiting failback, then drained ones."""
-    if question.is_calm and len(shares) == 1 and outcome is None:
+    if request.is_calm and len(shares) == 1 and outcome is None:
         (name,) = shares
         return _plain_route(
-            question, ordered, next(candidate for candidate in ordered if candidate.cluster == name), because
+            request,
+            ordered,
+            next(candidate for candidate in ordered if candidate.cluster == name),
+            explain_share,
         )
     targets = [candidate for candidate in ordered if candidate.cluster in shares]
     if len(targets) > 1:
@@ -279,11 +282,13 @@ def route_of(
     while fallback_count and others[fallback_count - 1].rank is FallbackRank.NONE:
         fallback_count -= 1
     return Route(
-        source=question.source,
+        source=request.source,
         targets=tuple(
             [
                 Target(
-                    cluster=candidate.cluster, weight=shares[candidate.cluster], because=because(candidate)
+                    cluster=candidate.cluster,
+                    weight=shares[candidate.cluster],
+                    because=explain_share(candidate),
                 )
                 for candidate in targets
             ]
@@ -307,14 +312,14 @@ def _plain_route(
     request: RouteRequest,
     ordered: Sequence[CandidateCluster],
     target: CandidateCluster,
-    because: Callable[[CandidateCluster], Because],
+    explain_share: Callable[[CandidateCluster], Because],
 ) -> Route:
     if target is ordered[0] and request.chain is not None and not request.routing.order:
         fallbacks = request.chain
     else:
         others = [candidate.cluster for candidate in ordered if candidate is not target]
         fallbacks = tuple(map(plain_fallback, others, range(1, len(others) + 1)))
-    return Route(source=request.source, targets=_sole_target(because(target)), fallbacks=fallbacks)
+    return Route(source=request.source, targets=_sole_target(explain_share(target)), fallbacks=fallbacks)
 
 
 def _sole_target(because: Because) -> tuple[Target, ...]:
@@ -331,9 +336,12 @@ def _by_rank(candidate: CandidateCluster) -> tuple[FallbackRank, bool]:
     return candidate.rank, candidate.because is not None and candidate.because.reason is Reason.IMPAIRED
 
 
-def exclusion_of(m: CandidateCluster) -> Exclusion:
+def exclusion_of(candidate: CandidateCluster) -> Exclusion:
     """Return the exclusion entry for a cluster that is out of rotation."""
-    return Exclusion(cluster=m.cluster, because=m.because or reason_for(Reason.FALLBACK, m, rank="0"))
+    return Exclusion(
+        cluster=candidate.cluster,
+        because=candidate.because or reason_for(Reason.FALLBACK, candidate, rank="0"),
+    )
 
 
 def _fallback(candidate: CandidateCluster, position: int) -> Fallback:
@@ -347,21 +355,19 @@ def _fallback(candidate: CandidateCluster, position: int) -> Fallback:
 
 
 @lru_cache(maxsize=1 << 16)
-def plain_fallback(cluster: str, place: int) -> Fallback:
+def plain_fallback(cluster: str, position: int) -> Fallback:
     """Return a cached fallback. A large fleet has millions of fallbacks, but few distinct ones."""
     return Fallback(
-        cluster=cluster, because=Because(Reason.FALLBACK, {"cluster": cluster, "rank": str(place)})
+        cluster=cluster, because=Because(Reason.FALLBACK, {"cluster": cluster, "rank": str(position)})
     )
 
 
-def by_order(question: RouteRequest) -> list[CandidateCluster]:
+def by_order(request: RouteRequest) -> list[CandidateCluster]:
     """Return the members in failover and fallback order: the configured order first, then by cost."""
-    if not question.routing.order:
-        return list(question.members)
-    position_of = {name: index for index, name in enumerate(question.routing.order)}
-    return sorted(
-        question.members, key=lambda candidate: position_of.get(candidate.cluster, len(position_of))
-    )
+    if not request.routing.order:
+        return list(request.members)
+    position_of = {name: index for index, name in enumerate(request.routing.order)}
+    return sorted(request.members, key=lambda candidate: position_of.get(candidate.cluster, len(position_of)))
 
 
 def _override_caps(request: RouteRequest, candidates: Sequence[CandidateCluster]) -> dict[str, int]:
@@ -385,13 +391,13 @@ def _override_caps(request: RouteRequest, candidates: Sequence[CandidateCluster]
 
 
 def apply_weight_overrides(
-    question: RouteRequest, sequence: Sequence[CandidateCluster]
+    request: RouteRequest, candidates: Sequence[CandidateCluster]
 ) -> list[CandidateCluster]:
     """Return the members with their availability capped by weight overrides."""
-    caps = _override_caps(question, sequence)
+    caps = _override_caps(request, candidates)
     return [
         _capped(candidate, caps[candidate.cluster]) if candidate.cluster in caps else candidate
-        for candidate in sequence
+        for candidate in candidates
     ]
 
 
@@ -401,8 +407,12 @@ def _capped(candidate: CandidateCluster, percent: int) -> CandidateCluster:
     )
 
 
-def reason_for(reason: Reason, m: CandidateCluster, **values: str) -> Because:
-    return Because(reason, {"cluster": m.cluster, **values}) if values else _cached_reason(reason, m.cluster)
+def reason_for(reason: Reason, candidate: CandidateCluster, **values: str) -> Because:
+    return (
+        Because(reason, {"cluster": candidate.cluster, **values})
+        if values
+        else _cached_reason(reason, candidate.cluster)
+    )
 
 
 @lru_cache(maxsize=1 << 14)

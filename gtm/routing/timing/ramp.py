@@ -14,44 +14,47 @@ MAX_RAMP_STEPS = 10**6
 class StepRamp:
     """A ramp that starts at `step_fraction` at plan time `started_at`, and adds as much every `every_s`."""
 
-    since: float
-    step: float
+    started_at: float
+    step_fraction: float
     every_s: float
 
     def percent(self, now: float) -> int:
         """Return the level at `now`, from 1 to 100. The first step applies immediately."""
-        if not 0 < self.step < 1:
+        if not 0 < self.step_fraction < 1:
             return 100
-        return max(1, min(100, int(round(self._steps_taken(now) * self.step * 100, 6))))
+        return max(1, min(100, int(round(self._steps_taken(now) * self.step_fraction * 100, 6))))
 
     @property
     def end(self) -> float:
-        if not 0 < self.step < 1 or not 0 < self.every_s < math.inf:
-            return self.since
-        return self.since + (math.ceil(round(min(MAX_RAMP_STEPS, 1 / self.step), 9)) - 1) * self.every_s
+        if not 0 < self.step_fraction < 1 or not 0 < self.every_s < math.inf:
+            return self.started_at
+        return (
+            self.started_at
+            + (math.ceil(round(min(MAX_RAMP_STEPS, 1 / self.step_fraction), 9)) - 1) * self.every_s
+        )
 
     def next_step(self, now: float) -> float | None:
         """Return the time of the next step, or None if the ramp is complete."""
         if self.percent(now) >= 100 or not self._is_valid(now):
             return None
-        return self.since + self._steps_taken(now) * self.every_s
+        return self.started_at + self._steps_taken(now) * self.every_s
 
     def _steps_taken(self, now: float) -> int:
         if not self._is_valid(now):
             return MAX_RAMP_STEPS
-        steps = int(min(MAX_RAMP_STEPS, max(0.0, now - self.since) // self.every_s))
+        steps = int(min(MAX_RAMP_STEPS, max(0.0, now - self.started_at) // self.every_s))
         # Use the same products as `next_step`, so that rounding never skips or repeats a step.
-        if self.since + steps * self.every_s > now and steps > 0:
+        if self.started_at + steps * self.every_s > now and steps > 0:
             steps -= 1
-        elif self.since + (steps + 1) * self.every_s <= now:
+        elif self.started_at + (steps + 1) * self.every_s <= now:
             steps += 1
         return 1 + steps
 
     def _is_valid(self, now: float) -> bool:
-        return 0 < self.every_s < math.inf and math.isfinite(now - self.since)
+        return 0 < self.every_s < math.inf and math.isfinite(now - self.started_at)
 
 
-def resume_ramp(percent: int, now: float, step: float, every_s: float) -> StepRamp:
+def resume_ramp(percent: int, now: float, step_fraction: float, every_s: float) -> StepRamp:
     """Return a ramp that is at about `percent` at `now` and continues from there."""
-    steps = max(1, round(percent / 100 / step)) if 0 < step < 1 else 1
-    return StepRamp(now - (steps - 1) * max(0.0, every_s), step, every_s)
+    steps = max(1, round(percent / 100 / step_fraction)) if 0 < step_fraction < 1 else 1
+    return StepRamp(now - (steps - 1) * max(0.0, every_s), step_fraction, every_s)

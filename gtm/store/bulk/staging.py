@@ -69,7 +69,7 @@ async def stage(
     previous: Sequence[Previous],
     *,
     confirm_as: tuple[str, str] | None = None,
-    progress: Progress = no_progress,
+    on_progress: Progress = no_progress,
 ) -> AsyncIterator[Staged]:
     """Stage a change, and protect it from garbage collection until the block ends.
 
@@ -92,7 +92,7 @@ async def stage(
         for number, batch in enumerate(batches, start=1):
             # The second compare lets the store repeat the write safely after a timeout.
             await store.commit([lease_exists, Compare(batch[0][0], 0)], _operations(batch))
-            progress(number / len(batches))
+            on_progress(number / len(batches))
         committed = _put_manifest(change_id, replace(layout.manifest, committed=True))
         yield Staged(
             id=change_id, compares=[lease_exists, Compare(PENDING, 0)], operations=[pending, committed]
@@ -120,7 +120,7 @@ async def _renew(store: Store, lease: int) -> None:
             await store.keep_alive(lease)
 
 
-async def finish(store: Store, progress: Progress = no_progress) -> int:
+async def finish(store: Store, on_progress: Progress = no_progress) -> int:
     """Finish the pending change, if there is one. Returns a revision at which it is in effect.
 
     Raises StoreUnavailable.
@@ -130,7 +130,7 @@ async def finish(store: Store, progress: Progress = no_progress) -> int:
         if not listing.entries:
             return listing.revision
         with suppress(StaleWrite):  # another process did this step
-            return await _copy(store, listing.entries[0], progress)
+            return await _copy(store, listing.entries[0], on_progress)
 
 
 async def _copy(store: Store, marker: Entry, on_progress: Progress) -> int:

@@ -148,10 +148,10 @@ def size_of(writes: Iterable[Write]) -> int:
     return sum(len(key) + len(value or b"") for key, value in writes)
 
 
-def read_json(value: bytes, kind: type[_Record]) -> _Record | None:
+def read_json(value: bytes, record_type: type[_Record]) -> _Record | None:
     """Decode a small record. Returns None if it is damaged."""
     try:
-        return msgspec.json.decode(value, type=kind)
+        return msgspec.json.decode(value, type=record_type)
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
 

@@ -22,7 +22,7 @@ class BulkView:
         self._chunks: dict[str, bytes] = {}
         self._withheld: dict[str, Change] = {}
 
-    def listing(self, listing: Listing) -> Listing:
+    def filter_listing(self, listing: Listing) -> Listing:
         """The listing with previous values in place of the keys that a pending change has already written."""
         entries = {entry.key: entry for entry in listing.entries}
         self._revision = listing.revision
@@ -42,7 +42,7 @@ class BulkView:
         )
         return replace(listing, entries=tuple(reassembled))
 
-    def batch(self, batch: Batch) -> Batch:
+    def filter_batch(self, batch: Batch) -> Batch:
         """The changes that take effect at this revision."""
         if batch.revision <= self._revision:
             return Batch((), batch.revision)

@@ -34,7 +34,7 @@ from gtm.store.etcd.history_check import HistoryTracker
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.waiting import cancel_and_wait
 
-TRY_TIMEOUT_S = 1.5
+ATTEMPT_TIMEOUT_S = 1.5
 """Seconds after which a request moves from a member that fails a health check to one that passes it."""
 
 _LINEARIZABLE = frozenset({"Range", "Txn"})
@@ -155,7 +155,7 @@ class EtcdMetrics:
         self.requests = Counter(
             "gtm_store_requests", "Requests to etcd", ["method", "outcome"], registry=registry
         )
-        self.seconds = Histogram(
+        self.request_seconds = Histogram(
             "gtm_store_request_seconds", "Duration of requests to etcd", ["method"], registry=registry
         )
         self.rewatches = Counter("gtm_store_rewatches", "Watches reopened", ["reason"], registry=registry)
@@ -183,7 +183,7 @@ class EtcdChannelPool:
         self._closed = False
         self.reachable = False
 
-    def link(self, purpose: str, index: int | None = None) -> EtcdChannel:
+    def get_channel(self, purpose: str, endpoint_index: int | None = None) -> EtcdChannel:
         """Return the `requests`, `watch` or `health` channel to an endpoint, by default the preferred one.
 
         Raises StoreUnavailable after `close`, or if the certificates are unreadable.
@@ -191,25 +191,27 @@ class EtcdChannelPool:
         if self._closed:
             raise StoreUnavailable("etcd: the store is closed")
         self._reload_tls_files()
-        index = self._preferred[purpose] if index is None else index
-        if (purpose, index) not in self._channels:
+        endpoint_index = self._preferred[purpose] if endpoint_index is None else endpoint_index
+        if (purpose, endpoint_index) not in self._channels:
             credentials = grpc.ssl_channel_credentials(*self._tls_pems) if self._tls_pems else None
-            self._channels[purpose, index] = EtcdChannel(self.options.endpoints[index], credentials)
-        return self._channels[purpose, index]
+            self._channels[purpose, endpoint_index] = EtcdChannel(
+                self.options.endpoints[endpoint_index], credentials
+            )
+        return self._channels[purpose, endpoint_index]
 
-    def preferred(self, purpose: str) -> int:
+    def preferred_index(self, purpose: str) -> int:
         """Return the index of the endpoint that requests or watches use by default."""
         return self._preferred[purpose]
 
-    def fail_over(self, purpose: str, index: int) -> None:
-        """Fail over from endpoint `index` to the next, unless another caller already has."""
-        if self._preferred[purpose] == index:
-            self._preferred[purpose] = (index + 1) % len(self.options.endpoints)
+    def fail_over(self, purpose: str, endpoint_index: int) -> None:
+        """Fail over from endpoint `endpoint_index` to the next, unless another caller already has."""
+        if self._preferred[purpose] == endpoint_index:
+            self._preferred[purpose] = (endpoint_index + 1) % len(self.options.endpoints)
 
-    def note(self, answered: bool) -> None:
+    def set_reachable(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""
-        self.reachable = answered
-        self.metrics.reachable.set(answered)
+        self.reachable = is_reachable
+        self.metrics.reachable.set(is_reachable)
 
     async def metadata(self) -> tuple[tuple[str, str], ...]:
         """Return the call metadata: the require-leader flag and, if a user is configured, the auth token.
@@ -237,7 +239,7 @@ class EtcdChannelPool:
         attempts = 0
         may_renew_token = True
         while True:
-            endpoint_index = self.preferred("requests")
+            endpoint_index = self.preferred_index("requests")
             try:
                 return await self._attempt(method, message, deadline - loop.time())
             except _AttemptFailed as error:
@@ -252,36 +254,40 @@ class EtcdChannelPool:
             attempts += 1
             pause_s = 0.0 if attempts % len(self.options.endpoints) else backoff.next_s()
             if loop.time() + pause_s >= deadline:
-                self.note(answered=False)
+                self.set_reachable(is_reachable=False)
                 text = f"etcd: {method}: no endpoint responded; last error: {last_error}"
-                raise TimedOut(text, alive=last_error.alive) from last_error
+                raise TimedOut(text, is_member_healthy=last_error.alive) from last_error
             await asyncio.sleep(pause_s)
 
-    async def ask_member(self, index: int, method: str, message: object) -> Any:
+    async def request_from_member(self, endpoint_index: int, method: str, message: object) -> Any:
         """Send one request to one member without affecting `reachable`. Raises StoreUnavailable or Denied."""
         try:
             async with asyncio.timeout(self.options.request_timeout_s):
-                return await self.link("health", index).call(method, message, await self._metadata())
+                return await self.get_channel("health", endpoint_index).call(
+                    method, message, await self._metadata()
+                )
         except TimeoutError:
-            raise StoreUnavailable(_timeout_message(self.options.endpoints[index], alive=False)) from None
+            raise StoreUnavailable(
+                _timeout_message(self.options.endpoints[endpoint_index], alive=False)
+            ) from None
         except _AttemptFailed as error:
             if error.error_class is EtcdErrorClass.TOKEN:
                 self.drop_token()
             raise _rejection(error) from error
 
-    async def supervise(self, index: int, response: asyncio.Future[Any], timeout_s: float) -> bool:
+    async def supervise(self, endpoint_index: int, response: asyncio.Future[Any], timeout_s: float) -> bool:
         """Wait for a response from an endpoint, and return whether that member was healthy at the end.
 
         A late response can mean a slow link or a failed member. The wait ends before `timeout_s` only if
         another attempt would do better: see `_diagnose`.
         """
-        step_s = min(TRY_TIMEOUT_S, timeout_s) / 2
-        term = self.history.seen.term
+        step_s = min(ATTEMPT_TIMEOUT_S, timeout_s) / 2
+        term = self.history.position.term
         await asyncio.wait({response}, timeout=step_s)
         if response.done():
             return True
         healthy = asyncio.Event()
-        diagnosis = asyncio.create_task(self._diagnose(index, term, healthy))
+        diagnosis = asyncio.create_task(self._diagnose(endpoint_index, term, healthy))
         try:
             await asyncio.wait(
                 {response, diagnosis}, timeout=timeout_s - step_s, return_when="FIRST_COMPLETED"
@@ -299,7 +305,7 @@ class EtcdChannelPool:
             own_check = asyncio.create_task(self._check_health(index))
             checks = {own_check}
             try:
-                await asyncio.wait(checks, timeout=TRY_TIMEOUT_S / 2)
+                await asyncio.wait(checks, timeout=ATTEMPT_TIMEOUT_S / 2)
                 if not own_check.done():
                     checks |= {
                         asyncio.create_task(self._check_health(other_index)) for other_index in other_indexes
@@ -317,13 +323,13 @@ class EtcdChannelPool:
                 healthy.clear()
                 return
             healthy.set()
-            await asyncio.sleep(TRY_TIMEOUT_S)
+            await asyncio.sleep(ATTEMPT_TIMEOUT_S)
 
     async def _check_health(self, index: int) -> int | None:
         """Return the Raft term from a small linearizable read; 0 if it is rejected, None if it fails."""
         message = etcdrpc.RangeRequest(key=self.options.prefix.encode(), keys_only=True)
         try:
-            response = await self.link("health", index).call("Range", message, self._headers())
+            response = await self.get_channel("health", index).call("Range", message, self._headers())
         except _AttemptFailed as error:
             return None if error.error_class in _FAILOVER_ERRORS else 0
         except StoreUnavailable:
@@ -340,20 +346,20 @@ class EtcdChannelPool:
 
     async def _attempt(self, method: str, message: object, timeout_s: float) -> Any:
         clock = asyncio.get_running_loop().time
-        index = self.preferred("requests")
+        index = self.preferred_index("requests")
         deadline = clock() + timeout_s
         try:
-            channel = self.link("requests", index)
+            channel = self.get_channel("requests", index)
         except StoreUnavailable as error:
             raise _AttemptFailed(EtcdErrorClass.REFUSED, str(error)) from error
-        with self.metrics.seconds.labels(method).time():
+        with self.metrics.request_seconds.labels(method).time():
             try:
-                await channel.connect(min(TRY_TIMEOUT_S, timeout_s))
+                await channel.connect(min(ATTEMPT_TIMEOUT_S, timeout_s))
             except StoreUnavailable as error:
                 self.metrics.requests.labels(method, "not-sent").inc()
                 raise _AttemptFailed(EtcdErrorClass.NOT_EXECUTED, str(error)) from error
             metadata = await self._metadata() if method != "Authenticate" else ()
-            position_before = self.history.seen
+            position_before = self.history.position
             call = asyncio.create_task(channel.call(method, message, metadata))
             try:
                 is_healthy = await self.supervise(index, call, deadline - clock())
@@ -374,7 +380,7 @@ class EtcdChannelPool:
                 if not call.cancel() and not call.cancelled():
                     call.exception()  # a failure that coincides with a cancellation is not worth a log line
         self.metrics.requests.labels(method, "answered").inc()
-        self.note(answered=True)
+        self.set_reachable(is_reachable=True)
         if method in _LINEARIZABLE:
             self.history.observe(response.header, position_before)
         return response

@@ -43,13 +43,13 @@ class Maintenance:
     ) -> None:
         self.database: Database | None = None
         """The latest measurement; None while etcd does not respond."""
-        self._pool = store.links
+        self._pool = store.pool
         self._retention_s = retention_s
         self._clock = clock
-        self._reader = UsageReader(store.links)
+        self._reader = UsageReader(store.pool)
         self._growth = Growth()
         self._retention = Retention(retention_s or 0.0)
-        self._history_number = store.links.history.seen.number
+        self._history_number = store.pool.history.position.history_number
         self._compaction: Compaction = "off" if retention_s is None else "on"
         self._may_compact = False
         self._retry_at_s = float("-inf")
@@ -130,7 +130,7 @@ class Maintenance:
         self._unreachable = True  # stays set if the read raises
         revision = await self._read(0)
         now_s = self._clock()
-        history_number = self._pool.history.seen.number
+        history_number = self._pool.history.position.history_number
         if after_outage:  # history does not age in an outage, so that all watchers can resume after it
             self._outage_s += now_s - self._last_step_at_s
         self._last_step_at_s = now_s

@@ -14,9 +14,9 @@ from gtm.model.errors import StoreUnavailable
 class TimedOut(StoreUnavailable):
     """A request got no response within the request timeout. The member may still be healthy."""
 
-    def __init__(self, text: str, *, alive: bool) -> None:
-        self.alive = alive
-        super().__init__(text)
+    def __init__(self, message: str, *, is_member_healthy: bool) -> None:
+        self.is_member_healthy = is_member_healthy
+        super().__init__(message)
 
 
 class Denied(StoreUnavailable):

@@ -25,7 +25,7 @@ class Header(Protocol):
 class HistoryPosition:
     """The highest revision and term seen in a linearizable response. Each new history gets a number."""
 
-    number: int = 0
+    history_number: int = 0
     cluster_id: int = 0
     revision: int = 0
     term: int = 0
@@ -39,31 +39,31 @@ class HistoryTracker:
     """
 
     def __init__(self) -> None:
-        self.seen = HistoryPosition()
+        self.position = HistoryPosition()
 
-    def observe(self, header: Header, before: HistoryPosition) -> None:
-        """Record a response header. `before` is the position when the request was sent."""
-        if before.number != self.seen.number:
+    def observe(self, header: Header, position_at_send: HistoryPosition) -> None:
+        """Record a response header. `position_at_send` is the position when the request was sent."""
+        if position_at_send.history_number != self.position.history_number:
             return  # sent during an earlier history
         if (
-            before.cluster_id not in (0, header.cluster_id)
-            or header.revision < before.revision
-            or header.raft_term < before.term
+            position_at_send.cluster_id not in (0, header.cluster_id)
+            or header.revision < position_at_send.revision
+            or header.raft_term < position_at_send.term
         ):
             _log.warning(
                 "store_history_regressed",
-                cluster_id_before=f"{before.cluster_id:x}",
+                cluster_id_before=f"{position_at_send.cluster_id:x}",
                 cluster_id=f"{header.cluster_id:x}",
-                revision_before=before.revision,
+                revision_before=position_at_send.revision,
                 revision=header.revision,
             )
-            self.seen = HistoryPosition(
-                before.number + 1, header.cluster_id, header.revision, header.raft_term
+            self.position = HistoryPosition(
+                position_at_send.history_number + 1, header.cluster_id, header.revision, header.raft_term
             )
             return
-        self.seen = replace(
-            self.seen,
+        self.position = replace(
+            self.position,
             cluster_id=header.cluster_id,
-            revision=max(header.revision, self.seen.revision),
-            term=max(header.raft_term, self.seen.term),
+            revision=max(header.revision, self.position.revision),
+            term=max(header.raft_term, self.position.term),
         )

@@ -38,34 +38,34 @@ class PageSize:
     """The number of keys to request next."""
 
     def __init__(self) -> None:
-        self.keys = _FIRST_KEYS
+        self.key_count = _FIRST_KEYS
         self._target_bytes = PAGE_BYTES
         self._max_keys = _MAX_KEYS
         self._suspect_keys = 0  # the unread keys of a page that timed out; the ceiling applies to these
 
-    def received(self, sizes: Sequence[int]) -> None:
+    def received(self, entry_sizes: Sequence[int]) -> None:
         """Adapt to a page whose entries had these sizes in bytes."""
-        if not sizes:
+        if not entry_sizes:
             return
-        self._suspect_keys -= len(sizes)
+        self._suspect_keys -= len(entry_sizes)
         if self._suspect_keys <= 0:
             self._max_keys = _MAX_KEYS
         # The last entry may be the first of a directory with larger values.
-        entry_bytes = max(sum(sizes) // len(sizes), sizes[-1], 1)
-        self.keys = max(1, min(self._target_bytes // entry_bytes, self.keys * 4, self._max_keys))
+        entry_bytes = max(sum(entry_sizes) // len(entry_sizes), entry_sizes[-1], 1)
+        self.key_count = max(1, min(self._target_bytes // entry_bytes, self.key_count * 4, self._max_keys))
 
-    def timed_out(self, *, alive: bool) -> None:
+    def timed_out(self, *, is_member_healthy: bool) -> None:
         """Shrink after a timeout. Without a sign of life, shrink faster so that the listing fails soon."""
-        self._suspect_keys = self.keys
-        self.keys = self._max_keys = max(1, self.keys // 16) if alive else 1
+        self._suspect_keys = self.key_count
+        self.key_count = self._max_keys = max(1, self.key_count // 16) if is_member_healthy else 1
         self._target_bytes = max(_MIN_PAGE_BYTES, self._target_bytes // 2)
 
 
 async def read_pages(
-    links: EtcdChannelPool, ranges: Sequence[KeyRange], *, limit: int, reverse: bool, keys_only: bool
+    pool: EtcdChannelPool, ranges: Sequence[KeyRange], *, limit: int, reverse: bool, keys_only: bool
 ) -> Pages:
     """Read sorted, disjoint ranges; there must be at least one. Raises Compacted and StoreUnavailable."""
-    history_number = links.history.seen.number
+    history_number = pool.history.position.history_number
     page_size = PageSize()
     first_header = None
     regressed = False
@@ -73,31 +73,31 @@ async def read_pages(
     pending = list(ranges if reverse else reversed(ranges))
     while pending and not 0 < limit <= len(kvs):
         key, end = pending[-1]
-        page_size.keys = min(page_size.keys, limit - len(kvs)) if limit else page_size.keys
+        page_size.key_count = min(page_size.key_count, limit - len(kvs)) if limit else page_size.key_count
         request = etcdrpc.RangeRequest(
             key=key,
             range_end=end,
-            limit=page_size.keys,
+            limit=page_size.key_count,
             revision=first_header.revision if first_header else 0,
             keys_only=keys_only,
             sort_order=etcdrpc.RangeRequest.DESCEND if reverse else etcdrpc.RangeRequest.NONE,
         )
         try:
-            page = await links.request("Range", request, repeatable=True)
+            page = await pool.request("Range", request, repeatable=True)
         except TimedOut as error:
-            if page_size.keys == 1 or (first_header is None and not error.alive):
+            if page_size.key_count == 1 or (first_header is None and not error.is_member_healthy):
                 raise
-            page_size.timed_out(alive=error.alive)
+            page_size.timed_out(is_member_healthy=error.is_member_healthy)
             continue
         if first_header is None:
             first_header = page.header
-            regressed = history_number != links.history.seen.number
+            regressed = history_number != pool.history.position.history_number
         elif page.header.cluster_id != first_header.cluster_id:
             raise StoreUnavailable("etcd: replaced by another cluster while it was being listed")
         kvs += page.kvs
         page_size.received([kv.ByteSize() for kv in page.kvs])
         pending.pop()
-        if page.more:
+        if page.next_unit_cost:
             pending.append((key, kvs[-1].key) if reverse else (kvs[-1].key + b"\0", end))
     assert first_header is not None
     return Pages(kvs, first_header, regressed)
@@ -108,11 +108,11 @@ def prefix_range(prefix: bytes) -> KeyRange:
     return prefix, prefix[:-1] + bytes([prefix[-1] + 1])
 
 
-def subtract_ranges(whole: KeyRange, holes: Sequence[KeyRange]) -> list[KeyRange]:
-    """The parts of `whole` outside `holes`, in order."""
-    key, end = whole
+def subtract_ranges(key_range: KeyRange, excluded: Sequence[KeyRange]) -> list[KeyRange]:
+    """The parts of `key_range` outside `excluded`, in order."""
+    key, end = key_range
     remaining = []
-    for excluded_key, excluded_end in sorted(holes):
+    for excluded_key, excluded_end in sorted(excluded):
         remaining.append((key, min(excluded_key, end)))
         key = max(key, excluded_end)
     remaining.append((key, end))

@@ -59,7 +59,7 @@ def agent_user(cluster: str) -> str:
     return f"agent-{cluster}"
 
 
-def wanted_roles(
+def desired_roles(
     prefix: str, clusters: Iterable[str], dns_nodes: Iterable[str]
 ) -> dict[str, frozenset[EtcdGrant]]:
     """Return the grants of each role. Each role has one user of the same name.
@@ -96,19 +96,19 @@ async def bootstrap_etcd(
     clusters: Iterable[str] = (),
     *,
     dns_nodes: Iterable[str] = (),
-    patience_s: float = 0,
+    timeout_s: float = 0,
 ) -> BootstrapResult:
     """Reconcile etcd's users and roles with the ones that gtm needs, and enable authentication.
 
     Run it again to add a cluster or DNS node. It changes only what differs and keeps other users and roles
     (see `remove_agent`). `dns_nodes` must list every DNS node that votes. The channel must present a
     certificate with the common name `root`. Raises StoreUnavailable if etcd does not respond within
-    `patience_s`, and ConfigError if it rejects a request.
+    `timeout_s`, and ConfigError if it rejects a request.
     """
     auth = _Auth(channel)
-    roles = wanted_roles(prefix, tuple(clusters), tuple(dns_nodes))
-    existing_roles = await _wait_for_roles(auth, patience_s)
-    existing_users = set((await auth.call("UserList")).users)
+    roles = desired_roles(prefix, tuple(clusters), tuple(dns_nodes))
+    existing_roles = await _wait_for_roles(auth, timeout_s)
+    existing_users = set((await auth.call("UserList")).services_using)
     changes = []
     if ROOT not in existing_roles:
         await auth.call("RoleAdd", name=ROOT, tolerate="already exists")
@@ -143,7 +143,7 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResu
     auth = _Auth(channel)
     name = agent_user(cluster)
     changes = []
-    if name in (await auth.call("UserList")).users:
+    if name in (await auth.call("UserList")).services_using:
         await auth.call("UserDelete", name=name, tolerate="not found")
         changes.append(f"user {name} removed")
     if name in (await auth.call("RoleList")).roles:

@@ -91,8 +91,8 @@ class Growth:
 class Retention:
     """Chooses the revision to compact to, from the revisions that this process saw and when it saw them."""
 
-    def __init__(self, keep_s: float) -> None:
-        self._retention_s = keep_s
+    def __init__(self, retention_s: float) -> None:
+        self._retention_s = retention_s
         self._seen_revisions: deque[tuple[float, int]] = deque()
         self._due_at_s = float("-inf")
         # The lowest use since the last early compaction: about the size of the live keys.

@@ -56,7 +56,7 @@ class EtcdStore:
         self._closed = asyncio.Event()
 
     @property
-    def links(self) -> EtcdChannelPool:
+    def pool(self) -> EtcdChannelPool:
         """The connections, for requests that only etcd has (gtm.store.etcd.compaction)."""
         return self._pool
 
@@ -68,12 +68,13 @@ class EtcdStore:
         limit: int = 0,
         reverse: bool = False,
         keys_only: bool = False,
-        skip: Sequence[str] = (),
+        skip_prefixes: Sequence[str] = (),
     ) -> Listing:
         """See Store. Read in pages at one revision."""
         key, end = self._range(prefix)
         ranges = subtract_ranges(
-            (max(key, self._key(start)), end), [self._range(skipped_prefix) for skipped_prefix in skip]
+            (max(key, self._key(start)), end),
+            [self._range(skipped_prefix) for skipped_prefix in skip_prefixes],
         )
         if not ranges:
             header = await self._read_header()
@@ -89,29 +90,29 @@ class EtcdStore:
             return Listing(entries, pages.header.revision, pages.header.cluster_id, pages.regressed)
 
     async def follow(
-        self, prefix: str = "", after: int | None = None, *, skip: Sequence[str] = ()
+        self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
     ) -> AsyncGenerator[Listing | Batch, None]:
-        last_revision = after
-        history_number = self._history.seen.number
+        last_revision = after_revision
+        history_number = self._history.position.history_number
         regressed = False
         backoff = Backoff()
         timeouts = Backoff(self._pool.options.request_timeout_s, _MAX_WATCH_TIMEOUT_S, jitter=0)
         timeout_s = timeouts.next_s()
         while not self._closed.is_set():
-            endpoint_index = self._pool.preferred("watch")
+            endpoint_index = self._pool.preferred_index("watch")
             try:
                 if last_revision is not None:
                     await self._read_header()
                     if (
-                        history_number != self._history.seen.number
-                        or last_revision > self._history.seen.revision
+                        history_number != self._history.position.history_number
+                        or last_revision > self._history.position.revision
                     ):
                         last_revision = None
                         regressed = True
                 if last_revision is None:
-                    listing = await self.list(prefix, skip=skip)
+                    listing = await self.list(prefix, skip_prefixes=skip_prefixes)
                     regressed |= listing.regressed
-                    history_number = self._history.seen.number
+                    history_number = self._history.position.history_number
                     last_revision = listing.revision
                     yield replace(listing, regressed=regressed)
                     regressed = False
@@ -145,7 +146,7 @@ class EtcdStore:
         guarded_keys = {compare.key for compare in compares} & {
             operation.key for operation in operations if not isinstance(operation, DeletePrefix)
         }
-        revision_before = self._history.seen.revision
+        revision_before = self._history.position.revision
         unknown_reason = ""
         for _ in range(_COMMIT_ATTEMPTS):
             try:

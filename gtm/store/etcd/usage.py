@@ -30,8 +30,8 @@ _QUOTA_MAX_AGE_S = 60.0
 class UsageReader:
     """Reads all configured endpoints at once."""
 
-    def __init__(self, links: EtcdChannelPool) -> None:
-        self._pool = links
+    def __init__(self, pool: EtcdChannelPool) -> None:
+        self._pool = pool
         self._quotas: dict[int, tuple[float, int | None]] = {}
 
     async def read(self, now_s: float) -> Usage | None:
@@ -57,7 +57,7 @@ class UsageReader:
     async def _member(self, index: int, now_s: float) -> Usage | None:
         with suppress(StoreUnavailable):
             try:
-                status = await self._pool.ask_member(index, "Status", etcdrpc.StatusRequest())
+                status = await self._pool.request_from_member(index, "Status", etcdrpc.StatusRequest())
             except Denied:
                 return await self._without_status(index)
             unknown = UnknownFieldSet(status)
@@ -74,7 +74,7 @@ class UsageReader:
 
     async def _without_status(self, index: int) -> Usage:
         request = etcdrpc.AlarmRequest(action=etcdrpc.AlarmRequest.GET)
-        alarms = (await self._pool.ask_member(index, "Alarm", request)).alarms
+        alarms = (await self._pool.request_from_member(index, "Alarm", request)).alarms
         metrics = await self._metrics(index)
         return Usage(
             size_bytes=metrics.get("mvcc_db_total_size_in_bytes", 0),
@@ -93,7 +93,7 @@ class UsageReader:
     async def _metrics(self, index: int) -> dict[str, int]:
         """Empty if the member does not serve `/metrics` on its client port."""
         options = self._pool.options
-        endpoint = self._pool.link("health", index).endpoint
+        endpoint = self._pool.get_channel("health", index).endpoint
         url = f"{'https' if options.tls else 'http'}://{endpoint}/metrics"
         try:
             async with (

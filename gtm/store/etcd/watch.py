@@ -21,7 +21,7 @@ from etcd3 import etcdrpc
 from etcd3.etcdrpc.kv_pb2 import Event
 
 from gtm.model.errors import StoreUnavailable
-from gtm.store.etcd.channel import TRY_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
+from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.error_codes import Compacted, EtcdErrorClass, classify_etcd_error
 from gtm.store.protocol import Batch, Change
 from gtm.waiting import cancel_and_wait
@@ -42,38 +42,41 @@ class WatchStalled(WatchBroken):
 
 
 async def watch(
-    links: EtcdChannelPool,
+    pool: EtcdChannelPool,
     key: bytes,
     range_end: bytes,
-    start: int,
-    strip: int,
-    patience_s: float = TRY_TIMEOUT_S,
+    start_revision: int,
+    prefix_length: int,
+    response_timeout_s: float = ATTEMPT_TIMEOUT_S,
 ) -> AsyncGenerator[Batch, None]:
-    """Yield a batch per revision from `start` on, with `strip` characters removed from the front of keys.
+    """Yield a batch per revision from `start_revision` on, with `prefix_length` characters removed from the front of keys.
 
-    A healthy member gets `patience_s` to send a response that is due. Raises Compacted if `start` was
+    A healthy member gets `response_timeout_s` to send a response that is due. Raises Compacted if `start_revision` was
     compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it cannot connect.
     """
-    index = links.preferred("watch")
-    channel = links.link("watch", index)
-    await channel.connect(TRY_TIMEOUT_S)
-    stream = _Stream(channel, await links.metadata())
+    index = pool.preferred_index("watch")
+    channel = pool.get_channel("watch", index)
+    await channel.connect(ATTEMPT_TIMEOUT_S)
+    stream = _Stream(channel, await pool.metadata())
     try:
         await stream.send(
             etcdrpc.WatchRequest(
                 create_request=etcdrpc.WatchCreateRequest(
-                    key=key, range_end=range_end, start_revision=max(1, start - 1), progress_notify=True
+                    key=key,
+                    range_end=range_end,
+                    start_revision=max(1, start_revision - 1),
+                    progress_notify=True,
                 )
             )
         )
         async for response in _read_responses(
-            stream, partial(links.supervise, index), max(patience_s, TRY_TIMEOUT_S)
+            stream, partial(pool.supervise, index), max(response_timeout_s, ATTEMPT_TIMEOUT_S)
         ):
-            links.note(answered=True)
+            pool.set_reachable(is_reachable=True)
             if response.canceled:
-                _raise_for_cancellation(links, response)
-            for batch in _batches(response.events, strip):
-                if batch.revision >= start:
+                _raise_for_cancellation(pool, response)
+            for batch in _batches(response.events, prefix_length):
+                if batch.revision >= start_revision:
                     yield batch
             if not response.events and not response.created and response.watch_id >= 0:
                 yield Batch((), response.header.revision)
@@ -137,7 +140,7 @@ class _Stream:
 
     async def send(self, request: etcdrpc.WatchRequest) -> None:
         try:
-            async with asyncio.timeout(TRY_TIMEOUT_S):
+            async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
                 await self._call.write(request)
         except TimeoutError:
             raise WatchBroken(f"{self.endpoint}: timed out sending a request") from None

@@ -91,18 +91,18 @@ class AssignmentClient:
         node_id: str,
         registry: CollectorRegistry,
         *,
-        initial: XdsSnapshot | None = None,
+        initial_assignment: XdsSnapshot | None = None,
         accept_timeout_s: float = 30.0,
-        rebalance_s: float = CHECK_INTERVAL_S,
+        rebalance_interval_s: float = CHECK_INTERVAL_S,
     ) -> None:
         if not targets:
             raise ValueError("an assignment client needs at least one manager to connect to")
         rng = random.Random(node_id)  # noqa: S311 - spreads load, guards nothing
         self._targets = rng.sample(list(targets), len(targets))
         self._connect = partial(_channel, credentials=credentials, server_name=server_name)
-        self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_s)
+        self._rebalancer = Rebalancer(self._targets, self._connect, rebalance_interval_s)
         self._node_id = node_id
-        self._assignment = initial
+        self._assignment = initial_assignment
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
         self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_LAST_S, jitter=0.75)
         self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, accept_timeout_s, jitter=0)
@@ -125,7 +125,7 @@ class AssignmentClient:
         return self._status
 
     async def run(
-        self, on_assignment: Callable[[XdsSnapshot], None], held: Callable[[], Position | None]
+        self, on_assignment: Callable[[XdsSnapshot], None], oldest_acceptable: Callable[[], Position | None]
     ) -> None:
         """Receive assignments until cancelled. `oldest_acceptable` returns the oldest position to accept.
 
@@ -136,7 +136,7 @@ class AssignmentClient:
         targets = deque(self._targets)
         while True:
             target, end_label = await self._try_target(
-                targets[0], on_assignment, held, self._accept_timeout_s(failures)
+                targets[0], on_assignment, oldest_acceptable, self._accept_timeout_s(failures)
             )
             was_served = self._status.connected and end_label not in _BACKOFF_ENDINGS
             failures = 0 if was_served else failures + 1

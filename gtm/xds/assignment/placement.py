@@ -61,14 +61,16 @@ class Rebalancer:
         self._ranking: tuple[str, ...] = ()
         self._manager_by_target: dict[str, str] = {}
 
-    def takeover_order(self, lost: str) -> list[str]:
+    def takeover_order(self, lost_target: str) -> list[str]:
         """Return the targets to try after losing one. The next-ranked manager keeps a standby assignment."""
         return sorted(
             self._targets,
-            key=lambda target: (target == lost, self._rank(self._manager_by_target.get(target, ""))),
+            key=lambda target: (target == lost_target, self._rank(self._manager_by_target.get(target, ""))),
         )
 
-    async def find_better(self, current: Connection, held: Callable[[], Position | None]) -> Connection:
+    async def find_better(
+        self, current: Connection, oldest_acceptable: Callable[[], Position | None]
+    ) -> Connection:
         """Wait until a better manager is ready, and return the connection to it. The caller closes it."""
         while True:
             await asyncio.sleep(self._check_intervals.delay_s(self._search_count))
@@ -83,7 +85,7 @@ class Rebalancer:
                 continue
             self._search_count = min(self._search_count + 1, _MAX_DOUBLINGS)
             self._has_searched = True
-            if better := await self._search(rank, held):
+            if better := await self._search(rank, oldest_acceptable):
                 return better
 
     async def _search(self, rank: int, oldest_acceptable: Callable[[], Position | None]) -> Connection | None:

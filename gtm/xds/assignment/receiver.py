@@ -41,9 +41,9 @@ class Marker:
 
     position: Position
     digest: str
-    imports: str = ""
+    imports_digest: str = ""
     """The digest of the service imports. It is empty if the manager is too old to send them."""
-    sidecars: str = ""
+    sidecars_digest: str = ""
     """The digest of the sidecars' inbound resources, or empty if there are none."""
 
 
@@ -54,17 +54,24 @@ def marker_of(snapshot: XdsSnapshot) -> Marker:
     sidecars_digest = digest_of(snapshot.of(SIDECAR).values()) if snapshot.of(SIDECAR) else ""
     imports_digest = digest_of(snapshot.of(IMPORT).values())
     return Marker(
-        position=snapshot.position, digest=snapshot.digest(), imports=imports_digest, sidecars=sidecars_digest
+        position=snapshot.position,
+        digest=snapshot.digest(),
+        imports_digest=imports_digest,
+        sidecars_digest=sidecars_digest,
     )
 
 
 def write_marker(marker: Marker) -> Resource:
     """Serialise a marker. Its version depends only on content, so an unchanged assignment is not resent."""
-    version = marker.digest if marker.imports == _EMPTY_DIGEST else f"{marker.digest}-{marker.imports}"
-    if marker.sidecars:
-        version += f"+{marker.sidecars}"
+    version = (
+        marker.digest
+        if marker.imports_digest == _EMPTY_DIGEST
+        else f"{marker.digest}-{marker.imports_digest}"
+    )
+    if marker.sidecars_digest:
+        version += f"+{marker.sidecars_digest}"
     text = msgspec.json.encode(
-        _MarkerBody(str(marker.position), marker.digest, marker.imports, marker.sidecars)
+        _MarkerBody(str(marker.position), marker.digest, marker.imports_digest, marker.sidecars_digest)
     )
     return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
@@ -74,14 +81,16 @@ def read_marker(resource: Resource) -> Marker:
     try:
         body = msgspec.json.decode(wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerBody)
         position = Position.parse(body.position)
-        return Marker(position=position, digest=body.digest, imports=body.imports, sidecars=body.sidecars)
+        return Marker(
+            position=position, digest=body.digest, imports_digest=body.imports, sidecars_digest=body.sidecars
+        )
     except (DecodeError, msgspec.MsgspecError, ValueError) as error:
         raise WireError(f"resource {resource.name!r} is not an assignment marker: {error}") from error
 
 
-def make_import(service: ServiceKey, told: Import) -> Resource:
+def make_import(service: ServiceKey, service_import: Import) -> Resource:
     """Build the resource that describes an exported service to agents."""
-    text = msgspec.json.encode(told, order="deterministic").decode()
+    text = msgspec.json.encode(service_import, order="deterministic").decode()
     return make_resource(IMPORT, str(service), wrappers_pb2.StringValue(value=text))
 
 
@@ -96,7 +105,7 @@ def read_import(resource: Resource) -> Import:
 def includes_imports(assignment: XdsSnapshot) -> bool:
     """Return whether the assignment has a list of imports, even an empty one. Older managers send none."""
     marker = assignment.of(ASSIGNMENT).get(MARKER)
-    return marker is not None and bool(read_marker(marker).imports)
+    return marker is not None and bool(read_marker(marker).imports_digest)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,10 +123,10 @@ class PartialAssignment:
         return {name: resource.version for name, resource in self.resources.get(type_url, {}).items()}
 
     def apply(
-        self, type_url: str, updates: Iterable[Resource], removed: Iterable[str]
+        self, type_url: str, updates: Iterable[Resource], removed_names: Iterable[str]
     ) -> "PartialAssignment":
         old = self.resources.get(type_url, {})
-        if names_to_drop := set(removed):
+        if names_to_drop := set(removed_names):
             old = {name: resource for name, resource in old.items() if name not in names_to_drop}
         by_name = UpdatedResources(old, {resource.name: resource for resource in updates})
         return replace(self, resources={**self.resources, type_url: by_name})
@@ -134,11 +143,11 @@ class PartialAssignment:
         # Unchanged types keep the same mapping object, so consumers can skip them.
         non_empty = {type_url: by_name for type_url, by_name in self.resources.items() if by_name}
         snapshot = XdsSnapshot(position=marker.position, resources=non_empty)
-        if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars or _EMPTY_DIGEST):
+        if digest_of(snapshot.of(SIDECAR).values()) != (marker.sidecars_digest or _EMPTY_DIGEST):
             return None
         imports_digest = digest_of(snapshot.of(IMPORT).values())
         if snapshot.digest() != marker.digest:
             return None
-        if marker.imports and marker.imports != imports_digest:
+        if marker.imports_digest and marker.imports_digest != imports_digest:
             return None
         return snapshot

@@ -156,7 +156,7 @@ def render_bootstrap(
         **admin_and_limits(admin, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         # Load reports go to the agent over the same connection, with the same identity.
-        **(render_sink(node_id=node_id, upstream=_AGENT) if load_reports else {}),
+        **(render_sink(node_id=node_id, upstream_cluster=_AGENT) if load_reports else {}),
         "static_resources": {
             "clusters": [
                 agent_cluster(agent_address, common),

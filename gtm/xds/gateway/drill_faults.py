@@ -38,7 +38,7 @@ def with_faults(snapshot: XdsSnapshot, settings: Settings) -> XdsSnapshot:
     message = rtds_pb2.Runtime(name=FAULTS)
     message.layer.update({f"fault.http.{name}": value for name, value in settings.items()})
     layer = make_resource(RUNTIME, FAULTS, message)
-    layer = layer.expiring(FAULT_LAYER_TTL_S) if settings else layer
+    layer = layer.with_ttl(FAULT_LAYER_TTL_S) if settings else layer
     return replace(snapshot, resources={**snapshot.resources, RUNTIME: {FAULTS: layer}})
 
 

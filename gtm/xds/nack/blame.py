@@ -24,7 +24,7 @@ from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
 from gtm.xds.resources.names import PATCHES_METADATA, is_service_virtual_host
 from gtm.xds.rollout.route_tables import ParsedVirtualHost, read_table
 
-KINDS = {
+MESSAGE_TYPES = {
     LISTENER: listener_pb2.Listener,
     CLUSTER: cluster_pb2.Cluster,
     ROUTE: route_pb2.RouteConfiguration,
@@ -40,21 +40,21 @@ Unit = tuple[str, str, str]
 class Blame:
     """Rejected content, the NACK message, and the documents that changed in that content."""
 
-    content: bytes
-    message: str
+    rejected_content: bytes
+    nack_message: str
     documents: tuple[str, ...]
-    sure: bool = True
+    is_confirmed: bool = True
     """False if other parts changed too. This part is then retried with the rest of its bisection group."""
-    half: frozenset[Unit] = frozenset()
+    bisection_group: frozenset[Unit] = frozenset()
 
 
 Blames = Mapping[Unit, Blame]
 
 
-def error_for_resource(resource: Resource, message: str) -> str:
+def error_for_resource(resource: Resource, nack_message: str) -> str:
     """Extract one listener's error from a NACK, in which Envoy gives each rejected listener a line."""
-    match = re.search(rf"(?:listener\(s\) |\n){re.escape(resource.name)}: (.*)", message)
-    return match[1] if match and resource.type_url == LISTENER else message
+    match = re.search(rf"(?:listener\(s\) |\n){re.escape(resource.name)}: (.*)", nack_message)
+    return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
 def bisect_suspects(suspects: Blames) -> dict[Unit, Blame]:
@@ -62,40 +62,44 @@ def bisect_suspects(suspects: Blames) -> dict[Unit, Blame]:
     units = sorted(suspects)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
     return {
-        unit: replace(suspects[unit], sure=len(units) == 1, half=half)
+        unit: replace(suspects[unit], is_confirmed=len(units) == 1, bisection_group=half)
         for half in halves
         for unit in sorted(half)
     }
 
 
-def blame_named(listener: Resource, before: Resource | None, message: str) -> Iterator[tuple[Unit, Blame]]:
+def blame_named(
+    listener: Resource, last_acked: Resource | None, nack_message: str
+) -> Iterator[tuple[Unit, Blame]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
     if listener.type_url != LISTENER and not is_jwt_config(listener):
         return
-    listener_error = error_for_resource(listener, message)
-    for file in sorted(revert_access_logs.log_files_in_nack(message)):
+    listener_error = error_for_resource(listener, nack_message)
+    for file in sorted(revert_access_logs.log_files_in_nack(nack_message)):
         unit = (LISTENER, listener.name, file)
         if content := content_of(listener, unit):
             documents = tuple(sorted(footprints.envoy_filters_with_footprint(listener, "access_log")))
-            yield unit, Blame(content=content, message=listener_error, documents=documents)
-    for issuer in sorted(revert_jwt.issuers_in_nack(message)):
+            yield unit, Blame(rejected_content=content, nack_message=listener_error, documents=documents)
+    for issuer in sorted(revert_jwt.issuers_in_nack(nack_message)):
         content = revert_jwt.issuer_config(listener, issuer)
-        if content and not (before and content == revert_jwt.issuer_config(before, issuer)):
-            blame = Blame(content=content, message=listener_error, documents=(issuer.rpartition("/")[0],))
+        if content and not (last_acked and content == revert_jwt.issuer_config(last_acked, issuer)):
+            blame = Blame(
+                rejected_content=content, nack_message=listener_error, documents=(issuer.rpartition("/")[0],)
+            )
             yield (listener.type_url, listener.name, issuer), blame
 
 
-def blame_parts(resource: Resource, before: Resource | None, message: str) -> dict[Unit, Blame]:
+def blame_parts(resource: Resource, last_acked: Resource | None, nack_message: str) -> dict[Unit, Blame]:
     """Blame the patched parts that differ from the last ACKed version."""
     if resource.type_url == CLUSTER:
         return {}
     if resource.type_url == ROUTE:
-        return dict(_blame_hosts(resource, before, message))
-    return dict(_blame_patches(resource, before, message))
+        return dict(_blame_hosts(resource, last_acked, nack_message))
+    return dict(_blame_patches(resource, last_acked, nack_message))
 
 
 def _blame_patches(
-    listener: Resource, last_acked: Resource | None, message: str
+    listener: Resource, last_acked: Resource | None, nack_message: str
 ) -> Iterator[tuple[Unit, Blame]]:
     hashes = _patch_hashes(LISTENER, listener.body)
     acked_hashes = _patch_hashes(LISTENER, last_acked.body) if last_acked else {}
@@ -105,12 +109,14 @@ def _blame_patches(
         scoped_filters.envoy_filters_in_listener(listener).union(fleet_wide).intersection(hashes)
     ):
         if hashes[document] != acked_hashes.get(document):
-            blame = Blame(content=hashes[document].encode(), message=message, documents=(document,))
+            blame = Blame(
+                rejected_content=hashes[document].encode(), nack_message=nack_message, documents=(document,)
+            )
             yield (LISTENER, listener.name, document), blame
 
 
 def _blame_hosts(
-    resource: Resource, last_acked: Resource | None, message: str
+    resource: Resource, last_acked: Resource | None, nack_message: str
 ) -> Iterator[tuple[Unit, Blame]]:
     acked_hosts = read_table(last_acked).hosts if last_acked is not None else {}
     for name, host in read_table(resource).hosts.items():
@@ -120,57 +126,68 @@ def _blame_hosts(
         hashes = _host_patch_hashes(host)
         acked_hashes = _host_patch_hashes(acked_host) if acked_host else {}
         if documents := _changed_documents(hashes, acked_hashes):
-            yield (ROUTE, resource.name, name), Blame(content=host.body, message=message, documents=documents)
+            yield (
+                (ROUTE, resource.name, name),
+                Blame(rejected_content=host.body, nack_message=nack_message, documents=documents),
+            )
 
 
-def blame_services(resource: Resource, before: Resource | None, message: str) -> Blames:
+def blame_services(resource: Resource, last_acked: Resource | None, nack_message: str) -> Blames:
     """Blame the changed virtual hosts if nothing else changed. This catches rules that validation missed."""
     if (
         resource.type_url != ROUTE
-        or before is None
-        or _without_virtual_hosts(resource) != _without_virtual_hosts(before)
+        or last_acked is None
+        or _without_virtual_hosts(resource) != _without_virtual_hosts(last_acked)
     ):
         return {}
-    acked_hosts = read_table(before).hosts
+    acked_hosts = read_table(last_acked).hosts
     changed = [host for name, host in read_table(resource).hosts.items() if host != acked_hosts.get(name)]
     return {
         (ROUTE, resource.name, host.name): Blame(
-            content=host.body,
-            message=message,
+            rejected_content=host.body,
+            nack_message=nack_message,
             documents=(f"GlobalService/{host.name}" if is_service_virtual_host(host.name) else host.name,),
         )
         for host in changed
     }
 
 
-def blame_whole(resource: Resource, before: Resource | None, message: str, parts: Blames) -> Blames:
+def blame_whole(
+    resource: Resource, last_acked: Resource | None, nack_message: str, reverted_parts: Blames
+) -> Blames:
     """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
     type_url = resource.type_url
     unit = (type_url, resource.name, "")
     hashes = _patch_hashes(type_url, resource.body)
-    acked_hashes = _patch_hashes(type_url, before.body) if before else {}
+    acked_hashes = _patch_hashes(type_url, last_acked.body) if last_acked else {}
     documents = _changed_documents(hashes, acked_hashes)
     if type_url == LISTENER and (
         fleet_wide := footprints.envoy_filters_with_footprint(resource).intersection(documents)
     ):
         documents = tuple(sorted(fleet_wide))  # reverting the other documents' filters did not help
-    documents = documents or tuple(sorted({name for blame in parts.values() for name in blame.documents}))
-    blame = Blame(content=content_of(resource, unit) or b"", message=message, documents=documents)
+    documents = documents or tuple(
+        sorted({name for blame in reverted_parts.values() for name in blame.documents})
+    )
+    blame = Blame(
+        rejected_content=content_of(resource, unit) or b"", nack_message=nack_message, documents=documents
+    )
     return {unit: blame} if documents else {}
 
 
-def revert_trials(suspects: Blames, spared: set[str]) -> list[Blames]:
+def revert_trials(suspects: Blames, spared_documents: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
     units_by_document: dict[str, set[Unit]] = {}
     for unit, blame in suspects.items():
-        for document in sorted(set(blame.documents) - spared):
+        for document in sorted(set(blame.documents) - spared_documents):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
     partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))
     choices = (*islice(partial_choices, len(groups) + _MAX_COMBINED_TRIALS), groups)
     trials = dict.fromkeys(frozenset().union(*choice) for choice in choices)
     return [
-        {unit: replace(suspects[unit], sure=False) for unit in sorted(trial)} for trial in trials if trial
+        {unit: replace(suspects[unit], is_confirmed=False) for unit in sorted(trial)}
+        for trial in trials
+        if trial
     ]
 
 
@@ -191,9 +208,9 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
 def content_of(resource: Resource, unit: Unit) -> bytes | None:
     """Return the content of `unit` in this version of the resource. None or empty means that it is absent."""
     type_url, _, part = unit
-    if type_url != ROUTE and part.startswith(revert_jwt.KIND):
+    if type_url != ROUTE and part.startswith(revert_jwt.PART_PREFIX):
         return revert_jwt.issuer_config(resource, part)
-    if type_url == LISTENER and part.startswith(revert_access_logs.KIND):
+    if type_url == LISTENER and part.startswith(revert_access_logs.PART_PREFIX):
         return part.encode() if revert_access_logs.remove_log_file(resource, part) != resource else None
     if type_url != ROUTE:
         return _patch_hashes(type_url, resource.body).get(part, "").encode() if part else resource.body
@@ -219,7 +236,7 @@ def _changed_documents(hashes: Mapping[str, str], acked_hashes: Mapping[str, str
 
 
 def _patch_hashes(type_url: str, body: bytes) -> Mapping[str, str]:
-    return read_patch_hashes(KINDS[type_url].FromString(body).metadata)
+    return read_patch_hashes(MESSAGE_TYPES[type_url].FromString(body).metadata)
 
 
 def _host_patch_hashes(host: ParsedVirtualHost) -> Mapping[str, str]:

@@ -19,7 +19,7 @@ from envoy.config.listener.v3 import listener_pb2
 
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.nack.blame import (
-    KINDS,
+    MESSAGE_TYPES,
     Blame,
     Blames,
     Unit,
@@ -52,47 +52,49 @@ _MAX_CONFIRMED_HOSTS = 8
 class RevertSearch:
     """A search for the parts to fail closed in a resource whose previous content is unknown."""
 
-    marks: frozenset[tuple[str, str]]
+    patch_hashes: frozenset[tuple[str, str]]
     """The (document, patch hash) pairs at the start of the search."""
-    trials: tuple[Blames, ...]
+    remaining_trials: tuple[Blames, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NackRecoveryState:
     """One gateway's NACK recovery state. ACKed resources and searches are keyed by type URL and name."""
 
-    accepted: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
-    blamed: Blames = field(default_factory=dict)
+    acked_resources: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
+    blamed_parts: Blames = field(default_factory=dict)
     searches: Mapping[tuple[str, str], RevertSearch] = field(default_factory=dict)
 
 
 def record_acks_and_nacks(
-    memory: NackRecoveryState, published: XdsSnapshot, client: ClientStatus
+    state: NackRecoveryState, published: XdsSnapshot, client: ClientStatus
 ) -> NackRecoveryState:
-    for type_url in KINDS:
+    for type_url in MESSAGE_TYPES:
         sent = published.of(type_url)
         acked_versions = client.acknowledged.get(type_url, {})
         nack = client.nacks.get(type_url)
-        if type_url in client.versions and (sent or type_url == EXTENSION_CONFIG):
-            memory = _record_ack(memory, type_url, sent, {})
+        if type_url in client.synced_versions and (sent or type_url == EXTENSION_CONFIG):
+            state = _record_ack(state, type_url, sent, {})
         if nack is None:
             continue
         acked = {
             name: resource for name, resource in sent.items() if acked_versions.get(name) == resource.version
         }
         acked_earlier = {
-            name: resource for name, resource in memory.accepted.get(type_url, {}).items() if name in sent
+            name: resource
+            for name, resource in state.acked_resources.get(type_url, {}).items()
+            if name in sent
         }
-        memory = _record_ack(memory, type_url, acked, acked_earlier)
+        state = _record_ack(state, type_url, acked, acked_earlier)
         if type_url == ROUTE and len(nack.resources) > 1:
             continue  # the NACK does not say which one, so the server resends them separately
         for name, version in nack.resources.items():
             # Ignore a NACK of an older version, because the version in flight may be valid.
             if name in sent and name not in acked and sent[name].version == version:
-                memory = _record_nack(
-                    memory, sent[name], nack.message, published, holds=name in acked_versions
+                state = _record_nack(
+                    state, sent[name], nack.message, published, gateway_has_resource=name in acked_versions
                 )
-    return memory
+    return state
 
 
 def _record_ack(
@@ -104,8 +106,10 @@ def _record_ack(
     """Clear the blame on ACKed content, and release each resource's next suspects for a retry."""
     blamed = {
         unit: blame
-        for unit, blame in state.blamed.items()
-        if unit[0] != type_url or unit[1] not in acked or content_of(acked[unit[1]], unit) != blame.content
+        for unit, blame in state.blamed_parts.items()
+        if unit[0] != type_url
+        or unit[1] not in acked
+        or content_of(acked[unit[1]], unit) != blame.rejected_content
     }
     for name in {unit[1] for unit in blamed if unit[0] == type_url and unit[1] in acked}:
         for unit in _next_suspects(
@@ -113,8 +117,11 @@ def _record_ack(
         ):
             del blamed[unit]
     return NackRecoveryState(
-        accepted={**state.accepted, type_url: {**acked_earlier, **acked} if acked_earlier else acked},
-        blamed=blamed,
+        acked_resources={
+            **state.acked_resources,
+            type_url: {**acked_earlier, **acked} if acked_earlier else acked,
+        },
+        blamed_parts=blamed,
         searches={
             key: search for key, search in state.searches.items() if key[0] != type_url or key[1] not in acked
         },
@@ -124,50 +131,62 @@ def _record_ack(
 def _next_suspects(blamed: Blames) -> list[Unit]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {unit: blame for unit, blame in blamed.items() if unit[0] == LISTENER and not unit[2]}
-    confirmed_counts = Counter(blame.documents for blame in blamed.values() if blame.sure)
+    confirmed_counts = Counter(blame.documents for blame in blamed.values() if blame.is_confirmed)
     halves: dict[frozenset[Unit], list[Unit]] = {}
     for unit, blame in (whole_listeners or blamed).items():
-        if not blame.sure and confirmed_counts[blame.documents] < _MAX_CONFIRMED_HOSTS:
-            halves.setdefault(blame.half, []).append(unit)
+        if not blame.is_confirmed and confirmed_counts[blame.documents] < _MAX_CONFIRMED_HOSTS:
+            halves.setdefault(blame.bisection_group, []).append(unit)
     return min(halves.values(), key=len, default=[])
 
 
-def mark_blame_unconfirmed(memory: NackRecoveryState) -> NackRecoveryState:
+def mark_blame_unconfirmed(state: NackRecoveryState) -> NackRecoveryState:
     """Retry all rejected parts for a newly connected Envoy. It may be newer, or have the missing file."""
-    return replace(memory, blamed={unit: replace(blame, sure=False) for unit, blame in memory.blamed.items()})
+    return replace(
+        state,
+        blamed_parts={unit: replace(blame, is_confirmed=False) for unit, blame in state.blamed_parts.items()},
+    )
 
 
 def _record_nack(
-    state: NackRecoveryState, resource: Resource, message: str, published: XdsSnapshot, *, holds: bool
+    state: NackRecoveryState,
+    resource: Resource,
+    nack_message: str,
+    published: XdsSnapshot,
+    *,
+    gateway_has_resource: bool,
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
     def unblamed(suspects: Blames) -> dict[Unit, Blame]:
-        return {unit: blame for unit, blame in suspects.items() if unit not in state.blamed}
+        return {unit: blame for unit, blame in suspects.items() if unit not in state.blamed_parts}
 
-    last_acked = state.accepted.get(resource.type_url, {}).get(resource.name)
-    new_blames = unblamed(dict(blame_named(resource, last_acked, message)))
+    last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
+    new_blames = unblamed(dict(blame_named(resource, last_acked, nack_message)))
     if resource.type_url == EXTENSION_CONFIG and not new_blames:
         is_shared = is_jwt_config(resource) or is_peer_config(resource)
         documents = () if is_shared else (plugin_document(resource.name),)
-        blame = Blame(content=resource.body, message=message, documents=documents)
-        return replace(state, blamed={(resource.type_url, resource.name, ""): blame, **state.blamed})
-    message = error_for_resource(resource, message)
-    if not new_blames and holds and last_acked is None:
-        return _next_trial(state, resource, message, published)
-    new_blames = new_blames or bisect_suspects(unblamed(blame_parts(resource, last_acked, message)))
+        blame = Blame(rejected_content=resource.body, nack_message=nack_message, documents=documents)
+        return replace(
+            state, blamed_parts={(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
+        )
+    nack_message = error_for_resource(resource, nack_message)
+    if not new_blames and gateway_has_resource and last_acked is None:
+        return _next_trial(state, resource, nack_message, published)
+    new_blames = new_blames or bisect_suspects(unblamed(blame_parts(resource, last_acked, nack_message)))
     if not new_blames:
         # The resource was rejected with all suspects reverted, so they may be valid after all.
         new_blames = {
-            unit: replace(blame, sure=False) for unit, blame in _blamed_in(state, resource).items() if unit[2]
+            unit: replace(blame, is_confirmed=False)
+            for unit, blame in _blamed_in(state, resource).items()
+            if unit[2]
         }
-        services = bisect_suspects(unblamed(blame_services(resource, last_acked, message)))
-        new_blames |= services or blame_whole(resource, last_acked, message, new_blames)
-    return replace(state, blamed={**state.blamed, **new_blames})
+        services = bisect_suspects(unblamed(blame_services(resource, last_acked, nack_message)))
+        new_blames |= services or blame_whole(resource, last_acked, nack_message, new_blames)
+    return replace(state, blamed_parts={**state.blamed_parts, **new_blames})
 
 
 def _next_trial(
-    state: NackRecoveryState, resource: Resource, message: str, published: XdsSnapshot
+    state: NackRecoveryState, resource: Resource, nack_message: str, published: XdsSnapshot
 ) -> NackRecoveryState:
     """Replace the last trial's suspects with the next. If none works, the gateway keeps its configuration."""
     key = (resource.type_url, resource.name)
@@ -175,18 +194,18 @@ def _next_trial(
     search = state.searches.get(key)
     if search is None or not any(part for _, _, part in last_trial):
         # No part is reverted, so the resource contains all suspects.
-        suspects = blame_parts(resource, None, message)
-        if search is None or search.trials or search.marks != all_patch_hashes(resource):
+        suspects = blame_parts(resource, None, nack_message)
+        if search is None or search.remaining_trials or search.patch_hashes != all_patch_hashes(resource):
             trials = revert_trials(suspects, widely_applied_filters(published))
-            search = RevertSearch(marks=all_patch_hashes(resource), trials=tuple(trials))
-        final_blames = blame_whole(resource, None, message, suspects)
+            search = RevertSearch(patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials))
+        final_blames = blame_whole(resource, None, nack_message, suspects)
     else:
         final_blames = {}
-    other_blames = {unit: blame for unit, blame in state.blamed.items() if unit not in last_trial}
+    other_blames = {unit: blame for unit, blame in state.blamed_parts.items() if unit not in last_trial}
     return replace(
         state,
-        blamed={**other_blames, **next(iter(search.trials), final_blames)},
-        searches={**state.searches, key: replace(search, trials=search.trials[1:])},
+        blamed_parts={**other_blames, **next(iter(search.remaining_trials), final_blames)},
+        searches={**state.searches, key: replace(search, remaining_trials=search.remaining_trials[1:])},
     )
 
 
@@ -194,37 +213,41 @@ def _blamed_in(state: NackRecoveryState, resource: Resource) -> Blames:
     """Return the blamed parts of a resource, except the JWT issuers and log files that a NACK named."""
     return {
         unit: blame
-        for unit, blame in state.blamed.items()
+        for unit, blame in state.blamed_parts.items()
         if unit[:2] == (resource.type_url, resource.name)
-        and not unit[2].startswith((revert_jwt.KIND, revert_access_logs.KIND))
+        and not unit[2].startswith((revert_jwt.PART_PREFIX, revert_access_logs.PART_PREFIX))
     }
 
 
-def revert_rejected(target: XdsSnapshot, memory: NackRecoveryState) -> tuple[XdsSnapshot, NackRecoveryState]:
+def revert_rejected(target: XdsSnapshot, state: NackRecoveryState) -> tuple[XdsSnapshot, NackRecoveryState]:
     """Revert the target's rejected parts to their last ACKed content. Parts that changed are retried."""
-    if not memory.blamed:
-        return target, memory
-    resources = {type_url: dict(target.of(type_url)) for type_url in KINDS}
+    if not state.blamed_parts:
+        return target, state
+    resources = {type_url: dict(target.of(type_url)) for type_url in MESSAGE_TYPES}
     still_blamed: dict[Unit, Blame] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
-    for unit, blame in sorted(memory.blamed.items(), key=lambda item: not item[0][2]):
+    for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0][2]):
         type_url, name, part = unit
         resource = resources[type_url].get(name)
-        if type_url != ROUTE and resource is not None and content_of(resource, unit) == blame.content:
+        if (
+            type_url != ROUTE
+            and resource is not None
+            and content_of(resource, unit) == blame.rejected_content
+        ):
             still_blamed[unit] = blame
             resources[type_url][name] = _revert_part(
-                resource, part, memory.accepted.get(type_url, {}).get(name)
+                resource, part, state.acked_resources.get(type_url, {}).get(name)
             )
     for name, target_routes in target.of(ROUTE).items():
-        last_acked = memory.accepted.get(ROUTE, {}).get(name)
+        last_acked = state.acked_resources.get(ROUTE, {}).get(name)
         filters = frozenset(unit[2] for unit in still_blamed if unit[:2] == (LISTENER, name) and unit[2])
         routes = (
             _revert_filter_scopes(target_routes, last_acked, filters)
             if filters and last_acked
             else target_routes
         )
-        blamed = _blamed_in(memory, routes).items()
-        hosts = {unit: blame for unit, blame in blamed if content_of(routes, unit) == blame.content}
+        blamed = _blamed_in(state, routes).items()
+        hosts = {unit: blame for unit, blame in blamed if content_of(routes, unit) == blame.rejected_content}
         still_blamed |= hosts
         resources[ROUTE][name] = (
             _revert_virtual_hosts(routes, last_acked, frozenset(unit[2] for unit in hosts))
@@ -233,18 +256,18 @@ def revert_rejected(target: XdsSnapshot, memory: NackRecoveryState) -> tuple[Xds
         )
     non_empty = {type_url: by_name for type_url, by_name in resources.items() if by_name}
     reverted = XdsSnapshot(position=target.position, resources={**target.resources, **non_empty})
-    return (reverted if still_blamed else target), replace(memory, blamed=still_blamed)
+    return (reverted if still_blamed else target), replace(state, blamed_parts=still_blamed)
 
 
 def _revert_part(resource: Resource, part: str, last_acked: Resource | None) -> Resource:
     if is_peer_config(resource):
-        return (last_acked or resource).under(f"{resource.version}.reverted")
+        return (last_acked or resource).with_version(f"{resource.version}.reverted")
     if resource.type_url == EXTENSION_CONFIG and not part:
         revert = revert_jwt.revert_config if is_jwt_config(resource) else revert_module_config
         return revert(resource, last_acked)
-    if part.startswith(revert_access_logs.KIND):
+    if part.startswith(revert_access_logs.PART_PREFIX):
         return revert_access_logs.remove_log_file(resource, part)
-    if part.startswith(revert_jwt.KIND):
+    if part.startswith(revert_jwt.PART_PREFIX):
         return revert_jwt.revert_issuer_keys(resource, part, last_acked)
     if part:
         return _revert_patches(resource, part, last_acked)
@@ -302,33 +325,35 @@ def _revert_filter_scopes(routes: Resource, last_acked: Resource, documents: fro
     return write_table(table, hosts).resource
 
 
-def rejected_virtual_hosts(memory: NackRecoveryState) -> set[bytes]:
+def rejected_virtual_hosts(state: NackRecoveryState) -> set[bytes]:
     """Return the serialised virtual hosts that must not be sent again."""
     return {
-        blame.content for (type_url, _, host), blame in memory.blamed.items() if type_url == ROUTE and host
+        blame.rejected_content
+        for (type_url, _, host), blame in state.blamed_parts.items()
+        if type_url == ROUTE and host
     }
 
 
-def reverted_resources(memory: NackRecoveryState) -> Mapping[tuple[str, str], str]:
+def reverted_resources(state: NackRecoveryState) -> Mapping[tuple[str, str], str]:
     """Return the NACK message of each reverted resource, by type URL and name."""
-    return {(type_url, name): blame.message for (type_url, name, _), blame in memory.blamed.items()}
+    return {(type_url, name): blame.nack_message for (type_url, name, _), blame in state.blamed_parts.items()}
 
 
-def documents_by_nack(memory: NackRecoveryState) -> dict[tuple[str, str], tuple[str, ...]]:
+def documents_by_nack(state: NackRecoveryState) -> dict[tuple[str, str], tuple[str, ...]]:
     """Return the responsible documents, if known, by type URL and NACK message."""
     documents = {
-        (unit[0], blame.message): blame.documents
-        for unit, blame in memory.blamed.items()
+        (unit[0], blame.nack_message): blame.documents
+        for unit, blame in state.blamed_parts.items()
         if not blame.documents
     }
-    for type_url in KINDS:
-        for document, message in blamed_documents(memory, type_url).items():
+    for type_url in MESSAGE_TYPES:
+        for document, message in blamed_documents(state, type_url).items():
             documents[type_url, message] = (*documents.get((type_url, message), ()), document)
     return documents
 
 
-def blamed_documents(memory: NackRecoveryState, kind: str) -> dict[str, str]:
+def blamed_documents(state: NackRecoveryState, type_url: str) -> dict[str, str]:
     """Return the documents blamed for NACKs of one type, sorted, each with its NACK message."""
-    blames = [blame for unit, blame in memory.blamed.items() if unit[0] == kind]
-    likeliest = [blame for blame in blames if blame.sure] or blames
-    return dict(sorted((name, blame.message) for blame in likeliest for name in blame.documents))
+    blames = [blame for unit, blame in state.blamed_parts.items() if unit[0] == type_url]
+    likeliest = [blame for blame in blames if blame.is_confirmed] or blames
+    return dict(sorted((name, blame.nack_message) for blame in likeliest for name in blame.documents))

@@ -19,24 +19,24 @@ from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import TcpProxy
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.proto import pack
 
-KIND = "file:"
+PART_PREFIX = "file:"
 _FILE_IN_NACK = re.compile(r"(?:\(s\) |\n)[^:\n]+(?::\d+)?: unable to open file '(.+?)': ")
 
 
-def log_files_in_nack(message: str) -> set[str]:
+def log_files_in_nack(nack_message: str) -> set[str]:
     """Return the files that an Envoy NACK names, each as `file:path`."""
-    return {KIND + path for path in _FILE_IN_NACK.findall(message)}
+    return {PART_PREFIX + path for path in _FILE_IN_NACK.findall(nack_message)}
 
 
 @lru_cache(maxsize=64)
-def remove_log_file(listener: Resource, file: str) -> Resource:
+def remove_log_file(listener: Resource, log_file: str) -> Resource:
     """Return the listener without the access logs for the file, or the same object if it has none."""
     message = Listener.FromString(listener.body)
     config = FileAccessLog()
     was_removed = False
     for logs in _access_log_lists(message):
         for index in reversed(range(len(logs))):
-            if logs[index].typed_config.Unpack(config) and KIND + config.path == file:
+            if logs[index].typed_config.Unpack(config) and PART_PREFIX + config.path == log_file:
                 del logs[index]
                 was_removed = True
     return make_resource(LISTENER, listener.name, message) if was_removed else listener

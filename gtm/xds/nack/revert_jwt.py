@@ -19,7 +19,7 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config, read_config, write_config
 from gtm.xds.resources.proto import pack
 
-KIND = "RequestAuthentication/"
+PART_PREFIX = "RequestAuthentication/"
 _ISSUER_IN_NACK = re.compile(r"Provider '([^'/ ]+/[^'/ ]+/\d+)[' ]")
 _UNUSABLE_PUBLIC_KEY = urlsafe_b64encode(sha256(b"nobody's key").digest()).decode().rstrip("=")
 _REJECT_ALL_JWKS = json.dumps(
@@ -28,9 +28,9 @@ _REJECT_ALL_JWKS = json.dumps(
 """A JWKS that verifies no token. Its public key is a hash, so nobody has the private key."""
 
 
-def issuers_in_nack(message: str) -> set[str]:
+def issuers_in_nack(nack_message: str) -> set[str]:
     """Return the issuers that an Envoy NACK names, each as `RequestAuthentication/namespace/name/index`."""
-    return {KIND + name for name in _ISSUER_IN_NACK.findall(message)}
+    return {PART_PREFIX + name for name in _ISSUER_IN_NACK.findall(nack_message)}
 
 
 def issuer_config(listener: Resource, issuer: str) -> bytes:
@@ -40,9 +40,9 @@ def issuer_config(listener: Resource, issuer: str) -> bytes:
 
 
 @lru_cache(maxsize=64)
-def revert_issuer_keys(listener: Resource, issuer: str, before: Resource | None) -> Resource:
-    """Restore the issuer's keys from `before`. If it had no keys, all of its tokens are rejected."""
-    acked_provider = JwtProvider.FromString(issuer_config(before, issuer) if before else b"")
+def revert_issuer_keys(listener: Resource, issuer: str, last_acked: Resource | None) -> Resource:
+    """Restore the issuer's keys from `last_acked`. If it had no keys, all of its tokens are rejected."""
+    acked_provider = JwtProvider.FromString(issuer_config(last_acked, issuer) if last_acked else b"")
     message = _parse(listener)
     for provider in _providers(message, issuer):
         keys = acked_provider.local_jwks.inline_string if acked_provider.issuer == provider.issuer else ""
@@ -52,14 +52,14 @@ def revert_issuer_keys(listener: Resource, issuer: str, before: Resource | None)
     return make_resource(LISTENER, listener.name, message)
 
 
-def revert_config(rejected: Resource, before: Resource | None) -> Resource:
+def revert_config(rejected: Resource, last_acked: Resource | None) -> Resource:
     """Return the last ACKed extension config. Without one, every route that needs a token is rejected."""
-    return _with_new_version(before or write_config(rejected.name, JwtAuthentication()), rejected)
+    return _with_new_version(last_acked or write_config(rejected.name, JwtAuthentication()), rejected)
 
 
 def _with_new_version(config: Resource, rejected: Resource) -> Resource:
     """Give a config a new version. Envoy remembers a rejected one, and would reject later listeners."""
-    return config.under(f"{rejected.version}.reverted")
+    return config.with_version(f"{rejected.version}.reverted")
 
 
 def _parse(resource: Resource) -> JwtAuthentication | listener_pb2.Listener:
@@ -70,7 +70,7 @@ def _parse(resource: Resource) -> JwtAuthentication | listener_pb2.Listener:
 
 def _providers(message: JwtAuthentication | listener_pb2.Listener, issuer: str) -> Iterator[JwtProvider]:
     """Yield each JwtProvider of the issuer. The caller's changes are written back to the message."""
-    name = issuer.removeprefix(KIND)
+    name = issuer.removeprefix(PART_PREFIX)
     if isinstance(message, JwtAuthentication):
         yield from (message.providers[key] for key in sorted(message.providers) if key.startswith(f"{name} "))
         return

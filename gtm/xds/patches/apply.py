@@ -23,11 +23,11 @@ PatchedMessage = TypeVar("PatchedMessage", bound=Message)
 def try_patch(
     message: PatchedMessage,
     patch: Patch,
-    where: str,
-    tally: PatchResults,
+    location: str,
+    results: PatchResults,
     *,
-    change: Callable[[PatchedMessage], str | None],
-    fault: Callable[[PatchedMessage], str],
+    apply_change: Callable[[PatchedMessage], str | None],
+    check_change: Callable[[PatchedMessage], str],
 ) -> PatchedMessage:
     """Return the patched message, or the original object if the patch does not apply.
 
@@ -36,23 +36,23 @@ def try_patch(
     """
     patched = type(message)()
     patched.CopyFrom(message)
-    outcome = change(patched)
+    outcome = apply_change(patched)
     if outcome is None:
         return message
-    reason = outcome or fault(patched)
+    reason = outcome or check_change(patched)
     if reason:
-        tally.refuse(patch, where, reason)
+        results.record_rejected(patch, location, reason)
         return message
-    tally.act(patch)
+    results.record_applied(patch)
     return patched
 
 
-def merge_patch_value(into: Message, patch: Patch) -> str:
+def merge_patch_value(destination: Message, patch: Patch) -> str:
     """Merge the patch's value. Return the first validation error in the patched fields, or ''."""
     assert patch.value is not None
-    merge(into, patch.value, replace_lists=patch.operation == "MERGE_AND_REPLACE_LIST")
+    merge(destination, patch.value, replace_lists=patch.operation == "MERGE_AND_REPLACE_LIST")
     patched_fields = frozenset(field.name for field, _ in patch.value.ListFields())
-    for path, reason in violations(into, only=patched_fields):
+    for path, reason in violations(destination, only_fields=patched_fields):
         return f"{render_path(path)} {reason}"
     return ""
 
@@ -62,4 +62,4 @@ def record_applied_patches(metadata: base_pb2.Metadata, patches: Iterable[Patch]
     patch_hashes = metadata.filter_metadata[PATCHES_METADATA]
     for patch in patches:
         field = patch_hashes.fields[str(patch.document)]
-        field.string_value = f"{field.string_value} {patch.edition}".strip()
+        field.string_value = f"{field.string_value} {patch.content_hash}".strip()

@@ -19,9 +19,9 @@ ISTIO_NAME = re.compile(r"(outbound|inbound)_?\|(\d*)\|([^|]*)\|([A-Za-z0-9.-]*)
 
 
 def patch_cluster(
-    resource: Resource, subject: PatchTarget, patches: Iterable[Patch], tally: PatchResults
+    resource: Resource, target: PatchTarget, patches: Iterable[Patch], results: PatchResults
 ) -> Resource:
-    matching = [patch for patch in patches if _matches_cluster(patch, resource.name, subject)]
+    matching = [patch for patch in patches if _matches_cluster(patch, resource.name, target)]
     if not matching:
         return resource
     message = before = cluster_pb2.Cluster.FromString(resource.body)
@@ -30,11 +30,16 @@ def patch_cluster(
     for patch in matching:
         if patch.operation == "REMOVE":
             reason = "a service's cluster cannot be removed; delete the GlobalService or the subset instead"
-            tally.refuse(patch, location, reason)
+            results.record_rejected(patch, location, reason)
             continue
         change = partial(_merge, patch=patch)
         changed = try_patch(
-            message, patch, location, tally, change=change, fault=partial(cluster_change_error, before)
+            message,
+            patch,
+            location,
+            results,
+            apply_change=change,
+            check_change=partial(cluster_change_error, before),
         )
         if changed is not message:
             applied.append(patch)
@@ -59,7 +64,7 @@ def _matches_cluster(patch: Patch, name: str, target: PatchTarget) -> bool:
         return False
     is_inbound = names.is_local_cluster(name)
     listener_names = {ListenerName.INGRESS} if is_inbound else {ListenerName.EGRESS, ListenerName.PUBLIC}
-    if not listener_names & patch.sides or not patch.covers(target):
+    if not listener_names & patch.listeners or not patch.covers(target):
         return False
     match = patch.config.match.cluster
     if match is None:
@@ -78,9 +83,11 @@ def _matches_cluster(patch: Patch, name: str, target: PatchTarget) -> bool:
     return match.subset in {"", names.subset_of(name)} and match.port_number in {0, target.port}
 
 
-def added_clusters(patches: Sequence[Patch], taken: Iterable[str], tally: PatchResults) -> list[Resource]:
+def added_clusters(
+    patches: Sequence[Patch], taken_names: Iterable[str], results: PatchResults
+) -> list[Resource]:
     """Build the Envoy clusters that patches add. Duplicate names and `taken_names` are rejected."""
-    used_names = set(taken)
+    used_names = set(taken_names)
     resources = []
     for patch in patches:
         message = patch.value
@@ -88,14 +95,14 @@ def added_clusters(patches: Sequence[Patch], taken: Iterable[str], tally: PatchR
             continue
         location = f"EnvoyCluster {message.name}"
         if reason := _added_cluster_error(message, used_names):
-            tally.refuse(patch, location, reason)
+            results.record_rejected(patch, location, reason)
             continue
         used_names.add(message.name)
         cluster = cluster_pb2.Cluster()
         cluster.CopyFrom(message)
         record_applied_patches(cluster.metadata, [patch])
         resources.append(make_resource(CLUSTER, cluster.name, cluster))
-        tally.act(patch)
+        results.record_applied(patch)
     return resources
 
 

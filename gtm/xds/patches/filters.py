@@ -32,15 +32,17 @@ _GATEWAY_FILTER_NAMES = {"envoy.filters.http.rbac": ACCESS_FILTER, "envoy.filter
 
 
 def apply_to_filter_list(
-    filters: list[Filter], patch: Patch, name: str, *, end: int
+    filters: list[Filter], patch: Patch, matched_name: str, *, max_index: int
 ) -> tuple[list[Filter], bool]:
     """Return the patched filters and whether the patch matched. Nothing is inserted after `max_index`."""
     matches = [
         index
         for index, candidate in enumerate(filters)
-        if name and canonical_filter_name(candidate.name) == canonical_filter_name(name)
+        if matched_name and canonical_filter_name(candidate.name) == canonical_filter_name(matched_name)
     ]
-    if not matches and (patch.operation in {"REMOVE", "REPLACE"} or (name and patch.operation != "ADD")):
+    if not matches and (
+        patch.operation in {"REMOVE", "REPLACE"} or (matched_name and patch.operation != "ADD")
+    ):
         return filters, False
     if patch.operation == "REMOVE":
         return [candidate for index, candidate in enumerate(filters) if index not in matches], True
@@ -50,26 +52,28 @@ def apply_to_filter_list(
     index_by_operation = {
         "INSERT_FIRST": 0,
         "INSERT_BEFORE": matches[0] if matches else 0,
-        "INSERT_AFTER": matches[0] + 1 if matches else end,
+        "INSERT_AFTER": matches[0] + 1 if matches else max_index,
     }
-    index = min(index_by_operation.get(patch.operation, end), end)
+    index = min(index_by_operation.get(patch.operation, max_index), max_index)
     return [*filters[:index], value, *filters[index:]], True
 
 
-def write_filters(message: Message, name: str, parts: Iterable[Message]) -> str:
+def write_filters(message: Message, field_name: str, filters: Iterable[Message]) -> str:
     """Replace a repeated field's items with `filters`, which may be elements of that field."""
-    copies = [type(item).FromString(item.SerializeToString()) for item in parts]
-    message.ClearField(name)
-    getattr(message, name).extend(copies)
+    copies = [type(item).FromString(item.SerializeToString()) for item in filters]
+    message.ClearField(field_name)
+    getattr(message, field_name).extend(copies)
     return ""
 
 
-def merge_filter(into: listener_components_pb2.Filter | hcm_pb2.HttpFilter, patch: Patch) -> str:
+def merge_filter(destination: listener_components_pb2.Filter | hcm_pb2.HttpFilter, patch: Patch) -> str:
     value = patch.value
     assert isinstance(value, listener_components_pb2.Filter | hcm_pb2.HttpFilter)
-    if value.name and not into.name.startswith(f"{value.name} "):  # keep a name that virtual hosts refer to
-        into.name = value.name
-    return merge_any(into.typed_config, value.typed_config)
+    if value.name and not destination.name.startswith(
+        f"{value.name} "
+    ):  # keep a name that virtual hosts refer to
+        destination.name = value.name
+    return merge_any(destination.typed_config, value.typed_config)
 
 
 def matched_network_filter(patch: Patch) -> str:
@@ -79,7 +83,7 @@ def matched_network_filter(patch: Patch) -> str:
 
 
 def patch_http_filters(
-    manager: hcm_pb2.HttpConnectionManager, patch: Patch, side: ListenerName
+    manager: hcm_pb2.HttpConnectionManager, patch: Patch, listener_name: ListenerName
 ) -> str | None:
     """Patch the HTTP filters. Return '' on success, None if nothing matches, or an error."""
     filter_match = patch.chain_match.filter if patch.chain_match is not None else None
@@ -89,7 +93,7 @@ def patch_http_filters(
         else ""
     )
     filters = list(manager.http_filters)
-    if patch.merges:
+    if patch.is_merge:
         matches = _find_filter_indexes(filters, patch, matched_name or getattr(patch.value, "name", ""))
         reasons = (merge_filter(manager.http_filters[index], patch) for index in matches)
         return next((reason for reason in reasons if reason), "") if matches else None
@@ -106,7 +110,7 @@ def patch_http_filters(
         matches = _find_filter_indexes(filters, patch, ROUTER)
     if matched_name and not matches and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None
-    index = _insertion_index(filters, patch, matches, first_insertion_index(manager, side))
+    index = _insertion_index(filters, patch, matches, first_insertion_index(manager, listener_name))
     manager.http_filters.insert(index, _filter_to_insert(patch))
     return ""
 
@@ -136,7 +140,7 @@ def _find_filter_indexes(filters: list[hcm_pb2.HttpFilter], patch: Patch, matche
         if filter_name == gateway_name
         or (gateway_name in _GATEWAY_FILTER_NAMES.values() and filter_name.startswith(gateway_name))
     ]
-    if patch.whole:
+    if patch.selects_all_services:
         return unscoped or scoped
     return scoped or unscoped
 
@@ -175,5 +179,5 @@ def _filter_to_insert(patch: Patch) -> hcm_pb2.HttpFilter:
     http_filter = hcm_pb2.HttpFilter()
     assert isinstance(patch.value, hcm_pb2.HttpFilter)
     http_filter.CopyFrom(patch.value)
-    http_filter.name, http_filter.disabled = patch.filter_name, http_filter.disabled or patch.scoped
+    http_filter.name, http_filter.disabled = patch.filter_name, http_filter.disabled or patch.is_scoped_filter
     return http_filter

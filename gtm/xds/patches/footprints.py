@@ -60,16 +60,16 @@ def envoy_filters_with_footprint(listener: Resource, field: str = "") -> set[str
     return {document for document, text in footprints.items() if f".{field}" in text.string_value}
 
 
-def revert_footprint(listener: Listener, document: str, before: Listener) -> None:
-    """Restore from `before` every field that the EnvoyFilter changes in either listener.
+def revert_footprint(listener: Listener, document: str, last_acked: Listener) -> None:
+    """Restore from `last_acked` every field that the EnvoyFilter changes in either listener.
 
-    A filter chain that `before` lacks gets the items that the EnvoyFilter had added to the first chain.
+    A filter chain that `last_acked` lacks gets the items that the EnvoyFilter had added to the first chain.
     """
-    footprint = _resolved_footprint(listener, document) | _resolved_footprint(before, document)
-    old_holders = dict(_walk_listener(before))
+    footprint = _resolved_footprint(listener, document) | _resolved_footprint(last_acked, document)
+    old_holders = dict(_walk_listener(last_acked))
     first_by_type = {type(holder): holder for holder in reversed(old_holders.values())}
     if footprint:
-        for holder_key, new in _walk_listener(listener, writing=True):
+        for holder_key, new in _walk_listener(listener, write_back=True):
             old = old_holders.get(holder_key, first_by_type.get(type(new), type(new)()))
             is_new_chain = holder_key not in old_holders and isinstance(new, FilterChain)
             for field, is_list in _fields(old, new).items():
@@ -77,7 +77,7 @@ def revert_footprint(listener: Listener, document: str, before: Listener) -> Non
                     _undo_items(new, old, field, footprint)
                 elif _key(new, field) in footprint and not is_new_chain:
                     _copy_field(old, new, field)
-    write_footprint(listener, document, _read_footprint(before, document))
+    write_footprint(listener, document, _read_footprint(last_acked, document))
 
 
 def _undo_items(new: Message, old: Message, field: str, footprint: AbstractSet[str]) -> None:
@@ -120,10 +120,10 @@ def _resolved_footprint(listener: Listener, document: str) -> set[str]:
     return {key if key in current_keys else _without_hash(key) for key in _read_footprint(listener, document)}
 
 
-def _walk_listener(listener: Listener, *, writing: bool = False) -> Iterator[tuple[str, Message]]:
+def _walk_listener(listener: Listener, *, write_back: bool = False) -> Iterator[tuple[str, Message]]:
     """Yield the listener, its filter chains and their connection managers, with keys stable across versions.
 
-    With `writing`, the caller's changes to a connection manager are packed back into its filter.
+    With `write_back`, the caller's changes to a connection manager are packed back into its filter.
     """
     yield "", listener
     for chain in listener.filter_chains:
@@ -132,7 +132,7 @@ def _walk_listener(listener: Listener, *, writing: bool = False) -> Iterator[tup
         yield chain_key, chain
         if chain.filters and chain.filters[-1].typed_config.Unpack(manager):
             yield f"{chain_key} HTTP", manager
-            if writing:
+            if write_back:
                 chain.filters[-1].typed_config.CopyFrom(pack(manager))
 
 

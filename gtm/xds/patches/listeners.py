@@ -36,13 +36,13 @@ _Step = Callable[[listener_pb2.Listener, Patch], str | None]
 
 
 def patch_listener(
-    resource: Resource, patches: Iterable[Patch], tally: PatchResults | None = None
+    resource: Resource, patches: Iterable[Patch], results: PatchResults | None = None
 ) -> Resource:
     """Return the ingress, public or egress listener with its patches applied. Others are unchanged."""
     if resource.name not in set(ListenerName):
         return resource
     listener_name = ListenerName(resource.name)
-    tally = tally or PatchResults()
+    results = results or PatchResults()
     matching = [patch for patch in patches if _matches_listener(patch, listener_name)]
     if not matching:
         return resource
@@ -52,20 +52,20 @@ def patch_listener(
     footprint_by_document: dict[str, set[str]] = {}
     for selects, step in _steps(listener_name):
         for patch in filter(selects, matching):
-            if not patch.whole and not patch.scoped:
-                tally.refuse(patch, location, _SHARED_LISTENER_ERROR)
+            if not patch.selects_all_services and not patch.is_scoped_filter:
+                results.record_rejected(patch, location, _SHARED_LISTENER_ERROR)
                 continue
             changed = try_patch(
                 message,
                 patch,
                 location,
-                tally,
-                change=partial(_apply, step=step, patch=patch),
-                fault=partial(listener_change_error, before, side=listener_name),
+                results,
+                apply_change=partial(_apply, step=step, patch=patch),
+                check_change=partial(listener_change_error, before, listener_name=listener_name),
             )
             if changed is not message:
                 applied.append(patch)
-            if changed is not message and patch.whole:
+            if changed is not message and patch.selects_all_services:
                 footprint_by_document.setdefault(str(patch.document), set()).update(
                     footprints.diff_footprint(message, changed)
                 )
@@ -89,7 +89,7 @@ def _apply(message: listener_pb2.Listener, step: _Step, patch: Patch) -> str | N
     return step(message, patch)
 
 
-def added_listeners(patches: Iterable[Patch], tally: PatchResults) -> list[Resource]:
+def added_listeners(patches: Iterable[Patch], results: PatchResults) -> list[Resource]:
     """Build the listeners that patches add. Each must set its own address."""
     listeners: dict[str, Resource] = {}
     for patch in patches:
@@ -97,39 +97,41 @@ def added_listeners(patches: Iterable[Patch], tally: PatchResults) -> list[Resou
         if not (patch.is_addition and isinstance(message, listener_pb2.Listener)):
             continue
         location = f"listener {message.name}"
-        if not patch.whole:
+        if not patch.selects_all_services:
             reason = "only an EnvoyFilter in istio-system that selects no service can add a listener"
-            tally.refuse(patch, location, reason)
+            results.record_rejected(patch, location, reason)
         elif message.name in listeners or message.name in set(ListenerName) or not message.name:
-            tally.refuse(patch, location, "the listener needs a unique name")
+            results.record_rejected(patch, location, "the listener needs a unique name")
         elif not message.address.socket_address.port_value:
-            tally.refuse(patch, location, "the listener needs an address with a port")
+            results.record_rejected(patch, location, "the listener needs an address with a port")
         else:
             listener = listener_pb2.Listener()
             listener.CopyFrom(message)
             record_applied_patches(listener.metadata, [patch])
             listeners[listener.name] = make_resource(LISTENER, listener.name, listener)
-            tally.act(patch)
+            results.record_applied(patch)
     return list(listeners.values())
 
 
-def _matches_listener(patch: Patch, side: ListenerName) -> bool:
+def _matches_listener(patch: Patch, listener_name: ListenerName) -> bool:
     match = patch.config.match.listener
     name = match.name if match is not None else ""
-    name_matches = not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == side
-    if side not in patch.sides or not name_matches:
+    name_matches = (
+        not name or name.startswith("0.0.0.0_") or _ISTIO_LISTENERS.get(name, name) == listener_name
+    )
+    if listener_name not in patch.listeners or not name_matches:
         return False
-    if patch.apply_to == "FILTER_CHAIN" and patch.is_addition and side is ListenerName.INGRESS:
+    if patch.apply_to == "FILTER_CHAIN" and patch.is_addition and listener_name is ListenerName.INGRESS:
         # A patch for several listeners skips the ingress listener, which allows no extra filter chain.
-        return len(patch.sides) == 1
+        return len(patch.listeners) == 1
     return True
 
 
-def _steps(side: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
+def _steps(listener_name: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
     """Return the (selector, handler) pairs in the order in which patches are applied."""
 
     def selector(apply_to: str, *, merging: bool) -> Callable[[Patch], bool]:
-        return lambda patch: patch.apply_to == apply_to and patch.merges is merging
+        return lambda patch: patch.apply_to == apply_to and patch.is_merge is merging
 
     return [
         (lambda patch: patch.apply_to == "LISTENER" and not patch.is_addition, _patch_listener_fields),
@@ -137,8 +139,14 @@ def _steps(side: ListenerName) -> list[tuple[Callable[[Patch], bool], _Step]]:
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and not patch.is_addition, _patch_filter_chains),
         (selector("NETWORK_FILTER", merging=False), _patch_network_filters),
         (selector("NETWORK_FILTER", merging=True), _patch_network_filters),
-        (selector("HTTP_FILTER", merging=False), partial(_patch_connection_managers, side=side)),
-        (selector("HTTP_FILTER", merging=True), partial(_patch_connection_managers, side=side)),
+        (
+            selector("HTTP_FILTER", merging=False),
+            partial(_patch_connection_managers, listener_name=listener_name),
+        ),
+        (
+            selector("HTTP_FILTER", merging=True),
+            partial(_patch_connection_managers, listener_name=listener_name),
+        ),
         (lambda patch: patch.apply_to == "FILTER_CHAIN" and patch.is_addition, _add_chain),
     ]
 
@@ -154,7 +162,7 @@ def _patch_listener_filters(message: listener_pb2.Listener, patch: Patch) -> str
     name = match.listener_filter if match is not None else ""
     assert isinstance(patch.value, listener_components_pb2.ListenerFilter | None)
     filters, has_matched = apply_to_filter_list(
-        list(message.listener_filters), patch, name, end=len(message.listener_filters)
+        list(message.listener_filters), patch, name, max_index=len(message.listener_filters)
     )
     return write_filters(message, "listener_filters", filters) if has_matched else None
 
@@ -202,7 +210,7 @@ def _patch_network_filters(message: listener_pb2.Listener, patch: Patch) -> str 
     for chain in message.filter_chains:
         if not _matches_chain(chain, patch):
             continue
-        if patch.merges:
+        if patch.is_merge:
             for network_filter in chain.filters:
                 if not name or canonical_filter_name(network_filter.name) == canonical_filter_name(name):
                     if reason := merge_filter(network_filter, patch):
@@ -210,7 +218,7 @@ def _patch_network_filters(message: listener_pb2.Listener, patch: Patch) -> str 
                     has_matched = True
             continue
         filters, changed = apply_to_filter_list(
-            list(chain.filters), patch, name, end=_last_insertion_index(chain)
+            list(chain.filters), patch, name, max_index=_last_insertion_index(chain)
         )
         if changed:
             write_filters(chain, "filters", filters)
@@ -232,7 +240,7 @@ def _last_insertion_index(chain: listener_components_pb2.FilterChain) -> int:
 
 
 def _patch_connection_managers(
-    message: listener_pb2.Listener, patch: Patch, side: ListenerName
+    message: listener_pb2.Listener, patch: Patch, listener_name: ListenerName
 ) -> str | None:
     has_matched = False
     for chain in message.filter_chains:
@@ -244,7 +252,7 @@ def _patch_connection_managers(
                 network_filter.name
             ) != _CONNECTION_MANAGER or not network_filter.typed_config.Unpack(manager):
                 continue
-            outcome = patch_http_filters(manager, patch, side)
+            outcome = patch_http_filters(manager, patch, listener_name)
             if outcome:
                 return outcome
             if outcome is not None:

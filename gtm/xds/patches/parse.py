@@ -43,18 +43,18 @@ class Patches:
     """All parsed patches, in the order in which they are applied."""
 
     ordered: tuple[Patch, ...] = ()
-    subjects: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
-    own: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
+    targets: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
+    by_service: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     """The patches that modify each service's own resources."""
-    ranks: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
+    name_precedence: Mapping[DocumentKey, tuple[bool, int]] = field(default_factory=dict)
     """Decides which EnvoyFilter gets a name that several use. The lowest value wins."""
-    on_listeners: tuple[Patch, ...] = ()
+    listener_patches: tuple[Patch, ...] = ()
     """The patches that modify the shared listeners."""
-    tally: PatchResults = field(default_factory=PatchResults)
+    results: PatchResults = field(default_factory=PatchResults)
 
     def of(self, service: ServiceKey) -> tuple[Patch, ...]:
         """Return the patches that modify a service's own resources."""
-        return self.own.get(service, ())
+        return self.by_service.get(service, ())
 
 
 NO_PATCHES = Patches()
@@ -69,19 +69,19 @@ def read_patches(world: World, memo: Memo) -> Patches:
         return NO_PATCHES
     documents = DocumentsByKind(world, memo)
     services = services_of(documents, memo)
-    targets = memo.each(patch_target_of, services)
-    named_hosts = frozenset().union(*memo.each(_hosts_named, documents.by_age(EnvoyFilter)).values())
+    targets = memo.map_items(patch_target_of, services)
+    named_hosts = frozenset().union(*memo.map_items(_hosts_named, documents.by_age(EnvoyFilter)).values())
     # If several services have the same host, the oldest wins.
     keys = reversed(list(services)) if named_hosts else ()
     hosts = {host: targets[key] for key in keys for host in targets[key].hosts & named_hosts}
-    parsed = memo.within(_read_all, documents.of(EnvoyFilter), hosts)
-    matching = memo.each(_matching_patches, targets, memo.call("", index_patches, parsed.ordered))
-    matched_ids = frozenset().union(*memo.each(_scoped_patch_ids, matching).values())
+    parsed = memo.call_nested(_read_all, documents.of(EnvoyFilter), hosts)
+    matching = memo.map_items(_matching_patches, targets, memo.call("", index_patches, parsed.ordered))
+    matched_ids = frozenset().union(*memo.map_items(_scoped_patch_ids, matching).values())
     return replace(
         parsed,
-        subjects=targets,
-        own=memo.each(_per_service_patches, matching),
-        on_listeners=memo.call("", _listener_patches, parsed.ordered, matched_ids),
+        targets=targets,
+        by_service=memo.map_items(_per_service_patches, matching),
+        listener_patches=memo.call("", _listener_patches, parsed.ordered, matched_ids),
     )
 
 
@@ -94,16 +94,23 @@ def _matching_patches(target: PatchTarget, index: Index[PatchTarget, Patch]) -> 
 
 
 def _per_service_patches(matching: tuple[Patch, ...]) -> tuple[Patch, ...] | None:
-    return tuple(patch for patch in matching if patch.own) or None
+    return tuple(patch for patch in matching if patch.is_per_service) or None
 
 
 def _scoped_patch_ids(matching: tuple[Patch, ...]) -> frozenset[PatchId] | None:
-    return frozenset((patch.document, patch.index) for patch in matching if not patch.whole) or None
+    return (
+        frozenset((patch.document, patch.index) for patch in matching if not patch.selects_all_services)
+        or None
+    )
 
 
 def _listener_patches(ordered: Iterable[Patch], matched_ids: frozenset[PatchId]) -> tuple[Patch, ...]:
     candidates = (patch for patch in ordered if patch.apply_to in _LISTENER_PATCH_TYPES)
-    return tuple(patch for patch in candidates if patch.whole or (patch.document, patch.index) in matched_ids)
+    return tuple(
+        patch
+        for patch in candidates
+        if patch.selects_all_services or (patch.document, patch.index) in matched_ids
+    )
 
 
 def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, PatchTarget]) -> Patches:
@@ -115,11 +122,13 @@ def _read_all(memo: Memo, documents: Sequence[EnvoyFilter], hosts: Mapping[str, 
     ordered = sorted(documents, key=lambda document: (document.spec.priority, ranks[document.key]))
     results = PatchResults()
     patches = [patch for document in ordered for patch in _read_envoy_filter(document, hosts, results, memo)]
-    return Patches(ordered=tuple(_inline_extension_configs(patches, results)), ranks=ranks, tally=results)
+    return Patches(
+        ordered=tuple(_inline_extension_configs(patches, results)), name_precedence=ranks, results=results
+    )
 
 
 def _read_envoy_filter(
-    document: EnvoyFilter, hosts: Mapping[str, PatchTarget], tally: PatchResults, memo: Memo
+    document: EnvoyFilter, hosts: Mapping[str, PatchTarget], results: PatchResults, memo: Memo
 ) -> Iterator[Patch]:
     for index, raw_config in enumerate(document.spec.config_patches):
         missing_host_errors: list[str] = []
@@ -128,7 +137,7 @@ def _read_envoy_filter(
             (document.key, index), _parse_patch, document, index, config, missing_host_errors
         )
         if reason:
-            tally.refuse(patch, "all gateways", reason)
+            results.record_rejected(patch, "all gateways", reason)
         elif patch_has_effect(config):
             yield patch
 
@@ -143,7 +152,7 @@ def _parse_patch(
     scope = scope_of(document)
     value, errors = parse_patch_value(config)
     patch = Patch(
-        document=document.key, edition=content_hash, index=index, scope=scope, config=config, value=value
+        document=document.key, content_hash=content_hash, index=index, scope=scope, config=config, value=value
     )
     reasons = [*map(str, errors), *missing_host_errors]
     if reasons:
@@ -159,7 +168,7 @@ def _translate_cluster_names(
     def translate_name(match: re.Match[str]) -> str:
         _, port, subset, host = match.groups()
         if host in hosts:
-            extra_port = int(port or 0) if int(port or 0) in hosts[host].further else 0
+            extra_port = int(port or 0) if int(port or 0) in hosts[host].extra_ports else 0
             return names.egress_cluster(hosts[host].key, subset, extra_port)
         missing_host_errors.append(f"routes to {match[0]}, but there is no GlobalService {host}")
         return match[0]
@@ -179,7 +188,7 @@ def _translate_cluster_names(
     return config.model_copy(update={"patch": config.patch.model_copy(update={"value": value})})
 
 
-def _inline_extension_configs(patches: Sequence[Patch], tally: PatchResults) -> Iterator[Patch]:
+def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -> Iterator[Patch]:
     """Replace `config_discovery` in HTTP filters with the config of the matching EXTENSION_CONFIG patch."""
     extension_patches: dict[str, Patch] = {}
     for patch in patches:
@@ -197,55 +206,55 @@ def _inline_extension_configs(patches: Sequence[Patch], tally: PatchResults) -> 
                 f"no extension config is named {patch.value.name}; set typed_config or add an "
                 "EXTENSION_CONFIG patch"
             )
-            tally.refuse(patch, "all gateways", reason)
+            results.record_rejected(patch, "all gateways", reason)
             continue
-        tally.act(source)
+        results.record_applied(source)
         assert isinstance(source.value, extension_pb2.TypedExtensionConfig)
         value = hcm_pb2.HttpFilter(name=patch.value.name, disabled=patch.value.disabled)
         value.typed_config.CopyFrom(source.value.typed_config)
-        yield replace(patch, value=value, edition=patch.edition + source.edition)
+        yield replace(patch, value=value, content_hash=patch.content_hash + source.content_hash)
 
 
 class PatchProblem(NamedTuple):
     """A patch that was rejected somewhere or that matched nothing, with the reason."""
 
     document: DocumentKey
-    number: int
+    patch_index: int
     message: str
-    refused: bool
+    is_rejected: bool
 
     @property
     def path(self) -> str:
         """The patch's field path in its EnvoyFilter."""
-        return f"spec.configPatches[{self.number}]"
+        return f"spec.configPatches[{self.patch_index}]"
 
     def __str__(self) -> str:
         return f"{self.document}: {self.path}: {self.message}"
 
 
-def patch_problems(patches: Patches, tallies: Iterable[PatchResults]) -> tuple[PatchProblem, ...]:
+def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[PatchProblem, ...]:
     """Return the rejected and unmatched patches, sorted."""
     if patches is NO_PATCHES:
         return ()
     combined = PatchResults()
-    for result in (patches.tally, *tallies):
-        if result.acted or result.refused:
+    for result in (patches.results, *results):
+        if result.applied or result.rejected:
             combined.add(result)
     unmatched_message = "changes nothing: it matches no gateway configuration, or no service in its namespace"
     patch_ids = [(patch.document, patch.index) for patch in patches.ordered]
     unmatched = [
         patch_id
         for patch_id in patch_ids
-        if patch_id not in combined.acted and patch_id not in combined.refused
+        if patch_id not in combined.applied and patch_id not in combined.rejected
     ]
     rejected = [
-        PatchProblem(*patch_id, reason, refused=True) for patch_id, reason in combined.refused.items()
+        PatchProblem(*patch_id, reason, is_rejected=True) for patch_id, reason in combined.rejected.items()
     ]
     return tuple(
         sorted(
             [
                 *rejected,
-                *(PatchProblem(*patch_id, unmatched_message, refused=False) for patch_id in unmatched),
+                *(PatchProblem(*patch_id, unmatched_message, is_rejected=False) for patch_id in unmatched),
             ]
         )
     )

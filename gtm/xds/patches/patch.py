@@ -47,10 +47,10 @@ class PatchTarget:
     hosts: frozenset[str]
     port: int
     labels: Mapping[str, str] = field(default_factory=dict)
-    further: frozenset[int] = frozenset()
+    extra_ports: frozenset[int] = frozenset()
 
-    def at(self, port: int) -> "PatchTarget":
-        return replace(self, port=port, further=frozenset())
+    def for_port(self, port: int) -> "PatchTarget":
+        return replace(self, port=port, extra_ports=frozenset())
 
 
 def patch_target_of(document: GlobalService) -> PatchTarget:
@@ -61,7 +61,7 @@ def patch_target_of(document: GlobalService) -> PatchTarget:
         hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *cluster_names}),
         port=document.spec.ports[0].port,
         labels=document.labels,
-        further=frozenset(port.port for port in document.spec.ports[1:]),
+        extra_ports=frozenset(port.port for port in document.spec.ports[1:]),
     )
 
 
@@ -71,18 +71,18 @@ class PatchScope:
 
     namespace: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
-    names: frozenset[str] | None = None
-    sides: frozenset[ListenerName] = ALL_LISTENERS
+    service_names: frozenset[str] | None = None
+    listeners: frozenset[ListenerName] = ALL_LISTENERS
 
     @property
-    def whole(self) -> bool:
-        return not self.namespace and not self.labels and self.names is None
+    def selects_all_services(self) -> bool:
+        return not self.namespace and not self.labels and self.service_names is None
 
-    def covers(self, subject: PatchTarget) -> bool:
+    def covers(self, target: PatchTarget) -> bool:
         return (
-            self.namespace in {"", subject.key.namespace}
-            and (self.names is None or subject.key.name in self.names)
-            and all(subject.labels.get(key) == value for key, value in self.labels.items())
+            self.namespace in {"", target.key.namespace}
+            and (self.service_names is None or target.key.name in self.service_names)
+            and all(target.labels.get(key) == value for key, value in self.labels.items())
         )
 
 
@@ -94,12 +94,12 @@ def scope_of(document: EnvoyFilter) -> PatchScope:
     labels = dict(spec.workload_selector.labels) if spec.workload_selector is not None else {}
     listener_name = listener_for_labels(labels)
     if listener_name is not None:
-        return PatchScope(namespace=scope_namespace, sides=frozenset({ListenerName(listener_name)}))
+        return PatchScope(namespace=scope_namespace, listeners=frozenset({ListenerName(listener_name)}))
     service_refs = [ref for ref in spec.target_refs if ref.kind not in GATEWAY_KINDS]
     if spec.target_refs and not service_refs:
-        return PatchScope(namespace=scope_namespace, sides=CONTEXTS["GATEWAY"])
+        return PatchScope(namespace=scope_namespace, listeners=CONTEXTS["GATEWAY"])
     if service_refs:
-        return PatchScope(namespace=namespace, names=frozenset(ref.name for ref in service_refs))
+        return PatchScope(namespace=namespace, service_names=frozenset(ref.name for ref in service_refs))
     return PatchScope(namespace=scope_namespace, labels=labels)
 
 
@@ -108,7 +108,7 @@ class Patch:
     """One entry of `configPatches`. `value` is its parsed Envoy message."""
 
     document: DocumentKey
-    edition: str
+    content_hash: str
     index: int
     scope: PatchScope
     config: ConfigPatchPart
@@ -128,23 +128,23 @@ class Patch:
         return listener.filter_chain if listener is not None else None
 
     @property
-    def merges(self) -> bool:
+    def is_merge(self) -> bool:
         """Whether the operation is MERGE or MERGE_AND_REPLACE_LIST."""
         return self.operation.startswith("MERGE")
 
     @property
-    def sides(self) -> frozenset[ListenerName]:
+    def listeners(self) -> frozenset[ListenerName]:
         context = self.config.match.context
-        if context == "GATEWAY" and self.scope.sides != ALL_LISTENERS:
-            return self.scope.sides
-        return CONTEXTS[context] & self.scope.sides
+        if context == "GATEWAY" and self.scope.listeners != ALL_LISTENERS:
+            return self.scope.listeners
+        return CONTEXTS[context] & self.scope.listeners
 
     @property
-    def whole(self) -> bool:
+    def selects_all_services(self) -> bool:
         """Whether the patch selects every service, which allows it to change shared resources."""
         chain = self.chain_match
         is_narrowed = self.port or (chain is not None and chain.sni)
-        return self.scope.whole and not is_narrowed
+        return self.scope.selects_all_services and not is_narrowed
 
     @property
     def port(self) -> int:
@@ -164,7 +164,7 @@ class Patch:
         return self.operation == "ADD" or self.operation.startswith("INSERT_")
 
     @property
-    def own(self) -> bool:
+    def is_per_service(self) -> bool:
         """Whether the patch modifies per-service resources."""
         if self.apply_to == "HTTP_FILTER":
             return self.is_addition and self.filter_name != getattr(self.value, "name", "")
@@ -173,9 +173,9 @@ class Patch:
         )
 
     @property
-    def scoped(self) -> bool:
+    def is_scoped_filter(self) -> bool:
         """Whether the patch adds an HTTP filter for only some services."""
-        return self.apply_to == "HTTP_FILTER" and self.is_addition and not self.whole
+        return self.apply_to == "HTTP_FILTER" and self.is_addition and not self.selects_all_services
 
     @property
     def filter_name(self) -> str:
@@ -184,7 +184,7 @@ class Patch:
         """
         name = str(getattr(self.value, "name", ""))
         suffixed_name = f"{name} {self.document.namespace}/{self.document.name}"
-        return suffixed_name if self.scoped or name in BUILT_IN_FILTERS else name
+        return suffixed_name if self.is_scoped_filter or name in BUILT_IN_FILTERS else name
 
     @property
     def hosts(self) -> list[str]:
@@ -198,30 +198,34 @@ class Patch:
             host_names.append(name if port.isdigit() else host.name)
         return [name for name in host_names if name not in {"", "*"}]
 
-    def covers(self, subject: PatchTarget) -> bool:
-        target_names = {str(subject.key), *subject.hosts}
-        ports = {0, subject.port, *subject.further}
-        return self.scope.covers(subject) and self.port in ports and target_names.issuperset(self.hosts)
+    def covers(self, target: PatchTarget) -> bool:
+        target_names = {str(target.key), *target.hosts}
+        ports = {0, target.port, *target.extra_ports}
+        return self.scope.covers(target) and self.port in ports and target_names.issuperset(self.hosts)
 
 
 def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
     return Index(
         patches,
-        asks=_required_index_keys,
-        marks=_target_index_keys,
-        fits=lambda target, patch: patch.covers(target),
+        required_keys=_required_index_keys,
+        subject_keys=_target_index_keys,
+        matches=lambda target, patch: patch.covers(target),
     )
 
 
 def _required_index_keys(patch: Patch) -> list[IndexKeys]:
     scope = patch.scope
     common_keys = (*patch.hosts, *scope.labels.items(), patch.port, scope.namespace)
-    return [common_keys] if scope.names is None else [(name, *common_keys) for name in scope.names]
+    return (
+        [common_keys]
+        if scope.service_names is None
+        else [(name, *common_keys) for name in scope.service_names]
+    )
 
 
 def _target_index_keys(target: PatchTarget) -> IndexKeys:
     names = ("", *target.key, str(target.key), *target.hosts)
-    return *names, *target.labels.items(), 0, target.port, *target.further
+    return *names, *target.labels.items(), 0, target.port, *target.extra_ports
 
 
 PatchId = tuple[DocumentKey, int]
@@ -232,17 +236,17 @@ PatchId = tuple[DocumentKey, int]
 class PatchResults:
     """Records which patches were applied, and where and why others were rejected."""
 
-    acted: set[PatchId] = field(default_factory=set)
-    refused: dict[PatchId, str] = field(default_factory=dict)
+    applied: set[PatchId] = field(default_factory=set)
+    rejected: dict[PatchId, str] = field(default_factory=dict)
 
-    def act(self, patch: Patch) -> None:
+    def record_applied(self, patch: Patch) -> None:
         """Record that a patch was applied."""
-        self.acted.add((patch.document, patch.index))
+        self.applied.add((patch.document, patch.index))
 
-    def refuse(self, patch: Patch, where: str, reason: str) -> None:
+    def record_rejected(self, patch: Patch, location: str, reason: str) -> None:
         """Record that a patch was rejected. Only the first location and reason are kept."""
-        self.refused.setdefault((patch.document, patch.index), f"not applied to {where}: {reason}")
+        self.rejected.setdefault((patch.document, patch.index), f"not applied to {location}: {reason}")
 
     def add(self, other: "PatchResults") -> None:
-        self.acted |= other.acted
-        self.refused = {**other.refused, **self.refused}
+        self.applied |= other.applied
+        self.rejected = {**other.rejected, **self.rejected}

@@ -57,8 +57,8 @@ _PROTECTED_HCM_FIELDS = (
 )
 
 
-def is_protected_filter(name: str, side: str = "") -> bool:
-    is_peer_rbac = name == CALLERS_FILTER and side in {"", ListenerName.INGRESS}
+def is_protected_filter(name: str, listener_name: str = "") -> bool:
+    is_peer_rbac = name == CALLERS_FILTER and listener_name in {"", ListenerName.INGRESS}
     return is_peer_rbac or name.startswith(GTM_FILTER_PREFIX) or name == HEALTH_FILTER
 
 
@@ -176,7 +176,7 @@ def _reserved_headers(route: route_components_pb2.Route, field_name: str) -> lis
 
 
 def listener_change_error(
-    before: listener_pb2.Listener, after: listener_pb2.Listener, side: ListenerName
+    before: listener_pb2.Listener, after: listener_pb2.Listener, listener_name: ListenerName
 ) -> str:
     """Return why a change to the ingress, public or egress listener is rejected, or ''."""
     for name in _PROTECTED_LISTENER_FIELDS:
@@ -187,12 +187,12 @@ def listener_change_error(
     count = len(before.filter_chains)
     if len(after.filter_chains) < count:
         return "removes a filter chain that services depend on"
-    if side is ListenerName.INGRESS and (
+    if listener_name is ListenerName.INGRESS and (
         len(after.filter_chains) > count or after.HasField("default_filter_chain")
     ):
         return "adds a filter chain to the ingress listener, which would bypass mutual TLS"
     pairs = zip(before.filter_chains, after.filter_chains, strict=False)
-    return next((error for old, new in pairs if (error := _chain_change_error(old, new, side))), "")
+    return next((error for old, new in pairs if (error := _chain_change_error(old, new, listener_name))), "")
 
 
 def _chain_change_error(
@@ -231,7 +231,7 @@ def connection_manager_of(chain: listener_components_pb2.FilterChain) -> hcm_pb2
 
 
 def connection_manager_change_error(
-    before: hcm_pb2.HttpConnectionManager, after: hcm_pb2.HttpConnectionManager, side: ListenerName
+    before: hcm_pb2.HttpConnectionManager, after: hcm_pb2.HttpConnectionManager, listener_name: ListenerName
 ) -> str:
     """Return why a change to an HTTP connection manager is rejected, or ''."""
     for name in _PROTECTED_HCM_FIELDS:
@@ -253,10 +253,10 @@ def connection_manager_change_error(
     if protected != [
         http_filter
         for http_filter in after.http_filters
-        if http_filter.name in protected_names or is_protected_filter(http_filter.name, side)
+        if http_filter.name in protected_names or is_protected_filter(http_filter.name, listener_name)
     ]:
         return "changes, moves or duplicates a filter that access control depends on"
-    min_index = first_insertion_index(before, side)
+    min_index = first_insertion_index(before, listener_name)
     if list(after.http_filters)[:min_index] != list(before.http_filters)[:min_index]:
         return "comes before the health check or peer authorization filter"
     if not after.http_filters or after.http_filters[-1].name != ROUTER:
@@ -264,9 +264,11 @@ def connection_manager_change_error(
     return ""
 
 
-def first_insertion_index(manager: hcm_pb2.HttpConnectionManager, side: ListenerName) -> int:
+def first_insertion_index(manager: hcm_pb2.HttpConnectionManager, listener_name: ListenerName) -> int:
     """Return the first index for added HTTP filters: after the health check and the ingress peer RBAC."""
-    leading_filters = {HEALTH_FILTER, CALLERS_FILTER} if side is ListenerName.INGRESS else {HEALTH_FILTER}
+    leading_filters = (
+        {HEALTH_FILTER, CALLERS_FILTER} if listener_name is ListenerName.INGRESS else {HEALTH_FILTER}
+    )
     indexes = [
         index for index, http_filter in enumerate(manager.http_filters) if http_filter.name in leading_filters
     ]

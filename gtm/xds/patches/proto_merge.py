@@ -13,11 +13,11 @@ _DEEP_MERGED_MAPS = frozenset({"typed_extension_protocol_options"})
 """Maps whose entries are merged if their types match, because the existing settings are required."""
 
 
-def merge(into: Message, part: Message, *, replace_lists: bool = False) -> None:
-    """Merge `part` into `into`. `replace_lists` implements MERGE_AND_REPLACE_LIST."""
-    for field, value in part.ListFields():
+def merge(destination: Message, source: Message, *, replace_lists: bool = False) -> None:
+    """Merge `source` into `destination`. `replace_lists` implements MERGE_AND_REPLACE_LIST."""
+    for field, value in source.ListFields():
         message_type = field.message_type
-        current = getattr(into, field.name)
+        current = getattr(destination, field.name)
         if message_type is not None and message_type.GetOptions().map_entry:
             value_type = message_type.fields_by_name["value"].message_type
             for key in value:
@@ -29,10 +29,10 @@ def merge(into: Message, part: Message, *, replace_lists: bool = False) -> None:
                     current[key].CopyFrom(value[key])
         elif field.is_repeated:
             if replace_lists:
-                into.ClearField(field.name)
-            getattr(into, field.name).MergeFrom(value)
+                destination.ClearField(field.name)
+            getattr(destination, field.name).MergeFrom(value)
         elif message_type is None:
-            setattr(into, field.name, value)
+            setattr(destination, field.name, value)
         elif message_type.full_name.startswith("google.protobuf.") and message_type.name != "Struct":
             current.CopyFrom(value)
         else:
@@ -40,15 +40,15 @@ def merge(into: Message, part: Message, *, replace_lists: bool = False) -> None:
             merge(current, value, replace_lists=replace_lists)
 
 
-def merge_any(into: Message, part: Message) -> str:
+def merge_any(destination: Message, source: Message) -> str:
     """Merge the contents of two Any messages. If the types differ, change nothing and return an error."""
-    assert descriptor_of(into).full_name == ANY_TYPE_NAME
-    old, new = unpack(into), unpack(part)
+    assert descriptor_of(destination).full_name == ANY_TYPE_NAME
+    old, new = unpack(destination), unpack(source)
     if new is None:
         return ""
     if old is None or descriptor_of(old).full_name != descriptor_of(new).full_name:
         old_type = descriptor_of(old).full_name if old is not None else "none"
         return f"its configuration is {old_type}, not {descriptor_of(new).full_name}"
     merge(old, new)
-    repack(into, old)
+    repack(destination, old)
     return ""

@@ -30,19 +30,19 @@ def envoy_filters_in_listener(listener: Resource) -> set[str]:
 
 
 def revert_scoped_filters(
-    listener: listener_pb2.Listener, document: str, before: listener_pb2.Listener | None
+    listener: listener_pb2.Listener, document: str, last_acked: listener_pb2.Listener | None
 ) -> None:
-    """Restore an EnvoyFilter's scoped filters from `before`, or remove them if it had none.
+    """Restore an EnvoyFilter's scoped filters from `last_acked`, or remove them if it had none.
 
-    If `before` is None, the previous filters are unknown. They may have enforced access control, so the
+    If `last_acked` is None, the previous filters are unknown. They may have enforced access control, so the
     affected services fail closed with a 503.
     """
-    acked_managers = connection_managers(before) if before else ()
+    acked_managers = connection_managers(last_acked) if last_acked else ()
     acked_filters = next(
         filter(None, (_filters_added_by(manager, document) for _, manager in acked_managers)), []
     )
     for network_filter, manager in connection_managers(listener):
-        if before:
+        if last_acked:
             replacements = acked_filters
         else:
             added = _filters_added_by(manager, document)
@@ -62,14 +62,14 @@ def envoy_filters_in_host(host: bytes) -> set[str]:
     return set(map(_envoy_filter_in_name, VirtualHost.FromString(host).typed_per_filter_config)) - {""}
 
 
-def copy_enabled_filters(host: bytes, model: bytes, documents: Collection[str]) -> bytes:
+def copy_enabled_filters(host: bytes, source_host: bytes, documents: Collection[str]) -> bytes:
     """Return `host` with the scoped filters of `documents` enabled wherever `source_host` enables them.
 
-    Their per-filter config is not copied from `model`, because it may have caused the NACK.
+    Their per-filter config is not copied from `source_host`, because it may have caused the NACK.
     """
     message = VirtualHost.FromString(host)
     filter_config = FilterConfig()
-    for name, packed_config in VirtualHost.FromString(model).typed_per_filter_config.items():
+    for name, packed_config in VirtualHost.FromString(source_host).typed_per_filter_config.items():
         if _envoy_filter_in_name(name) in documents and not (
             packed_config.Unpack(filter_config) and filter_config.disabled
         ):

@@ -46,7 +46,7 @@ class SharedPatches:
     tally: PatchResults
 
     def listener(self, resource: Resource, memo: Memo) -> Resource:
-        patches = self.patches.on_listeners
+        patches = self.patches.listener_patches
         return memo.call(resource.name, patch_listener, resource, patches) if patches else resource
 
     def routing(self, resource: Resource) -> Resource:
@@ -57,7 +57,7 @@ class SharedPatches:
 
 def patch_shared_resources(
     patches: Patches,
-    policies: Sequence[Service],
+    services: Sequence[Service],
     secured: Sequence[ServiceSecurity],
     entered: Sequence[ServiceSecurity],
     memo: Memo,
@@ -68,12 +68,12 @@ def patch_shared_resources(
     brings = any(patch.apply_to == "VIRTUAL_HOST" and patch.is_addition for patch in patches.ordered)
     authorities: set[str] = set()
     if brings:
-        for service in policies:
+        for service in services:
             authorities.update(service.hosts.domains, service.hosts.attached)
     tally = PatchResults()
-    tally.add(memo.call("", _validate_on_listeners, patches.on_listeners, secured, entered))
+    tally.add(memo.call("", _validate_on_listeners, patches.listener_patches, secured, entered))
     taken = {resource.name for resource in jwt_authn_rbac.build_jwks_clusters([*secured, *entered])}
-    ranked = sorted(patches.ordered, key=lambda patch: patches.ranks[patch.document])
+    ranked = sorted(patches.ordered, key=lambda patch: patches.name_precedence[patch.document])
     return SharedPatches(
         patches=patches,
         clusters=tuple(added_clusters(ranked, taken, tally)),
@@ -104,7 +104,11 @@ def _additions(
     whole, acting, used = route_pb2.RouteConfiguration(), list[Patch](), set(authorities)
     for patch in patches:
         match = patch.config.match.route_configuration
-        if side not in patch.sides or patch.own or (match and match.name in set(ListenerName) - {side}):
+        if (
+            side not in patch.listeners
+            or patch.is_per_service
+            or (match and match.name in set(ListenerName) - {side})
+        ):
             continue
         where, value = f"route configuration {side}", patch.value
         if patch.apply_to == "ROUTE_CONFIGURATION" and isinstance(value, route_pb2.RouteConfiguration):
@@ -112,7 +116,7 @@ def _additions(
             if not reason:
                 whole.MergeFrom(value)
         elif patch.apply_to == "VIRTUAL_HOST" and isinstance(value, route_components_pb2.VirtualHost):
-            if side is ListenerName.INGRESS and len(patch.sides) > 1:
+            if side is ListenerName.INGRESS and len(patch.listeners) > 1:
                 continue  # other clusters request only services
             reason = _added_host_error(patch, value, side, used)
             if not reason:
@@ -122,9 +126,9 @@ def _additions(
         else:
             continue
         if reason:
-            tally.refuse(patch, where, reason)
+            tally.record_rejected(patch, where, reason)
         else:
-            tally.act(patch)
+            tally.record_applied(patch)
             acting.append(patch)
     if acting:
         record_applied_patches(whole.metadata, acting)
@@ -133,7 +137,7 @@ def _additions(
 
 
 def _route_config_merge_error(patch: Patch, value: route_pb2.RouteConfiguration) -> str:
-    if not patch.whole:
+    if not patch.selects_all_services:
         return "all services share this route configuration; use a VIRTUAL_HOST patch instead"
     changed = [field.name for field, _ in value.ListFields() if field.name in _PROTECTED_FIELDS]
     if changed:
@@ -146,7 +150,7 @@ def _route_config_merge_error(patch: Patch, value: route_pb2.RouteConfiguration)
 def _added_host_error(
     patch: Patch, value: route_components_pb2.VirtualHost, side: ListenerName, used: set[str]
 ) -> str:
-    if not patch.whole:
+    if not patch.selects_all_services:
         return (
             "only an EnvoyFilter in istio-system that selects no service can add a virtual host; add "
             "the hosts to a GlobalService instead"

@@ -31,14 +31,14 @@ _DEFAULT_ROUTE_NAMES = frozenset({"idempotent", "other", "local"})
 
 
 def patch_virtual_hosts(
-    hosts: VirtualHosts, subject: PatchTarget, patches: Sequence[Patch], tally: PatchResults
+    hosts: VirtualHosts, target: PatchTarget, patches: Sequence[Patch], results: PatchResults
 ) -> VirtualHosts:
     """Return a service's virtual hosts with the matching patches applied. A removed one becomes empty."""
     return replace(
         hosts,
-        egress=_patch_virtual_host(hosts.egress, ListenerName.EGRESS, subject, patches, tally),
-        public=_patch_virtual_host(hosts.public, ListenerName.PUBLIC, subject, patches, tally),
-        ingress=_patch_virtual_host(hosts.ingress, ListenerName.INGRESS, subject, patches, tally),
+        egress=_patch_virtual_host(hosts.egress, ListenerName.EGRESS, target, patches, results),
+        public=_patch_virtual_host(hosts.public, ListenerName.PUBLIC, target, patches, results),
+        ingress=_patch_virtual_host(hosts.ingress, ListenerName.INGRESS, target, patches, results),
     )
 
 
@@ -49,8 +49,10 @@ def _patch_virtual_host(
     patches: Sequence[Patch],
     results: PatchResults,
 ) -> bytes:
-    filters = [patch for patch in patches if patch.apply_to == "HTTP_FILTER" and listener_name in patch.sides]
-    scoped = [patch for patch in filters if patch.scoped]
+    filters = [
+        patch for patch in patches if patch.apply_to == "HTTP_FILTER" and listener_name in patch.listeners
+    ]
+    scoped = [patch for patch in filters if patch.is_scoped_filter]
     matching = [
         _rename_per_filter_config(patch, filters)
         for patch in patches
@@ -64,17 +66,22 @@ def _patch_virtual_host(
     for patch in matching:
         if patch.operation == "REMOVE" and patch.apply_to == "VIRTUAL_HOST":
             if listener_name is not ListenerName.INGRESS:
-                results.act(patch)
+                results.record_applied(patch)
                 return b""
             reason = (
                 "other clusters depend on this virtual host; use the GlobalService to choose which "
                 "clusters export the service"
             )
-            results.refuse(patch, location, reason)
+            results.record_rejected(patch, location, reason)
             continue
         change = partial(_apply_to_routes if patch.apply_to == "HTTP_ROUTE" else _apply_to_host, patch=patch)
         changed = try_patch(
-            host, patch, location, results, change=change, fault=partial(virtual_host_change_error, before)
+            host,
+            patch,
+            location,
+            results,
+            apply_change=change,
+            check_change=partial(virtual_host_change_error, before),
         )
         if changed is not host:
             applied.append(patch)
@@ -127,9 +134,9 @@ def _per_filter_config_holders(
 
 
 def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target: PatchTarget) -> bool:
-    if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or listener_name not in patch.sides:
+    if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or listener_name not in patch.listeners:
         return False
-    if patch.apply_to == "VIRTUAL_HOST" and not (patch.merges or patch.operation in {"REMOVE", "REPLACE"}):
+    if patch.apply_to == "VIRTUAL_HOST" and not (patch.is_merge or patch.operation in {"REMOVE", "REPLACE"}):
         return False
     match = patch.config.match.route_configuration
     if not patch.covers(target) or (match and match.name in set(ListenerName) - {listener_name}):
@@ -142,7 +149,7 @@ def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target: Pat
 
 
 def _apply_to_host(host: route_components_pb2.VirtualHost, patch: Patch) -> str | None:
-    if patch.merges:
+    if patch.is_merge:
         return merge_patch_value(host, patch)
     before = route_components_pb2.VirtualHost()
     before.CopyFrom(host)
@@ -172,7 +179,7 @@ def _apply_to_routes(host: route_components_pb2.VirtualHost, patch: Patch) -> st
     matches = [
         index for index in range(min_index, len(host.routes)) if _matches_route(host.routes[index], patch)
     ]
-    if patch.merges:
+    if patch.is_merge:
         return _merge_routes(host, matches, patch)
     if patch.operation == "REMOVE":
         for index in reversed(matches):

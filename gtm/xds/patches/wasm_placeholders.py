@@ -20,7 +20,7 @@ def plugins_in(snapshot: XdsSnapshot) -> dict[str, PluginSettings]:
 
 
 def with_extension_configs(
-    snapshot: XdsSnapshot, config_of: Callable[[PluginSettings], Resource]
+    snapshot: XdsSnapshot, build_config: Callable[[PluginSettings], Resource]
 ) -> XdsSnapshot:
     """Return the snapshot with an extension config for each plugin, and listeners that refer to them."""
     plugins = plugins_in(snapshot)
@@ -31,7 +31,7 @@ def with_extension_configs(
         LISTENER: {name: _resolve(listener)[0] for name, listener in snapshot.of(LISTENER).items()},
         EXTENSION_CONFIG: {
             **snapshot.of(EXTENSION_CONFIG),
-            **{plugin.name: config_of(plugin) for plugin in plugins.values()},
+            **{plugin.name: build_config(plugin) for plugin in plugins.values()},
         },
     }
     return XdsSnapshot(position=snapshot.position, resources=resources)

@@ -18,7 +18,7 @@ def mark_response_pending(subscription: Subscription, response: XdsResponse) -> 
     in_flight = (*subscription.in_flight, response)
     if len(in_flight) > MAX_RESPONSES_IN_FLIGHT:
         first, second, *rest = in_flight
-        in_flight = (second if subscription.whole_state else _merge(first, second), *rest)
+        in_flight = (second if subscription.sends_full_state else _merge(first, second), *rest)
     return replace(subscription, in_flight=in_flight, last_nonce=response.nonce, hurried=False)
 
 

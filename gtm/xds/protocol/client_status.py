@@ -10,7 +10,7 @@ from gtm.xds.protocol.snapshot_index import IndexedSnapshot
 from gtm.xds.protocol.subscription import NackDetails
 from gtm.xds.resource import Resource
 
-MESSAGE_LIMIT = 500
+MAX_MESSAGE_LENGTH = 500
 _REDACTED = "[redacted]"
 _PEM = re.compile(r"-----BEGIN .*?(?:-----END [^-]*-----|\Z)", re.DOTALL)
 # Envoy quotes whole resources, as protobuf text or JSON.
@@ -57,13 +57,13 @@ class ClientStatus:
 
     connected: bool
     acknowledged: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    versions: Mapping[str, str] = field(default_factory=dict)
+    synced_versions: Mapping[str, str] = field(default_factory=dict)
     """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
     nacks: Mapping[str, NackDetails] = field(default_factory=dict)
 
 
 def stream_client_status(
-    state: StreamState, view: IndexedSnapshot | None, *, connected: bool
+    state: StreamState, snapshot: IndexedSnapshot | None, *, connected: bool
 ) -> ClientStatus:
     subscriptions = state.subscriptions.values()
     return ClientStatus(
@@ -71,10 +71,10 @@ def stream_client_status(
         acknowledged={
             subscription.type_url: Versions(subscription.accepted) for subscription in subscriptions
         },
-        versions={
-            subscription.type_url: view.of(subscription.type_url).version
+        synced_versions={
+            subscription.type_url: snapshot.of(subscription.type_url).version
             for subscription in subscriptions
-            if view is not None and subscription.settled(view.of(subscription.type_url))
+            if snapshot is not None and subscription.is_fully_acked(snapshot.of(subscription.type_url))
         },
         nacks={
             subscription.type_url: subscription.refusal
@@ -84,15 +84,15 @@ def stream_client_status(
     )
 
 
-def merge_statuses(parts: Iterable[ClientStatus]) -> ClientStatus:
-    """Merge the statuses of one client's streams. `parts` must be ordered oldest first."""
-    rest = iter(parts)
+def merge_statuses(statuses: Iterable[ClientStatus]) -> ClientStatus:
+    """Merge the statuses of one client's streams. `statuses` must be ordered oldest first."""
+    rest = iter(statuses)
     merged = next(rest, None) or ClientStatus(connected=False)
     for status in rest:
         merged = ClientStatus(
             connected=merged.connected or status.connected,
             acknowledged={**merged.acknowledged, **status.acknowledged},
-            versions={**merged.versions, **status.versions},
+            synced_versions={**merged.synced_versions, **status.synced_versions},
             nacks={**merged.nacks, **status.nacks},
         )
     return merged
@@ -105,5 +105,5 @@ def redact(message: str) -> str:
     clean = _SCRIPT.sub(rf"\1\2{_REDACTED}", clean)
     clean = _BASE64.sub(_REDACTED, clean)
     # Keep both ends, because Envoy puts the reason after a quoted resource.
-    half = MESSAGE_LIMIT // 2
-    return clean if len(clean) <= MESSAGE_LIMIT else f"{clean[:half]}…{clean[1 - half :]}"
+    half = MAX_MESSAGE_LENGTH // 2
+    return clean if len(clean) <= MAX_MESSAGE_LENGTH else f"{clean[:half]}…{clean[1 - half :]}"

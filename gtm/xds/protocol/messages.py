@@ -61,7 +61,7 @@ class NodeInfo:
     extensions: frozenset[str] = frozenset()
 
     @property
-    def dialect(self) -> ClientKind:
+    def client_kind(self) -> ClientKind:
         """The client implementation, according to its user agent."""
         kinds = {"envoy": ClientKind.ENVOY, "gRPC": ClientKind.GRPC}
         return next(
@@ -94,16 +94,16 @@ def read_node(node: Any) -> NodeInfo:
     )
 
 
-def parse_request(kind: type[Message], octets: bytes) -> Message:
+def parse_request(message_type: type[Message], wire: bytes) -> Message:
     """Parse a request, even if its NACK message is invalid UTF-8. Envoy can truncate it mid-character."""
     try:
-        return kind.FromString(octets)
+        return message_type.FromString(wire)
     except DecodeError:
-        detail = _raw_field(octets, kind.DESCRIPTOR.fields_by_name["error_detail"].number)
+        detail = _raw_field(wire, message_type.DESCRIPTOR.fields_by_name["error_detail"].number)
         error_text = _raw_field(detail, status_pb2.Status.MESSAGE_FIELD_NUMBER)
         # Keep the byte count, so that the enclosing length prefixes stay valid.
         sanitized = error_text.decode(errors="ignore").encode().ljust(len(error_text))
-        return kind.FromString(octets.replace(detail, detail.replace(error_text, sanitized)))
+        return message_type.FromString(wire.replace(detail, detail.replace(error_text, sanitized)))
 
 
 def _raw_field(wire: bytes, number: int) -> bytes:
@@ -112,17 +112,17 @@ def _raw_field(wire: bytes, number: int) -> bytes:
     return next((data for data in values if isinstance(data, bytes)), b"")
 
 
-def read_request(message: Any, variant: Variant, only: str = "") -> XdsRequest:
+def read_request(message: Any, variant: Variant, stream_type_url: str = "") -> XdsRequest:
     """Convert a DiscoveryRequest or DeltaDiscoveryRequest to a `XdsRequest`.
 
     A single-type stream has a `stream_type_url`, and its requests may omit the type URL. Raises WireError for
     a different type, for a missing type on an ADS stream, and for too many resource names.
     """
-    type_url = message.type_url or only
+    type_url = message.type_url or stream_type_url
     if not type_url:
         raise WireError("a request on an aggregated stream must carry a type_url")
-    if only and type_url != only:
-        raise WireError(f"this stream is for {only}, not for {type_url}")
+    if stream_type_url and type_url != stream_type_url:
+        raise WireError(f"this stream is for {stream_type_url}, not for {type_url}")
     error = message.error_detail.message if message.HasField("error_detail") else None
     build = partial(XdsRequest, type_url=type_url, nonce=message.response_nonce, error=error)
     if variant is Variant.SOTW:
@@ -139,13 +139,13 @@ def read_request(message: Any, variant: Variant, only: str = "") -> XdsRequest:
 
 
 def render_content(
-    response: XdsResponse, variant: Variant, server: str = "", *, with_ttl: bool = False
+    response: XdsResponse, variant: Variant, control_plane_id: str = "", *, with_ttl: bool = False
 ) -> bytes:
     """Serialise a DiscoveryResponse or DeltaDiscoveryResponse without its nonce.
 
     Resource bodies are copied unparsed. An empty `control_plane_id` is omitted.
     """
-    control_plane = base_pb2.ControlPlane(identifier=server) if server else None
+    control_plane = base_pb2.ControlPlane(identifier=control_plane_id) if control_plane_id else None
     if variant is Variant.SOTW:
         message = discovery_pb2.DiscoveryResponse(
             control_plane=control_plane,

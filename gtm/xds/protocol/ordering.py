@@ -51,7 +51,7 @@ class StreamState(msgspec.Struct, frozen=True, kw_only=True):
     dialect: ClientKind = ClientKind.ENVOY
     subscriptions: Mapping[str, Subscription] = msgspec.field(default_factory=dict)
 
-    def put(self, subscription: Subscription) -> "StreamState":
+    def with_subscription(self, subscription: Subscription) -> "StreamState":
         return replace(self, subscriptions={**self.subscriptions, subscription.type_url: subscription})
 
 
@@ -73,20 +73,20 @@ def handle_stream_request(state: StreamState, request: XdsRequest) -> tuple[Stre
         subscription = mark_for_resend(
             subscription, [name for cluster in sent if (name := endpoint_name(cluster))]
         )
-    return state.put(subscription), ack_result
+    return state.with_subscription(subscription), ack_result
 
 
-def may_need_response(state: StreamState, view: IndexedSnapshot) -> bool:
+def may_need_response(state: StreamState, snapshot: IndexedSnapshot) -> bool:
     """Return whether `next_response` may have work now or soon. After most requests it has none."""
-    return any(_is_behind(subscription, view) for subscription in state.subscriptions.values())
+    return any(_is_behind(subscription, snapshot) for subscription in state.subscriptions.values())
 
 
 def _is_behind(subscription: Subscription, snapshot: IndexedSnapshot) -> bool:
-    return not (subscription.answered and subscription.current(snapshot.of(subscription.type_url)))
+    return not (subscription.answered and subscription.is_fully_sent(snapshot.of(subscription.type_url)))
 
 
 def next_response(
-    state: StreamState, view: IndexedSnapshot, nonce: str
+    state: StreamState, snapshot: IndexedSnapshot, nonce: str
 ) -> tuple[StreamState, XdsResponse | None]:
     """Return the next response, if any. Call it repeatedly with the latest snapshot until there is none."""
     made_progress = True
@@ -94,13 +94,13 @@ def next_response(
         made_progress = False
         for type_url in _order(state):
             before = state.subscriptions[type_url]
-            if not _is_behind(before, view) or not _may_send(state, view, type_url):
+            if not _is_behind(before, snapshot) or not _may_send(state, snapshot, type_url):
                 continue
             after, response = build_response(
-                before, view, nonce=nonce, removals=_may_remove(state, view, type_url)
+                before, snapshot, nonce=nonce, allow_removals=_may_remove(state, snapshot, type_url)
             )
             if after is not before:
-                state = state.put(after)
+                state = state.with_subscription(after)
             if response is not None:
                 return _resend_endpoints(state, before, response), response
             # A type that turned out to be in sync without a response may unblock an earlier type.
@@ -113,18 +113,18 @@ def next_response(
 
 
 def closing_marker(
-    state: StreamState, view: IndexedSnapshot, last: XdsResponse
+    state: StreamState, snapshot: IndexedSnapshot, last_response: XdsResponse
 ) -> tuple[StreamState, XdsResponse | None]:
     """Return the marker if nothing else is due after the response, so that both share one message and nonce.
 
     Messages account for most of a manager's cost per change. Removed names carry no type URL, so a response
     with removals is sent alone.
     """
-    if last.removed or not last.resources or last.type_url == ASSIGNMENT:
+    if last_response.removed or not last_response.resources or last_response.type_url == ASSIGNMENT:
         return state, None
-    if not _may_send(state, view, ASSIGNMENT):
+    if not _may_send(state, snapshot, ASSIGNMENT):
         return state, None
-    after, marker = next_response(state, view, last.nonce)
+    after, marker = next_response(state, snapshot, last_response.nonce)
     can_join = marker is not None and marker.type_url == ASSIGNMENT and marker.resources
     return (after, marker) if can_join else (state, None)
 
@@ -150,7 +150,7 @@ def _may_send(state: StreamState, snapshot: IndexedSnapshot, type_url: str) -> b
             for subscription in state.subscriptions.values()
             if subscription.type_url != ASSIGNMENT
         )
-        return all(subscription.current(snapshot.of(subscription.type_url)) for subscription in others)
+        return all(subscription.is_fully_sent(snapshot.of(subscription.type_url)) for subscription in others)
     return True
 
 
@@ -167,7 +167,7 @@ def _may_remove(state: StreamState, snapshot: IndexedSnapshot, type_url: str) ->
         return True
     referring = (state.subscriptions.get(referring_type) for referring_type in _REFER_TO_CLUSTERS)
     return all(
-        subscription is None or subscription.done(snapshot.of(subscription.type_url))
+        subscription is None or subscription.is_done(snapshot.of(subscription.type_url))
         for subscription in referring
     )
 
@@ -183,4 +183,4 @@ def _resend_endpoints(state: StreamState, before: Subscription, response: XdsRes
         if cluster.name not in before.told or before.told[cluster.name].version != cluster.version
     ]
     names = [name for cluster in changed if (name := endpoint_name(cluster)) and name in endpoints.named]
-    return state.put(mark_for_resend(endpoints, names))
+    return state.with_subscription(mark_for_resend(endpoints, names))

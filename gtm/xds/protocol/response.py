@@ -17,15 +17,15 @@ from gtm.xds.resource import ENDPOINT, EXTENSION_CONFIG, Resource, digest_of, ma
 
 
 def build_response(
-    subscription: Subscription, view: IndexedSnapshot, *, nonce: str, removals: bool = True
+    subscription: Subscription, snapshot: IndexedSnapshot, *, nonce: str, allow_removals: bool = True
 ) -> tuple[Subscription, XdsResponse | None]:
-    """Build the response that is due, if any. If `removals` is false, removals are deferred."""
-    index = view.of(subscription.type_url)
-    if subscription.waits or (subscription.answered and subscription.current(index)):
+    """Build the response that is due, if any. If `allow_removals` is false, removals are deferred."""
+    index = snapshot.of(subscription.type_url)
+    if subscription.is_waiting_for_ack or (subscription.answered and subscription.is_fully_sent(index)):
         return subscription, None
-    if subscription.whole_state:
-        return _respond_with_full_state(subscription, index, nonce, removals)
-    return _respond_with_changes(subscription, view, index, nonce, removals)
+    if subscription.sends_full_state:
+        return _respond_with_full_state(subscription, index, nonce, allow_removals)
+    return _respond_with_changes(subscription, snapshot, index, nonce, allow_removals)
 
 
 def _respond_with_changes(
@@ -87,7 +87,7 @@ def _respond_with_full_state(
         synced = replace(subscription, accepted=index.resources, answered=True)
         return _record_sent(synced, index, None, index.resources, frozenset()), None
     wanted = {name: resource for name, resource in index.resources.items() if subscription.wants(name)}
-    for name in [name for name, resource in wanted.items() if subscription.parked(resource)]:
+    for name in [name for name, resource in wanted.items() if subscription.is_quarantined(resource)]:
         # A NACKed resource keeps its last ACKed version, or is omitted if it has none.
         wanted.pop(name)
         if name in subscription.accepted:
@@ -119,11 +119,11 @@ def _record_sent(
     subscription: Subscription,
     index: TypeIndex,
     response: XdsResponse | None,
-    told: Mapping[str, Resource],
+    sent: Mapping[str, Resource],
     deferred: frozenset[str],
 ) -> Subscription:
     # Fully synced streams share the snapshot's mapping, so 500 streams need only one copy.
-    shared = index.resources if len(told) == len(index.resources) and told == index.resources else told
+    shared = index.resources if len(sent) == len(index.resources) and sent == index.resources else sent
     updated = replace(
         subscription, told=shared, seen=index.serial, owed=subscription.owed & deferred, recheck=deferred
     )
@@ -139,7 +139,7 @@ def _release_quarantine(subscription: Subscription, index: TypeIndex) -> Subscri
     remaining = {
         name: resource.version
         for name in subscription.quarantine
-        if (resource := index.resources.get(name)) is not None and subscription.parked(resource)
+        if (resource := index.resources.get(name)) is not None and subscription.is_quarantined(resource)
     }
     return replace(subscription, quarantine=remaining, refusal=subscription.refusal if remaining else None)
 

@@ -26,14 +26,14 @@ class TypeIndex:
     resources: Mapping[str, Resource] = field(default_factory=dict)
     version: str = ""
     serial: int = 0
-    history: tuple[frozenset[str], ...] = ()
+    changed_names_history: tuple[frozenset[str], ...] = ()
 
     def changed_since(self, serial: int) -> frozenset[str] | None:
         """Return the names that may have changed since `serial`, or None if the history is too short."""
         behind = self.serial - serial
-        if serial == NEVER or behind > len(self.history):
+        if serial == NEVER or behind > len(self.changed_names_history):
             return None
-        return frozenset().union(*self.history[len(self.history) - behind :])
+        return frozenset().union(*self.changed_names_history[len(self.changed_names_history) - behind :])
 
 
 _EMPTY_INDEX = TypeIndex(version=digest_of(()))
@@ -88,5 +88,5 @@ def _index_type(previous: TypeIndex, snapshot: XdsSnapshot, type_url: str) -> Ty
         resources=resources,
         version=snapshot.version(type_url),
         serial=previous.serial + 1,
-        history=(*previous.history[1 - _HISTORY_LENGTH :], changed),
+        changed_names_history=(*previous.changed_names_history[1 - _HISTORY_LENGTH :], changed),
     )

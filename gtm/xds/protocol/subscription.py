@@ -39,7 +39,7 @@ class ClientKind(Enum):
     OTHER = auto()
     """Follows the specification: a client that has never named a resource of a type subscribes to all."""
 
-    def means_all(self, type_url: str) -> bool:
+    def is_legacy_wildcard(self, type_url: str) -> bool:
         """Return whether naming no resources of this type is a legacy wildcard subscription."""
         return self is ClientKind.OTHER or (self is ClientKind.ENVOY and type_url in FULL_STATE_TYPES)
 
@@ -139,12 +139,12 @@ class Subscription(msgspec.Struct, frozen=True, kw_only=True):
     """The number of consecutive ACK timeouts."""
 
     @property
-    def waits(self) -> bool:
+    def is_waiting_for_ack(self) -> bool:
         """Whether the next response must wait for an ACK or NACK."""
-        return bool(self.in_flight) and not (self.hurried or self.deaf)
+        return bool(self.in_flight) and not (self.hurried or self.is_unresponsive)
 
     @property
-    def deaf(self) -> bool:
+    def is_unresponsive(self) -> bool:
         """Whether the client has also failed to acknowledge the resent response."""
         return self.silences > 1
 
@@ -152,61 +152,61 @@ class Subscription(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether the client subscribes to this resource, by name or by wildcard."""
         return self.wildcard or name in self.named
 
-    def current(self, part: TypeIndex) -> bool:
-        """Return whether all of `part` has been sent. ACKs may still be outstanding."""
-        return self.seen == part.serial and not self.owed and not self.recheck
+    def is_fully_sent(self, index: TypeIndex) -> bool:
+        """Return whether all of `index` has been sent. ACKs may still be outstanding."""
+        return self.seen == index.serial and not self.owed and not self.recheck
 
-    def has_unsent_updates(self, part: TypeIndex) -> bool:
-        """Return whether a new or changed resource in `part` is unsent. Removals do not count."""
-        return not self.current(part) and any(
-            name in part.resources and self.needs_sending(name, part.resources[name])
-            for name in self.candidates(part)
+    def has_unsent_updates(self, index: TypeIndex) -> bool:
+        """Return whether a new or changed resource in `index` is unsent. Removals do not count."""
+        return not self.is_fully_sent(index) and any(
+            name in index.resources and self.needs_sending(name, index.resources[name])
+            for name in self.candidates(index)
         )
 
-    def candidates(self, part: TypeIndex) -> Sequence[str]:
+    def candidates(self, index: TypeIndex) -> Sequence[str]:
         """Return the sorted names that may need an update or a removal."""
-        changed = part.changed_since(self.seen)
+        changed = index.changed_since(self.seen)
         if changed is not None:
             names = frozenset(name for name in changed if self.wants(name))
         elif self.wildcard:
-            names = frozenset(part.resources) | frozenset(self.told)
+            names = frozenset(index.resources) | frozenset(self.told)
         else:
             names = self.named
         return sorted(names | self.owed | self.recheck)
 
-    def needs_sending(self, name: str, now: Resource) -> bool:
+    def needs_sending(self, name: str, latest: Resource) -> bool:
         last_sent = self.told.get(name)
-        return name in self.owed or last_sent is None or last_sent.version != now.version
+        return name in self.owed or last_sent is None or last_sent.version != latest.version
 
-    def parked(self, resource: Resource) -> bool:
+    def is_quarantined(self, resource: Resource) -> bool:
         """Return whether a NACK named this exact version of the resource."""
         return self.quarantine.get(resource.name) == resource.version
 
-    def settled(self, part: TypeIndex) -> bool:
-        """Return whether all of `part` has been sent and ACKed."""
+    def is_fully_acked(self, index: TypeIndex) -> bool:
+        """Return whether all of `index` has been sent and ACKed."""
         all_acked = all(response.heartbeat for response in self.in_flight)
-        return all_acked and self.refusal is None and self.current(part)
+        return all_acked and self.refusal is None and self.is_fully_sent(index)
 
-    def done(self, part: TypeIndex) -> bool:
-        """Return whether all of `part` has been ACKed, or has been sent to an unresponsive client."""
-        return self.settled(part) or (self.deaf and self.current(part))
+    def is_done(self, index: TypeIndex) -> bool:
+        """Return whether all of `index` has been ACKed, or has been sent to an unresponsive client."""
+        return self.is_fully_acked(index) or (self.is_unresponsive and self.is_fully_sent(index))
 
-    def refused(self, refusal: NackDetails) -> "Subscription":
+    def with_nack(self, nack: NackDetails) -> "Subscription":
         """Return a copy with the NACK replaced."""
-        return replace(self, refusal=refusal)
+        return replace(self, refusal=nack)
 
     @property
-    def whole_state(self) -> bool:
+    def sends_full_state(self) -> bool:
         """Whether each response lists all resources, so that omission means deletion."""
         return self.variant is Variant.SOTW and self.type_url in FULL_STATE_TYPES
 
 
 def apply_request(
-    subscription: Subscription | None, request: XdsRequest, variant: Variant, dialect: ClientKind
+    subscription: Subscription | None, request: XdsRequest, variant: Variant, client_kind: ClientKind
 ) -> tuple[Subscription, AckResult]:
     """Handle one request. `subscription` is None for the first request of a type on the stream."""
     if subscription is None:
-        return _open(request, variant, dialect), AckResult.NONE
+        return _open(request, variant, client_kind), AckResult.NONE
     is_repeated = (
         variant is Variant.SOTW
         and not subscription.in_flight
@@ -216,7 +216,7 @@ def apply_request(
     subscription, ack_result = _apply_ack_or_nack(subscription, request)
     if variant is Variant.DELTA:
         return _change_names(subscription, request), ack_result
-    return _replace_names(subscription, request, asks_again=is_repeated), ack_result
+    return _replace_names(subscription, request, is_repeated=is_repeated), ack_result
 
 
 def mark_for_resend(subscription: Subscription, names: Iterable[str]) -> Subscription:
@@ -225,13 +225,13 @@ def mark_for_resend(subscription: Subscription, names: Iterable[str]) -> Subscri
     return replace(subscription, owed=subscription.owed | wanted) if wanted else subscription
 
 
-def _open(request: XdsRequest, variant: Variant, dialect: ClientKind) -> Subscription:
+def _open(request: XdsRequest, variant: Variant, client_kind: ClientKind) -> Subscription:
     names = frozenset(request.names)
-    is_legacy_wildcard = not names and dialect.means_all(request.type_url)
+    is_legacy_wildcard = not names and client_kind.is_legacy_wildcard(request.type_url)
     opened = Subscription(
         variant=variant,
         type_url=request.type_url,
-        dialect=dialect,
+        dialect=client_kind,
         wildcard=is_legacy_wildcard or ANY in names,
         named=names - {ANY},
         ever_named=bool(names),
@@ -272,7 +272,7 @@ def _apply_ack_or_nack(subscription: Subscription, request: XdsRequest) -> tuple
 def _apply_ack(subscription: Subscription, response: XdsResponse) -> Subscription:
     if response.heartbeat:
         return subscription
-    accepted = {} if subscription.whole_state else dict(subscription.accepted)
+    accepted = {} if subscription.sends_full_state else dict(subscription.accepted)
     accepted.update(
         (resource.name, resource) for resource in response.resources if subscription.wants(resource.name)
     )
@@ -308,7 +308,7 @@ def _apply_nack(subscription: Subscription, response: XdsResponse, message: str)
     to_resend = sent.keys() - rejected.keys() if rejected or batch_size else set()
     if sent:
         to_resend |= set(response.removed)
-    if subscription.whole_state and rejected:
+    if subscription.sends_full_state and rejected:
         # The client keeps its last ACKed state, so compare the snapshot with that state.
         subscription = replace(subscription, told=subscription.accepted, seen=NEVER)
         to_resend = set()
@@ -326,7 +326,7 @@ def _remaining_quarantine(subscription: Subscription, response: XdsResponse) -> 
     if not subscription.quarantine:
         return subscription.quarantine
     # A full-state response lists a quarantined resource at its last ACKed version.
-    before = subscription.accepted if subscription.whole_state else {}
+    before = subscription.accepted if subscription.sends_full_state else {}
     replaced = {
         resource.name
         for resource in response.resources
@@ -366,17 +366,17 @@ def _change_names(subscription: Subscription, request: XdsRequest) -> Subscripti
     return _forget_unwanted(changed) if unsubscribed or subscription.wildcard != wildcard else changed
 
 
-def _replace_names(subscription: Subscription, request: XdsRequest, *, asks_again: bool) -> Subscription:
+def _replace_names(subscription: Subscription, request: XdsRequest, *, is_repeated: bool) -> Subscription:
     """Apply a state-of-the-world list of resource names, even if the nonce is stale."""
     names = frozenset(request.names)
     ever_named = subscription.ever_named or bool(names)
-    is_legacy_wildcard = not ever_named and subscription.dialect.means_all(subscription.type_url)
+    is_legacy_wildcard = not ever_named and subscription.dialect.is_legacy_wildcard(subscription.type_url)
     wildcard = is_legacy_wildcard or ANY in names
     named = names - {ANY}
     if named == subscription.named and wildcard == subscription.wildcard:
         # A repeated request with an ACKed nonce means that the client lost the resources. Envoy does this
         # when one update removes and adds resources that use the same secret or endpoints.
-        must_resend = asks_again and not subscription.whole_state
+        must_resend = is_repeated and not subscription.sends_full_state
         return replace(subscription, owed=subscription.owed | named) if must_resend else subscription
     changed = replace(
         subscription,

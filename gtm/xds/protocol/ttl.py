@@ -42,10 +42,10 @@ def heartbeat(state: StreamState, type_url: str, nonce: str) -> tuple[StreamStat
     """Build the heartbeat for one type. It is None if no resource has a TTL or an ACK is awaited."""
     subscription = state.subscriptions[type_url]
     expiring = tuple(_resources_with_ttl(subscription))
-    if not expiring or subscription.waits:
+    if not expiring or subscription.is_waiting_for_ack:
         return state, None
     response = XdsResponse(type_url=type_url, nonce=nonce, version="", resources=expiring, heartbeat=True)
-    return state.put(mark_response_pending(subscription, response)), response
+    return state.with_subscription(mark_response_pending(subscription, response)), response
 
 
 def _resources_with_ttl(subscription: Subscription) -> Iterator[Resource]:

@@ -107,15 +107,15 @@ def clusters_keeping_sessions(route: Route | None) -> set[ClusterName]:
 
 
 def session_assignments(
-    assignment: Resource, policy: Service, local: ClusterName, keeping: Collection[ClusterName]
+    assignment: Resource, service: Service, local: ClusterName, keeping: Collection[ClusterName]
 ) -> Iterator[Resource]:
     """Yield the load assignment for new sessions, and then its pinned copies."""
-    for pinned in ("", *policy.session_persistence.clusters):
+    for pinned in ("", *service.session_persistence.clusters):
         message = endpoint_pb2.ClusterLoadAssignment.FromString(assignment.body)
         for group in message.endpoints:
             cluster = local if group.locality.zone == names.LOCAL_ZONE else group.locality.sub_zone[1:]
             if cluster != pinned:
-                _add_session_values(group, policy.session_persistence.sessions, cluster)
+                _add_session_values(group, service.session_persistence.sessions, cluster)
             if cluster == pinned and cluster in keeping:
                 group.priority, group.load_balancing_weight.value = 0, FULL_WEIGHT
             else:

@@ -17,7 +17,7 @@ def add_session_persistence(
     memo: Memo,
 ) -> Mapping[ServiceKey, Service]:
     """Return the services with `session_persistence` set."""
-    destinations = memo.gather(_sessions_by_destination, http_routes)
+    destinations = memo.map_grouped(_sessions_by_destination, http_routes)
     if not destinations:
         return services
     cluster_names = tuple(sorted(clusters))

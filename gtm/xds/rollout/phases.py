@@ -79,8 +79,8 @@ class RoutePresence(Enum):
 class InFlightRoutes:
     """An unacknowledged route configuration. Its clusters include those of older, untracked versions."""
 
-    table: ParsedRouteConfig
-    live: frozenset[str]
+    route_config: ParsedRouteConfig
+    referenced_clusters: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,18 +90,20 @@ class RouteState:
     target: ParsedRouteConfig
     published: ParsedRouteConfig
     in_flight: tuple[InFlightRoutes, ...] = ()
-    held: ParsedRouteConfig | None = None
-    serial: int = 0
+    acked: ParsedRouteConfig | None = None
+    version_serial: int = 0
 
     @property
-    def live(self) -> frozenset[str]:
+    def referenced_clusters(self) -> frozenset[str]:
         """The Envoy clusters that the gateway's routes may use, now or after it applies pending updates."""
-        acked_clusters = self.held.clusters if self.held else frozenset()
-        return acked_clusters.union(self.published.clusters, *(flight.live for flight in self.in_flight))
+        acked_clusters = self.acked.clusters if self.acked else frozenset()
+        return acked_clusters.union(
+            self.published.clusters, *(flight.referenced_clusters for flight in self.in_flight)
+        )
 
     def mentions(self, text: bytes) -> bool:
         """Return whether a version that the gateway may use, now or later, contains `text`."""
-        tables = (self.held, self.published, *(flight.table for flight in self.in_flight))
+        tables = (self.acked, self.published, *(flight.route_config for flight in self.in_flight))
         return any(text in table.resource.body for table in tables if table is not None)
 
 
@@ -114,8 +116,8 @@ class PhaseState:
 
     published: XdsSnapshot | None = None
     routes: Mapping[str, RouteState] = field(default_factory=dict)
-    waiting: Mapping[Waiting, float] = field(default_factory=dict)
-    withdrawn: Mapping[str, float] = field(default_factory=dict)
+    waiting_since_s: Mapping[Waiting, float] = field(default_factory=dict)
+    withdrawn_since_s: Mapping[str, float] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
 
 
@@ -124,9 +126,9 @@ class RolloutStep:
     """The snapshot to publish, the overdue switches, and the time of the next scheduled step."""
 
     state: PhaseState
-    publish: XdsSnapshot
-    late: tuple[Waiting, ...] = ()
-    next_at: float | None = None
+    snapshot_to_publish: XdsSnapshot
+    overdue_switches: tuple[Waiting, ...] = ()
+    next_step_at_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,40 +143,47 @@ def advance_rollout(
     state: PhaseState,
     target: XdsSnapshot,
     acknowledged: Acknowledged,
-    now: float,
-    refused: Collection[bytes] = (),
+    now_s: float,
+    rejected_hosts: Collection[bytes] = (),
 ) -> RolloutStep:
     """Compute the next rollout step. Call it when the target changes, on each ACK, and at `next_step_at_s`.
 
     `rejected_hosts` lists serialised virtual hosts that would cause a NACK. They are removed from the
     published routes.
     """
-    state = _drop_rejected_hosts(state, refused) if refused else state
-    withdrawn = _withdrawn(state, target, now)
+    state = _drop_rejected_hosts(state, rejected_hosts) if rejected_hosts else state
+    withdrawn = _withdrawn(state, target, now_s)
     routes: dict[str, RouteState] = {}
     waiting: dict[Waiting, float] = {}
     for name, resource in target.of(ROUTE).items():
-        retained_hosts = [host for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S]
+        retained_hosts = [host for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S]
         routes[name], stuck = _route_step(
-            state, name, resource, acknowledged, retained_hosts if name == ListenerName.INGRESS else [], now
+            state, name, resource, acknowledged, retained_hosts if name == ListenerName.INGRESS else [], now_s
         )
-        waiting |= {key: state.waiting.get(key, now) for key in stuck}
+        waiting |= {key: state.waiting_since_s.get(key, now_s) for key in stuck}
     overdue = {
         name
-        for (kind, name), since in state.waiting.items()
-        if kind == _LISTENER and now - since >= PHASE_TIMEOUT_S
+        for (kind, name), since in state.waiting_since_s.items()
+        if kind == _LISTENER and now_s - since >= PHASE_TIMEOUT_S
     }
     listeners, delayed_listeners = select_listeners(
         state.published, target, lambda name: _clusters_acked([name], acknowledged, state.published), overdue
     )
-    waiting |= {(_LISTENER, name): state.waiting.get((_LISTENER, name), now) for name in delayed_listeners}
+    waiting |= {
+        (_LISTENER, name): state.waiting_since_s.get((_LISTENER, name), now_s) for name in delayed_listeners
+    }
     publish = _snapshot_to_publish(state, target, routes, listeners, acknowledged)
-    late = tuple(sorted(key for key, since in waiting.items() if now - since >= PHASE_TIMEOUT_S))
-    retained = {host: since for host, since in withdrawn.items() if now - since < WITHDRAWAL_HOLD_S}
+    late = tuple(sorted(key for key, since in waiting.items() if now_s - since >= PHASE_TIMEOUT_S))
+    retained = {host: since for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S}
     deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
     deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in late]
-    after = PhaseState(published=publish, routes=routes, waiting=waiting, withdrawn=withdrawn)
-    return RolloutStep(state=after, publish=publish, late=late, next_at=min(deadlines_s, default=None))
+    after = PhaseState(published=publish, routes=routes, waiting_since_s=waiting, withdrawn_since_s=withdrawn)
+    return RolloutStep(
+        state=after,
+        snapshot_to_publish=publish,
+        overdue_switches=late,
+        next_step_at_s=min(deadlines_s, default=None),
+    )
 
 
 def _drop_rejected_hosts(state: PhaseState, rejected_hosts: Collection[bytes]) -> PhaseState:
@@ -196,9 +205,9 @@ def services_served(state: PhaseState, acknowledged: Acknowledged) -> Served:
 
 def _served(state: PhaseState, acknowledged: Acknowledged, listener: Side) -> frozenset[ServiceKey]:
     routes = state.routes.get(listener.value)
-    if routes is None or routes.held is None or listener.value not in acknowledged.get(LISTENER, {}):
+    if routes is None or routes.acked is None or listener.value not in acknowledged.get(LISTENER, {}):
         return frozenset()
-    acked = routes.held
+    acked = routes.acked
     if _clusters_acked(acked.clusters, acknowledged, state.published):
         return acked.services
     return frozenset(
@@ -227,7 +236,11 @@ def _withdrawn(state: PhaseState, target: XdsSnapshot, now_s: float) -> dict[str
     if before is None or resource is None:
         return {}
     wanted = _parse_target(before, resource).hosts
-    return {name: state.withdrawn.get(name, now_s) for name in before.published.hosts if name not in wanted}
+    return {
+        name: state.withdrawn_since_s.get(name, now_s)
+        for name in before.published.hosts
+        if name not in wanted
+    }
 
 
 def _route_step(
@@ -235,12 +248,12 @@ def _route_step(
     name: str,
     resource: Resource,
     acknowledged: Acknowledged,
-    kept: list[str],
+    retained_hosts: list[str],
     now_s: float,
 ) -> tuple[RouteState, list[Waiting]]:
     before = state.routes.get(name)
     target = _parse_target(before, resource)
-    presence = _route_presence(acknowledged, name, known=before is not None)
+    presence = _route_presence(acknowledged, name, was_published=before is not None)
     version = acknowledged.get(ROUTE, {}).get(name)
     if before is not None:
         before = _record_route_ack(before, presence, version)
@@ -256,11 +269,11 @@ def _route_step(
             if _is_host_ready(host, acknowledged, state.published) and host.clusters <= published.keys():
                 return True
             # After the timeout, enforcing the new policies matters more than having the clusters ready.
-            is_late = now_s - state.waiting.get((name, host.name), now_s) >= PHASE_TIMEOUT_S
+            is_late = now_s - state.waiting_since_s.get((name, host.name), now_s) >= PHASE_TIMEOUT_S
             return is_late and host.name in old and with_current_policies(old[host.name], host) is None
 
-        composed = compose_virtual_hosts(old, target.hosts, ready=ready, kept=kept)
-        hosts, stuck = composed.hosts, composed.waiting
+        composed = compose_virtual_hosts(old, target.hosts, is_ready=ready, retained_hosts=retained_hosts)
+        hosts, stuck = composed.hosts, composed.waiting_host_names
         if with_new_policies := {
             key: with_current_policies(old[key], target.hosts[key]) or old[key] for key in stuck if key in old
         }:
@@ -270,12 +283,12 @@ def _route_step(
     return after, [(name, host) for host in (*stuck, *unacknowledged)]
 
 
-def _route_presence(acknowledged: Acknowledged, name: str, *, known: bool) -> RoutePresence:
+def _route_presence(acknowledged: Acknowledged, name: str, *, was_published: bool) -> RoutePresence:
     routes, clusters = acknowledged.get(ROUTE), acknowledged.get(CLUSTER)
     if routes is not None:
         return RoutePresence.HOLDS if name in routes else RoutePresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
-    return RoutePresence.UNKNOWN if clusters or (clusters is None and known) else RoutePresence.EMPTY
+    return RoutePresence.UNKNOWN if clusters or (clusters is None and was_published) else RoutePresence.EMPTY
 
 
 def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteConfig:
@@ -287,12 +300,12 @@ def _parse_target(before: RouteState | None, resource: Resource) -> ParsedRouteC
 def _record_route_ack(routes: RouteState, presence: RoutePresence, version: str | None) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
     if presence is RoutePresence.EMPTY:
-        last = InFlightRoutes(table=routes.published, live=routes.published.clusters)
+        last = InFlightRoutes(route_config=routes.published, referenced_clusters=routes.published.clusters)
         in_flight = routes.in_flight or (last,)
-        return replace(routes, held=None, in_flight=in_flight)
+        return replace(routes, acked=None, in_flight=in_flight)
     for index, flight in enumerate(routes.in_flight):
-        if flight.table.resource.version == version:
-            return replace(routes, held=flight.table, in_flight=routes.in_flight[index + 1 :])
+        if flight.route_config.resource.version == version:
+            return replace(routes, acked=flight.route_config, in_flight=routes.in_flight[index + 1 :])
     return routes
 
 
@@ -303,25 +316,32 @@ def _submit(
     if before is None:
         # After an agent restart, the gateway may already have this version.
         if table.resource.version == version:
-            return RouteState(target=target, published=table, held=table)
+            return RouteState(target=target, published=table, acked=table)
         return RouteState(
-            target=target, published=table, in_flight=(InFlightRoutes(table=table, live=table.clusters),)
+            target=target,
+            published=table,
+            in_flight=(InFlightRoutes(route_config=table, referenced_clusters=table.clusters),),
         )
     if table.resource.body == before.published.resource.body:
         return replace(before, target=target)
-    used = {flight.table.resource.version for flight in before.in_flight}
-    used |= {before.held.resource.version} if before.held else set()
-    serial = before.serial
+    used = {flight.route_config.resource.version for flight in before.in_flight}
+    used |= {before.acked.resource.version} if before.acked else set()
+    serial = before.version_serial
     if before.in_flight and table.resource.version in used:
         # The content returned to an earlier version. A new version string keeps the two ACKs distinct.
         serial += 1
-        renamed = table.resource.under(f"{table.resource.version}.{serial}")
+        renamed = table.resource.with_version(f"{table.resource.version}.{serial}")
         table = ParsedRouteConfig(resource=renamed, hosts=table.hosts)
-    flights = (*before.in_flight, InFlightRoutes(table=table, live=table.clusters))
+    flights = (*before.in_flight, InFlightRoutes(route_config=table, referenced_clusters=table.clusters))
     if len(flights) > _MAX_IN_FLIGHT:
-        merged = InFlightRoutes(table=flights[1].table, live=flights[0].live | flights[1].live)
+        merged = InFlightRoutes(
+            route_config=flights[1].route_config,
+            referenced_clusters=flights[0].referenced_clusters | flights[1].referenced_clusters,
+        )
         flights = (merged, *flights[2:])
-    return RouteState(target=target, published=table, in_flight=flights, held=before.held, serial=serial)
+    return RouteState(
+        target=target, published=table, in_flight=flights, acked=before.acked, version_serial=serial
+    )
 
 
 def _snapshot_to_publish(
@@ -378,7 +398,7 @@ def _referenced_clusters(
     """Return the Envoy clusters that any of the gateway's routes, listeners or JWT providers may use."""
     return frozenset().union(
         *(jwks_clusters(config) for config in configs.values() if is_jwt_config(config)),
-        *(route_state.live for route_state in routes.values()),
+        *(route_state.referenced_clusters for route_state in routes.values()),
         *(tcp_proxy_clusters(listener) for listener in listeners.values()),
     )
 
@@ -400,8 +420,8 @@ def tcp_proxy_clusters(listener: Resource) -> frozenset[str]:
 def select_listeners(
     published: XdsSnapshot | None,
     target: XdsSnapshot,
-    is_ready: Callable[[str], bool],
-    overdue: Collection[str],
+    is_cluster_ready: Callable[[str], bool],
+    overdue_listeners: Collection[str],
 ) -> tuple[Mapping[str, Resource], frozenset[str]]:
     """Return the listeners to publish, and the names of those held back until their clusters are ready.
 
@@ -414,10 +434,12 @@ def select_listeners(
         name
         for name, listener in wanted.items()
         if name in before
-        and name not in overdue
+        and name not in overdue_listeners
         and before[name] != listener
         and not all(
-            is_ready(cluster) for cluster in tcp_proxy_clusters(listener) if cluster in target_clusters
+            is_cluster_ready(cluster)
+            for cluster in tcp_proxy_clusters(listener)
+            if cluster in target_clusters
         )
     )
     return {name: before[name] if name in delayed else listener for name, listener in wanted.items()}, delayed

@@ -26,7 +26,7 @@ class VirtualHostSummary:
     """A virtual host's name, its domains with any duplicates, and the Envoy clusters that it routes to."""
 
     name: str
-    listed: tuple[str, ...]
+    listed_domains: tuple[str, ...]
     clusters: frozenset[str]
 
 
@@ -59,7 +59,7 @@ class Composition:
     """The virtual hosts to publish, and the names of those that cannot switch yet."""
 
     hosts: Mapping[str, ParsedVirtualHost]
-    waiting: frozenset[str]
+    waiting_host_names: frozenset[str]
 
 
 @lru_cache(maxsize=8)
@@ -87,7 +87,7 @@ def read_outlines(resource: Resource) -> Sequence[VirtualHostSummary]:
 def _read_part(part: bytes) -> tuple[VirtualHostSummary, ...]:
     return tuple(
         VirtualHostSummary(
-            name=host.name, listed=tuple(host.domains[:]), clusters=frozenset(clusters_of(host))
+            name=host.name, listed_domains=tuple(host.domains[:]), clusters=frozenset(clusters_of(host))
         )
         for host in route_pb2.RouteConfiguration.FromString(part).virtual_hosts[:]
     )
@@ -98,7 +98,11 @@ def _read_host(body: bytes) -> ParsedVirtualHost:
     listed_domains = tuple(host.domains[:])
     clusters = frozenset(clusters_of(host))
     return ParsedVirtualHost(
-        name=host.name, body=body, listed=listed_domains, domains=frozenset(listed_domains), clusters=clusters
+        name=host.name,
+        body=body,
+        listed_domains=listed_domains,
+        domains=frozenset(listed_domains),
+        clusters=clusters,
     )
 
 
@@ -121,8 +125,8 @@ def compose_virtual_hosts(
     old: Mapping[str, ParsedVirtualHost],
     new: Mapping[str, ParsedVirtualHost],
     *,
-    ready: Callable[[ParsedVirtualHost], bool],
-    kept: Iterable[str] = (),
+    is_ready: Callable[[ParsedVirtualHost], bool],
+    retained_hosts: Iterable[str] = (),
 ) -> Composition:
     """Switch each virtual host that is ready. The others keep their old version, or are omitted if new.
 
@@ -130,9 +134,9 @@ def compose_virtual_hosts(
     domains. A virtual host also waits while a host that has not switched still has one of its domains.
     """
     if old is new:
-        return Composition(hosts=new, waiting=frozenset())
+        return Composition(hosts=new, waiting_host_names=frozenset())
     changed = {name for name, host in new.items() if old.get(name) is not host and old.get(name) != host}
-    switching = {name for name in changed if ready(new[name])}
+    switching = {name for name in changed if is_ready(new[name])}
     while True:
         domains_in_use = frozenset().union(
             *(old[name].domains for name in changed - switching if name in old)
@@ -144,17 +148,21 @@ def compose_virtual_hosts(
     hosts = {name: new[name] for name in new if name not in changed or name in switching}
     hosts |= {name: old[name] for name in changed - switching if name in old}
     claimed = set().union(*(host.domains for host in hosts.values()))
-    hosts |= {name: old[name] for name in kept if name in old and not old[name].domains & claimed}
-    return Composition(hosts=hosts, waiting=frozenset(changed - switching))
+    hosts |= {name: old[name] for name in retained_hosts if name in old and not old[name].domains & claimed}
+    return Composition(hosts=hosts, waiting_host_names=frozenset(changed - switching))
 
 
 # While a virtual host's new version is pending or NACKed, its access policies and filters still apply.
 
 
 @lru_cache(maxsize=1 << 10)
-def with_current_policies(former: ParsedVirtualHost, wanted: ParsedVirtualHost) -> ParsedVirtualHost | None:
+def with_current_policies(
+    old_host: ParsedVirtualHost, new_host: ParsedVirtualHost
+) -> ParsedVirtualHost | None:
     """Return the old host with the new policies and filters; None if its routes cannot take them."""
-    body = with_security_of(former.body, wanted.body)
+    body = with_security_of(old_host.body, new_host.body)
     if body is None:
         return None
-    return replace(former, body=copy_enabled_filters(body, wanted.body, envoy_filters_in_host(wanted.body)))
+    return replace(
+        old_host, body=copy_enabled_filters(body, new_host.body, envoy_filters_in_host(new_host.body))
+    )

@@ -34,23 +34,23 @@ class AssignmentStream:
     def __init__(
         self,
         context: "grpc.aio.ServicerContext[Message, bytes]",
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         watch: SnapshotWatch,
         *,
-        serving: Callable[[], Position | None],
-        on_refusal: Callable[[NackDetails, str], None],
+        position_to_serve: Callable[[], Position | None],
+        on_nack: Callable[[NackDetails, str], None],
         on_sent: Callable[[XdsResponse, float], None],
-        on_answer: Callable[[str, float], None],
-        renderings: XdsResponseCache,
+        on_ack_or_nack: Callable[[str, float], None],
+        response_cache: XdsResponseCache,
     ) -> None:
         self._context = context
-        self._snapshots = board
+        self._snapshots = snapshots
         self._watch = watch
-        self._position_to_serve = serving
-        self._on_nack = on_refusal
+        self._position_to_serve = position_to_serve
+        self._on_nack = on_nack
         self._on_sent = on_sent
-        self._on_ack_or_nack = on_answer
-        self._response_cache = renderings
+        self._on_ack_or_nack = on_ack_or_nack
+        self._response_cache = response_cache
         self._subscribed_types: list[str] = []
         self._agent_resources: Resources = {}
         self._push_count = 0
@@ -63,9 +63,9 @@ class AssignmentStream:
         self._end_reason = reason
         self._watch.wake.set()
 
-    async def run(self, first: Message) -> None:
-        """Serve until the agent disconnects. `first` is the request that was already read."""
-        reader = asyncio.create_task(self._read(first))
+    async def run(self, first_request: Message) -> None:
+        """Serve until the agent disconnects. `first_request` is the request that was already read."""
+        reader = asyncio.create_task(self._read(first_request))
         try:
             while True:
                 await self._watch.wake.wait()

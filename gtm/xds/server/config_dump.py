@@ -55,21 +55,21 @@ class DumpedResource:
     listener: _Json | None = field(default=None, repr=False, hash=False)
 
 
-def resource_statuses(state: StreamState, view: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
+def resource_statuses(state: StreamState, snapshot: IndexedSnapshot | None) -> Iterator[ResourceStatus]:
     """Yield the status of each resource that the stream requested or was sent, sorted by type and name."""
     for type_url, subscription in sorted(state.subscriptions.items()):
-        index = view.of(type_url) if view else TypeIndex()
+        index = snapshot.of(type_url) if snapshot else TypeIndex()
         wanted = {name for name in index.resources if subscription.wants(name)}
         for name in sorted(wanted | subscription.told.keys() | subscription.named):
             yield _row(subscription, name, index.resources.get(name))
 
 
 def mark_rejected_rows(
-    rows: Iterable[ResourceStatus], refused: Mapping[tuple[str, str], str]
+    rows: Iterable[ResourceStatus], nack_messages: Mapping[tuple[str, str], str]
 ) -> Iterator[ResourceStatus]:
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
     for row in rows:
-        nack_message = refused.get((row.type_url, row.name))
+        nack_message = nack_messages.get((row.type_url, row.name))
         yield row if nack_message is None else replace(row, state=ERROR, error=row.error or nack_message)
 
 
@@ -77,7 +77,7 @@ def _row(subscription: Subscription, name: str, newest: Resource | None) -> Reso
     sent, accepted = subscription.told.get(name), subscription.accepted.get(name)
     nack = subscription.refusal
     is_nacked = nack is not None and sent is not None and nack.resources.get(name) == sent.version
-    is_quarantined = newest is not None and subscription.parked(newest)
+    is_quarantined = newest is not None and subscription.is_quarantined(newest)
     if is_nacked or is_quarantined:
         state = ERROR
     elif newest is None:
@@ -147,19 +147,19 @@ def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
             yield locality.get("priority", 0), internal.get("endpoint_id", text)
 
 
-def describe_difference(row: ResourceStatus, held: DumpedResource | None) -> str:
+def describe_difference(row: ResourceStatus, dumped: DumpedResource | None) -> str:
     """Describe how the client's resource differs from the desired one. Return "" if they match."""
-    if held is None:
+    if dumped is None:
         return "" if row.state == ABSENT or not row.wanted else "is missing"
     if not row.wanted:
         return "should have been removed"
-    if held.warming:
+    if dumped.warming:
         return "is warming: it waits for endpoints or secrets"
     if row.type_url == ENDPOINT:
-        return _endpoints_difference(row, held)
-    if _content_hash(held.version) == _content_hash(row.wanted) or _is_wanted_listener(row, held):
+        return _endpoints_difference(row, dumped)
+    if _content_hash(dumped.version) == _content_hash(row.wanted) or _is_wanted_listener(row, dumped):
         return ""
-    return f"has version {held.version or 'none'}, expected {row.wanted}"
+    return f"has version {dumped.version or 'none'}, expected {row.wanted}"
 
 
 def _is_wanted_listener(row: ResourceStatus, dumped: DumpedResource) -> bool:

@@ -50,11 +50,11 @@ class ClientStatusService:
     def __init__(
         self,
         *,
-        clients: Callable[[], Iterable[tuple[str, Iterable[ResourceStatus]]]],
-        may_ask: Callable[[PeerIdentity], bool],
+        list_clients: Callable[[], Iterable[tuple[str, Iterable[ResourceStatus]]]],
+        is_authorized: Callable[[PeerIdentity], bool],
     ) -> None:
-        self._list_clients = clients
-        self._is_authorized = may_ask
+        self._list_clients = list_clients
+        self._is_authorized = is_authorized
 
     def register(self, server: grpc.aio.Server) -> None:
         """Register the service. Call this before the server starts."""
@@ -74,7 +74,7 @@ class ClientStatusService:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         return csds_pb2.ClientStatusResponse(
             config=[
-                _client_config(node_id, rows, bare=request.exclude_resource_contents)
+                _client_config(node_id, rows, omit_contents=request.exclude_resource_contents)
                 for node_id, rows in self._list_clients()
                 if not predicates or any(matches(node_id) for matches in predicates)
             ]
@@ -104,7 +104,7 @@ def _node_id_predicate(matcher: _Untyped) -> Callable[[str], bool]:
     return lambda node_id: bool(test(fold(node_id), text))
 
 
-def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, bare: bool) -> _Untyped:
+def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, omit_contents: bool) -> _Untyped:
     config = csds_pb2.ClientConfig()
     config.node.id = node_id
     for row in rows:
@@ -118,7 +118,7 @@ def _client_config(node_id: str, rows: Iterable[ResourceStatus], *, bare: bool) 
         if row.error or row.wanted != row.version:
             entry.error_state.details = row.error
             entry.error_state.version_info = row.wanted
-        if row.body is not None and not bare:
+        if row.body is not None and not omit_contents:
             entry.xds_config.CopyFrom(any_pb2.Any(type_url=row.type_url, value=row.body))
     return config
 
@@ -140,14 +140,16 @@ def read_rows(config: _Untyped) -> Iterator[ResourceStatus]:
         )
 
 
-async def fetch_rows(agent: str, identity: IdentityFiles, node_id: str) -> list[ResourceStatus] | None:
+async def fetch_rows(
+    agent_address: str, identity: IdentityFiles, node_id: str
+) -> list[ResourceStatus] | None:
     """Fetch a gateway's status from the agent at `host:port` or `unix:/path`; None if it is not connected.
 
     Raises StatusUnreachable, with the agent's error message if any, or ConfigError for an invalid identity.
     """
     options = (("grpc.ssl_target_name_override", _AGENT_NAME), ("grpc.max_receive_message_length", -1))
     credentials = grpc_channel_credentials(identity)
-    async with grpc.aio.secure_channel(agent, credentials, options=options) as channel:
+    async with grpc.aio.secure_channel(agent_address, credentials, options=options) as channel:
         stub = csds_pb2_grpc.ClientStatusDiscoveryServiceStub(channel)
         request = csds_pb2.ClientStatusRequest()
         request.node_matchers.add().node_id.exact = node_id
@@ -158,7 +160,9 @@ async def fetch_rows(agent: str, identity: IdentityFiles, node_id: str) -> list[
                 "check that this is the agent's xds.listen address and that the identity belongs "
                 "to its cluster's trust domain"
             )
-            raise StatusUnreachable(f"{agent}: {error.code().name}: {error.details()}; {hint}") from error
+            raise StatusUnreachable(
+                f"{agent_address}: {error.code().name}: {error.details()}; {hint}"
+            ) from error
     for config in response.config:
         if config.node.id == node_id:
             return list(read_rows(config))

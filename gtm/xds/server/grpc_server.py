@@ -86,8 +86,8 @@ def discovery_handlers(serve: Serve) -> Iterator[grpc.GenericRpcHandler]:
         yield _service(service, method_suffix, partial(_stream, serve, type_url))
 
 
-async def _stream(serve: Serve, only: str, variant: Variant, _requests: Any, context: Any) -> None:
-    await serve(context, variant, only)
+async def _stream(serve: Serve, stream_type_url: str, variant: Variant, _requests: Any, context: Any) -> None:
+    await serve(context, variant, stream_type_url)
 
 
 def _service(
@@ -125,32 +125,32 @@ class XdsServer:
 
     def __init__(
         self,
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         *,
-        identify: Callable[[PeerIdentity, NodeInfo], str],
+        view_for_peer: Callable[[PeerIdentity, NodeInfo], str],
         on_status: Callable[[str, str, ClientStatus], None] | None = None,
         registry: CollectorRegistry,
-        serving: Callable[[str, Position | None], Position | None] = lambda _view, _client_position: Position(
-            0, 0
-        ),
+        position_to_serve: Callable[
+            [str, Position | None], Position | None
+        ] = lambda _view, _client_position: Position(0, 0),
         max_connection_age_s: float | None = None,
         admission: AdmissionRate | None = None,
-        patience_s: float = ACK_TIMEOUT_S,
-        beside: Sequence[Callable[[grpc.aio.Server], None]] = (),
-        name: str = "",
+        ack_timeout_s: float = ACK_TIMEOUT_S,
+        extra_services: Sequence[Callable[[grpc.aio.Server], None]] = (),
+        control_plane_id: str = "",
         authenticate: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
         push_assignments: bool = False,
     ) -> None:
         self._push_assignments = push_assignments
         self._agent_streams: set[AssignmentStream] = set()
         self._authenticate = authenticate
-        self._snapshots = board
-        self._extra_services = tuple(beside)
-        self._view_for_peer = identify
+        self._snapshots = snapshots
+        self._extra_services = tuple(extra_services)
+        self._view_for_peer = view_for_peer
         self._on_status = on_status
-        self._position_to_serve = serving
+        self._position_to_serve = position_to_serve
         self._admission = admission or AdmissionRate()
-        self._ack_timeout_s = patience_s
+        self._ack_timeout_s = ack_timeout_s
         self._reserved_until_s = 0.0
         self._options = list(_OPTIONS)
         if max_connection_age_s is not None:
@@ -161,9 +161,9 @@ class XdsServer:
         self._stream_tasks: set[asyncio.Task[None]] = set()
         self._stream_numbers = itertools.count(1)
         self._metrics = _Metrics(registry)
-        self._response_cache = XdsResponseCache(self._metrics.serialised.inc, name)
+        self._response_cache = XdsResponseCache(self._metrics.serialised.inc, control_plane_id)
 
-    async def start(self, listen: str, credentials: grpc.ServerCredentials | None) -> int:
+    async def start(self, listen_address: str, credentials: grpc.ServerCredentials | None) -> int:
         """Listen on `host:port` (0 = any port) or `unix:/path`. Return the port, or 1 for a Unix socket.
 
         Raises ListenError if the address cannot be bound.
@@ -174,14 +174,14 @@ class XdsServer:
             register(server)
         try:
             if credentials is None:
-                port = server.add_insecure_port(listen)
+                port = server.add_insecure_port(listen_address)
             else:
-                port = server.add_secure_port(listen, credentials)
+                port = server.add_secure_port(listen_address, credentials)
         except RuntimeError as error:
-            raise ListenError(f"can't listen on {listen}: {error}") from error
+            raise ListenError(f"can't listen on {listen_address}: {error}") from error
         await server.start()
         self._server = server
-        _log.info("xds server listening", listen=listen, port=port, tls=credentials is not None)
+        _log.info("xds server listening", listen=listen_address, port=port, tls=credentials is not None)
         return int(port)
 
     async def stop(self) -> None:
@@ -209,7 +209,7 @@ class XdsServer:
     def clients(self) -> Iterator[tuple[str, list[ResourceStatus]]]:
         """Yield the node ID and resource status of each connected client, from its newest streams."""
         for (view_name, node_id), streams in self._streams.items():
-            snapshot, _ = self._snapshots.view(view_name)
+            snapshot, _ = self._snapshots.view_name(view_name)
             yield (
                 node_id,
                 [
@@ -219,7 +219,7 @@ class XdsServer:
                 ],
             )
 
-    async def _serve(self, context: _Untyped, variant: Variant, only: str) -> None:
+    async def _serve(self, context: _Untyped, variant: Variant, stream_type_url: str) -> None:
         first_request = await context.read()
         if first_request is grpc.aio.EOF:
             return
@@ -230,7 +230,7 @@ class XdsServer:
             if self._push_assignments and PUSH_FEATURE in node.features and variant is Variant.DELTA:
                 await self._push(context, view, node, first_request)
             else:
-                await self._stream(context, variant, only, view, node, first_request)
+                await self._stream(context, variant, stream_type_url, view, node, first_request)
         except PermissionError as error:
             _log.warning("xds client refused", node=first_request.node.id, reason=str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
@@ -268,11 +268,11 @@ class XdsServer:
             context,
             self._snapshots,
             watch,
-            serving=lambda: self._position_to_serve(view, node.position),
-            on_refusal=partial(self._record_nack, view, node),
-            on_sent=self._metrics.sent,
-            on_answer=self._metrics.answered,
-            renderings=self._response_cache,
+            position_to_serve=lambda: self._position_to_serve(view, node.position),
+            on_nack=partial(self._record_nack, view, node),
+            on_sent=self._metrics.record_sent,
+            on_ack_or_nack=self._metrics.record_ack_or_nack,
+            response_cache=self._response_cache,
         )
         self._stream_tasks.add(task)
         self._agent_streams.add(stream)
@@ -288,7 +288,7 @@ class XdsServer:
         self,
         context: _Untyped,
         variant: Variant,
-        only: str,
+        stream_type_url: str,
         view: str,
         node: NodeInfo,
         first_request: _Untyped,
@@ -310,19 +310,19 @@ class XdsServer:
             watch,
             name=f"{secrets.token_hex(3)}-{next(self._stream_numbers)}",
             node=node,
-            only=only,
-            serving=lambda: self._position_to_serve(view, node.position),
+            stream_type_url=stream_type_url,
+            position_to_serve=lambda: self._position_to_serve(view, node.position),
             on_status=report,
-            on_refusal=partial(self._record_nack, view, node),
-            on_sent=self._metrics.sent,
-            on_answer=self._metrics.answered,
+            on_nack=partial(self._record_nack, view, node),
+            on_sent=self._metrics.record_sent,
+            on_ack_or_nack=self._metrics.record_ack_or_nack,
             on_heartbeat=lambda type_url: self._metrics.heartbeats.labels(_label(type_url)).inc(),
-            on_silence=lambda type_url: self._metrics.unanswered.labels(_label(type_url)).inc(),
-            renderings=self._response_cache,
-            patience_s=self._ack_timeout_s,
+            on_ack_timeout=lambda type_url: self._metrics.unanswered.labels(_label(type_url)).inc(),
+            response_cache=self._response_cache,
+            ack_timeout_s=self._ack_timeout_s,
         )
         self._stream_tasks.add(task)
-        streams[stream] = only
+        streams[stream] = stream_type_url
         self._metrics.streams.labels(variant.value).inc()
         report()
         try:
@@ -370,7 +370,7 @@ class _Metrics:
             buckets=_BUCKETS_S,
             registry=registry,
         )
-        self.answers = Histogram(
+        self.ack_latency = Histogram(
             "gtm_xds_server_ack_seconds",
             "Time from writing a response until the client's ACK or NACK.",
             ["type"],
@@ -400,19 +400,19 @@ class _Metrics:
 
         self._of_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
 
-    def sent(self, response: XdsResponse, age_s: float) -> None:
+    def record_sent(self, response: XdsResponse, age_s: float) -> None:
         responses, latency, _ = self._for_type(response.type_url)
         responses.inc()
         latency.observe(age_s)
 
-    def answered(self, type_url: str, lag_s: float) -> None:
+    def record_ack_or_nack(self, type_url: str, lag_s: float) -> None:
         self._for_type(type_url)[2].observe(lag_s)
 
     def _for_type(self, type_url: str) -> tuple[Counter, Histogram, Histogram]:
         """Return a type's labelled metrics. They are cached because a lookup costs as much as an update."""
         label = _label(type_url)
         if label not in self._of_type:
-            latency, ack_latency = self.latency.labels(label), self.answers.labels(label)
+            latency, ack_latency = self.latency.labels(label), self.ack_latency.labels(label)
             self._of_type[label] = self.responses.labels(label), latency, ack_latency
         return self._of_type[label]
 

@@ -114,10 +114,10 @@ class AttemptCounts(NamedTuple):
     subset: str
     caller: str
     errors: int
-    latency: Sequence[int]
+    latency_bucket_counts: Sequence[int]
     failed: int = 0
-    waiting: Sequence[int] = ()
-    statuses: Mapping[int, int] = {}
+    waiting_bucket_counts: Sequence[int] = ()
+    counts_by_status: Mapping[int, int] = {}
     answered_late: int = 0
     late_errors: int = 0
 
@@ -135,17 +135,17 @@ class GatewayLoad:
     interval_s: float
     requests_per_second: Mapping[ServiceKey, float]
     clients_per_second: Mapping[tuple[ServiceKey, str], float] = field(default_factory=dict)
-    sides: Mapping[str, SideTraffic] = field(default_factory=dict)
-    ejected: Mapping[str, int] = field(default_factory=dict)
+    listener_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
+    ejected_by_service: Mapping[str, int] = field(default_factory=dict)
     attempts: Sequence[AttemptCounts] = ()
-    attempts_s: float = 0.0
+    attempts_interval_s: float = 0.0
 
 
-def render_sink(*, node_id: str, upstream: str, interval_s: float = INTERVAL_S) -> Json:
+def render_sink(*, node_id: str, upstream_cluster: str, interval_s: float = INTERVAL_S) -> Json:
     """Return the bootstrap fields that make a gateway report its load to an Envoy cluster."""
     sink = {
         "@type": _SINK,
-        "grpc_service": {"envoy_grpc": {"cluster_name": upstream}},
+        "grpc_service": {"envoy_grpc": {"cluster_name": upstream_cluster}},
         "resource_detectors": [
             {
                 "name": "node",
@@ -226,10 +226,10 @@ def read_load(message: _Untyped) -> GatewayLoad:
         interval_s=longest_s,
         requests_per_second=rates,
         clients_per_second=clients,
-        sides=_read_listener_traffic(message, sum(clients.values()) if clients else None),
-        ejected=_read_ejected(message),
+        listener_traffic=_read_listener_traffic(message, sum(clients.values()) if clients else None),
+        ejected_by_service=_read_ejected(message),
         attempts=attempts,
-        attempts_s=attempts_s,
+        attempts_interval_s=attempts_s,
     )
 
 
@@ -269,8 +269,8 @@ class _AttemptStats:
             self.errors,
             latency,
             failed=sum(self.ended[:UNANSWERED_BUCKET]) - sum(latency),
-            waiting=[self.waiting.get(str(age_ms), 0) for age_ms in names.WAITED_MS],
-            statuses=self.statuses,
+            waiting_bucket_counts=[self.waiting.get(str(age_ms), 0) for age_ms in names.WAITED_MS],
+            counts_by_status=self.statuses,
             answered_late=sum(succeeded[UNANSWERED_BUCKET:]),
             late_errors=min(self.errors, sum(self.failed[UNANSWERED_BUCKET:-1])),
         )
@@ -384,11 +384,11 @@ class LoadReportService:
     def __init__(
         self,
         *,
-        identify: Callable[[PeerIdentity, NodeInfo], str],
+        identify_gateway: Callable[[PeerIdentity, NodeInfo], str],
         on_load: Callable[[str, GatewayLoad], None],
         registry: CollectorRegistry,
     ) -> None:
-        self._identify = identify
+        self._identify = identify_gateway
         self._on_load = on_load
         self._reports = Counter("gtm_load_reports", "Load reports received.", registry=registry)
 

@@ -20,8 +20,8 @@ _Key = tuple[Variant, str, str, tuple[Resource, ...], tuple[str, ...], bool, boo
 class XdsResponseCache:
     """The response cache for all streams of one server."""
 
-    def __init__(self, on_serialised: Callable[[], None] = lambda: None, server: str = "") -> None:
-        self._control_plane_id = server
+    def __init__(self, on_serialised: Callable[[], None] = lambda: None, control_plane_id: str = "") -> None:
+        self._control_plane_id = control_plane_id
         self._entries: OrderedDict[_Key, bytes] = OrderedDict()
         self._size_bytes = 0
         self._on_serialised = on_serialised

@@ -54,42 +54,42 @@ class SnapshotCache:
         self.on_watch: Callable[[str], None] = lambda _view: None
         """Called with the view of each new watch, so that a publisher can build views on demand."""
 
-    def publish(self, view: str, snapshot: XdsSnapshot, *, wake_others: bool = True) -> None:
+    def publish(self, view_name: str, snapshot: XdsSnapshot, *, wake_others: bool = True) -> None:
         """Replace a view's snapshot, and wake its streams if any resource changed.
 
         `wake_others` also wakes the unserved streams of other views, in case they depend on this one.
         """
-        entry = self._entries.get(view)
+        entry = self._entries.get(view_name)
         changed = entry is None or _differs(entry.snapshot, snapshot)
         if entry is None:
-            entry = self._entries[view] = _CacheEntry(snapshot, 0.0)
+            entry = self._entries[view_name] = _CacheEntry(snapshot, 0.0)
         entry.snapshot = snapshot
         if changed:
             entry.changed_at_s = time.monotonic()
-            for watch in self._watches.get(view, ()):
+            for watch in self._watches.get(view_name, ()):
                 watch.wake.set()
-        self.ask_again(None if wake_others else view)
+        self.wake_pending(None if wake_others else view_name)
 
-    def withdraw(self, view: str) -> None:
+    def withdraw(self, view_name: str) -> None:
         """Remove a view. Its streams end, and new streams wait until the view is published again."""
-        if self._entries.pop(view, None) is not None:
-            for watch in self._watches.get(view, ()):
+        if self._entries.pop(view_name, None) is not None:
+            for watch in self._watches.get(view_name, ()):
                 watch.wake.set()
 
-    def ask_again(self, view: str | None = None) -> None:
+    def wake_pending(self, view_name: str | None = None) -> None:
         """Wake one view's unserved streams, or all. They can become servable without a snapshot change."""
-        watches = self._pending_watches if view is None else self._watches.get(view, ())
+        watches = self._pending_watches if view_name is None else self._watches.get(view_name, ())
         for watch in watches:
             if watch in self._pending_watches:
                 watch.wake.set()
 
-    def get(self, view: str) -> XdsSnapshot | None:
-        entry = self._entries.get(view)
+    def get(self, view_name: str) -> XdsSnapshot | None:
+        entry = self._entries.get(view_name)
         return entry.snapshot if entry else None
 
-    def view(self, view: str) -> tuple[IndexedSnapshot | None, float]:
+    def view_name(self, view_name: str) -> tuple[IndexedSnapshot | None, float]:
         """Return the latest indexed snapshot and the monotonic time of its last change, in seconds."""
-        entry = self._entries.get(view)
+        entry = self._entries.get(view_name)
         if entry is None:
             return None, 0.0
         if entry.indexed_snapshot is not entry.snapshot:
@@ -97,16 +97,16 @@ class SnapshotCache:
             entry.indexed_snapshot = entry.snapshot
         return entry.index, entry.changed_at_s
 
-    def changed_at_s(self, view: str) -> float:
+    def changed_at_s(self, view_name: str) -> float:
         """Return the monotonic time of a published view's last change."""
-        return self._entries[view].changed_at_s
+        return self._entries[view_name].changed_at_s
 
-    def watch(self, view: str) -> SnapshotWatch:
+    def watch(self, view_name: str) -> SnapshotWatch:
         """Create a watch, which is pending until `accept` is called."""
-        watch = SnapshotWatch(view)
-        self._watches.setdefault(view, set()).add(watch)
+        watch = SnapshotWatch(view_name)
+        self._watches.setdefault(view_name, set()).add(watch)
         self._pending_watches.add(watch)
-        self.on_watch(view)
+        self.on_watch(view_name)
         return watch
 
     def accept(self, watch: SnapshotWatch) -> None:
@@ -122,10 +122,10 @@ class SnapshotCache:
         if not watches:
             self._watches.pop(watch.view_name, None)
 
-    def is_watched(self, view: str) -> bool:
+    def is_watched(self, view_name: str) -> bool:
         """Return whether any stream is served this view or is waiting for it."""
-        return view in self._watches
+        return view_name in self._watches
 
     @property
-    def watching(self) -> int:
+    def watch_count(self) -> int:
         return sum(len(watches) for watches in self._watches.values())

@@ -43,44 +43,44 @@ class XdsStream:
         self,
         context: Any,
         variant: Variant,
-        board: SnapshotCache,
+        snapshots: SnapshotCache,
         watch: SnapshotWatch,
         *,
         name: str,
         node: NodeInfo,
-        only: str,
-        serving: Callable[[], Position | None],
+        stream_type_url: str,
+        position_to_serve: Callable[[], Position | None],
         on_status: Callable[[], None],
-        on_refusal: Callable[[NackDetails, str], None],
+        on_nack: Callable[[NackDetails, str], None],
         on_sent: Callable[[XdsResponse, float], None],
-        on_answer: Callable[[str, float], None],
+        on_ack_or_nack: Callable[[str, float], None],
         on_heartbeat: Callable[[str], None],
-        on_silence: Callable[[str], None],
-        renderings: XdsResponseCache,
-        patience_s: float,
+        on_ack_timeout: Callable[[str], None],
+        response_cache: XdsResponseCache,
+        ack_timeout_s: float,
     ) -> None:
         self._context = context
         self._variant = variant
-        self._snapshots = board
+        self._snapshots = snapshots
         self._watch = watch
         self._name = name
-        self._stream_type_url = only
-        self._position_to_serve = serving
+        self._stream_type_url = stream_type_url
+        self._position_to_serve = position_to_serve
         self._on_status = on_status
-        self._on_nack = on_refusal
+        self._on_nack = on_nack
         self._on_sent = on_sent
-        self._on_ack_or_nack = on_answer
+        self._on_ack_or_nack = on_ack_or_nack
         self._on_heartbeat = on_heartbeat
-        self._on_ack_timeout = on_silence
-        self._response_cache = renderings
-        self._ack_timeout_s = patience_s
+        self._on_ack_timeout = on_ack_timeout
+        self._response_cache = response_cache
+        self._ack_timeout_s = ack_timeout_s
         self._with_ttl = node.understands_ttl(variant)
         self._joins_marker = variant is Variant.DELTA and JOINED_FEATURE in node.features
         self._renew_at_s: float | None = None
         self._written_at_s: dict[str, float] = {}
         self._timed_out_at_s: dict[str, float] = {}
         self._requested_at_s: dict[str, float] = {}
-        self._state = StreamState(variant=variant, dialect=node.dialect)
+        self._state = StreamState(variant=variant, dialect=node.client_kind)
         self._response_count = 0
         self._end_reason = ""
         self._reported_state: StreamState | None = None
@@ -92,7 +92,7 @@ class XdsStream:
 
     @property
     def status(self) -> ClientStatus:
-        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
         return stream_client_status(self._state, snapshot, connected=True)
 
     def end(self, reason: str) -> None:
@@ -100,12 +100,12 @@ class XdsStream:
         self._end_reason = reason
         self._watch.wake.set()
 
-    async def run(self, first: Any) -> None:
-        """Serve until the client half-closes or disconnects. `first` is the request that was already read.
+    async def run(self, first_request: Any) -> None:
+        """Serve until the client half-closes or disconnects. `first_request` is the request that was already read.
 
         Raises PermissionError if the view is withdrawn.
         """
-        reader = asyncio.create_task(self._read(first), name=f"xds-read-{self._name}")
+        reader = asyncio.create_task(self._read(first_request), name=f"xds-read-{self._name}")
         finished = False
         try:
             while not finished:
@@ -142,9 +142,9 @@ class XdsStream:
 
     def _ack_deadlines(self) -> Iterator[tuple[float, str, Callable[[Subscription], Subscription]]]:
         """Yield the deadline, type URL and timeout action of each wait for an ACK."""
-        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
         for type_url, subscription in self._state.subscriptions.items():
-            if subscription.in_flight and not subscription.deaf:
+            if subscription.in_flight and not subscription.is_unresponsive:
                 since_s = self._written_at_s[subscription.in_flight[0].nonce]
                 yield (
                     max(since_s, self._timed_out_at_s.get(type_url, 0.0)) + self._ack_timeout_s,
@@ -152,9 +152,9 @@ class XdsStream:
                     handle_ack_timeout,
                 )
             if (
-                subscription.waits
+                subscription.is_waiting_for_ack
                 and snapshot is not None
-                and not subscription.current(snapshot.of(type_url))
+                and not subscription.is_fully_sent(snapshot.of(type_url))
             ):
                 yield self._written_at_s[subscription.last_nonce] + ACK_WAIT_S, type_url, stop_waiting_for_ack
 
@@ -163,7 +163,7 @@ class XdsStream:
         for deadline_s, type_url, on_timeout in list(self._ack_deadlines()):
             if deadline_s > now_s:
                 continue
-            self._state = self._state.put(on_timeout(self._state.subscriptions[type_url]))
+            self._state = self._state.with_subscription(on_timeout(self._state.subscriptions[type_url]))
             if on_timeout is handle_ack_timeout:
                 self._timed_out_at_s[type_url] = self._requested_at_s[type_url] = now_s
                 self._on_ack_timeout(type_url)
@@ -209,7 +209,7 @@ class XdsStream:
             self._on_ack_or_nack(request.type_url, time.monotonic() - self._written_at_s[request.nonce])
         if ack_result is AckResult.NACK:
             self._record_nack(request.type_url)
-        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
         if (
             self._watch.holding_back
             or snapshot is None
@@ -225,13 +225,13 @@ class XdsStream:
         nack = subscription.refusal
         assert nack is not None
         redacted = NackDetails(message=redact(nack.message), version=nack.version, resources=nack.resources)
-        self._state = self._state.put(subscription.refused(redacted))
+        self._state = self._state.with_subscription(subscription.with_nack(redacted))
         self._on_nack(redacted, type_url)
         self._report()  # report now, because the next NACK of this type replaces this one
 
     async def _accept(self) -> bool:
         """Start serving if a suitable snapshot exists, and notify the client with the initial metadata."""
-        snapshot, _ = self._snapshots.view(self._watch.view_name)
+        snapshot, _ = self._snapshots.view_name(self._watch.view_name)
         position = self._position_to_serve() if snapshot is not None else None
         if position is None:
             return False
@@ -242,7 +242,7 @@ class XdsStream:
     async def _write(self) -> None:
         """Send all due responses, building each one from the latest snapshot."""
         while True:
-            snapshot, changed_at_s = self._snapshots.view(self._watch.view_name)
+            snapshot, changed_at_s = self._snapshots.view_name(self._watch.view_name)
             if snapshot is None:
                 return
             nonce = f"{self._name}.{self._response_count + 1}"

@@ -35,19 +35,24 @@ class SidecarTrust:
     """The cluster's trust domain, its gateways' SPIFFE ID, its meshes' domains and the fleet's aliases."""
 
     trust_domain: str
-    gateway: str
-    meshes: tuple[str, ...]
-    fleet: WorkloadTrust
+    gateway_spiffe_id: str
+    mesh_trust_domains: tuple[str, ...]
+    fleet_trust: WorkloadTrust
 
     def on_caller(self, check: Check) -> Check:
         """Return a check that reads the recorded caller, whose ID is in a cluster's trust domain."""
-        return replace(self.fleet.with_aliases(check), of=RequestAttribute.WORKLOAD)
+        return replace(self.fleet_trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
 
     def on_certificate(self, check: Check) -> Check:
         """Return a check that reads a certificate, where a mesh's domain counts as the cluster's."""
         own_domain = self.trust_domain
-        aliases = [own_domain, *(alias for alias, domains in self.fleet.aliases if own_domain in domains)]
-        local = WorkloadTrust(aliases=tuple((alias, (own_domain, *self.meshes)) for alias in aliases))
+        aliases = [
+            own_domain,
+            *(alias for alias, domains in self.fleet_trust.aliases if own_domain in domains),
+        ]
+        local = WorkloadTrust(
+            aliases=tuple((alias, (own_domain, *self.mesh_trust_domains)) for alias in aliases)
+        )
         return local.with_aliases(check)
 
 
@@ -56,7 +61,7 @@ def for_direct_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecuri
     bound = replace_identity_checks(port.security, lambda check, _: trust.on_caller(check))
     bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
     anonymous = AccessPolicy("PeerAuthentication STRICT", Not(Check(RequestAttribute.WORKLOAD, "present")))
-    return bound if port.plaintext else replace(bound, deny=(anonymous, *bound.deny))
+    return bound if port.accepts_plaintext else replace(bound, deny=(anonymous, *bound.deny))
 
 
 def for_gateway_requests(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
@@ -72,13 +77,13 @@ def for_connections(port: InboundPort, trust: SidecarTrust) -> ServiceSecurity:
     proxied = replace_identity_checks(
         _after_gateway(port.security, trust), lambda _, is_allow_policy: NEVER if is_allow_policy else ALWAYS
     )
-    gateway = Check(RequestAttribute.IDENTITY, "exact", trust.gateway)
+    gateway = Check(RequestAttribute.IDENTITY, "exact", trust.gateway_spiffe_id)
 
     def by_peer(
         for_gateway: tuple[AccessPolicy, ...], for_others: tuple[AccessPolicy, ...]
     ) -> tuple[AccessPolicy, ...]:
         return tuple(
-            AccessPolicy(policy.name, all_of_conditions([peer, policy.when]))
+            AccessPolicy(policy.name, all_of_conditions([peer, policy.condition]))
             for peer, policies in ((gateway, for_gateway), (Not(gateway), for_others))
             for policy in policies
         )
@@ -93,17 +98,17 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrust) -> ServiceSec
     They favour the caller if the gateway made the whole decision. Without enforcement, it may have admitted
     the caller by a rule on identities that it did not check, so they fail closed.
     """
-    gateway_decided = trust.fleet.enforce or not needs_workload_identity(security)
+    gateway_decided = trust.fleet_trust.enforce or not needs_workload_identity(security)
 
     def is_unknown(check: Check) -> bool:
-        if check.of is RequestAttribute.IDENTITY:
+        if check.attribute is RequestAttribute.IDENTITY:
             return names_gateway(check)
-        return check.of is not RequestAttribute.PATH and check.key != (":method",)
+        return check.attribute is not RequestAttribute.PATH and check.key != (":method",)
 
-    def resolve(condition: Condition, admits: bool) -> Condition:
-        return resolve_unknown_checks(condition, is_unknown, fits=admits == gateway_decided)
+    def resolve(condition: Condition, is_allow_policy: bool) -> Condition:
+        return resolve_unknown_checks(condition, is_unknown, assume_match=is_allow_policy == gateway_decided)
 
-    return replace(_map_policies(security, resolve), tokens=(), audit=())
+    return replace(_map_policies(security, resolve), jwt_issuers=(), audit=())
 
 
 def _map_policies(
@@ -112,7 +117,7 @@ def _map_policies(
     """Change each policy's condition. The flag is true for ALLOW policies."""
 
     def map_all(policies: tuple[AccessPolicy, ...], *, is_allow: bool = False) -> tuple[AccessPolicy, ...]:
-        return tuple(AccessPolicy(policy.name, change(policy.when, is_allow)) for policy in policies)
+        return tuple(AccessPolicy(policy.name, change(policy.condition, is_allow)) for policy in policies)
 
     allow = None if security.allow is None else map_all(security.allow, is_allow=True)
     return replace(security, deny=map_all(security.deny), allow=allow, audit=map_all(security.audit))
@@ -121,8 +126,8 @@ def _map_policies(
 def _without_forwarded_addresses(condition: Condition) -> Condition:
     """Test the connection's address instead of X-Forwarded-For, which a direct caller can forge."""
     if isinstance(condition, Check):
-        forwarded = condition.of is RequestAttribute.CLIENT_ADDRESS
-        return replace(condition, of=RequestAttribute.PEER_ADDRESS) if forwarded else condition
+        forwarded = condition.attribute is RequestAttribute.CLIENT_ADDRESS
+        return replace(condition, attribute=RequestAttribute.PEER_ADDRESS) if forwarded else condition
     if isinstance(condition, Not):
-        return negate_condition(_without_forwarded_addresses(condition.part))
-    return replace(condition, parts=tuple(map(_without_forwarded_addresses, condition.parts)))
+        return negate_condition(_without_forwarded_addresses(condition.condition))
+    return replace(condition, conditions=tuple(map(_without_forwarded_addresses, condition.conditions)))

@@ -31,8 +31,8 @@ def render_sidecar_bootstrap(
     node_id: str,
     cluster: ClusterName,
     agent_address: str,
-    admin: str,
-    secrets: PurePath,
+    admin_address: str,
+    secrets_directory: PurePath,
     options: SidecarOptions,
     memory_limit_bytes: int = 0,
 ) -> str:
@@ -43,7 +43,7 @@ def render_sidecar_bootstrap(
     """
     generic = {
         "@type": f"{_TYPES}.http.injected_credentials.generic.v3.Generic",
-        "credential": file_secret_reference(secrets, _CREDENTIAL),
+        "credential": file_secret_reference(secrets_directory, _CREDENTIAL),
         "header": CREDENTIAL_HEADER,
     }
     injector = {
@@ -55,10 +55,10 @@ def render_sidecar_bootstrap(
         {"name": "envoy.filters.http.credential_injector", "typed_config": injector},
         {"name": "envoy.filters.http.upstream_codec", "typed_config": codec},
     ]
-    trust: Json = {"validation_context_sds_secret_config": file_secret_reference(secrets, _TRUST)}
+    trust: Json = {"validation_context_sds_secret_config": file_secret_reference(secrets_directory, _TRUST)}
     document = {
         "node": {"id": node_id, "cluster": cluster, "metadata": asdict(options)},
-        **admin_and_limits(admin, memory_limit_bytes),
+        **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
         "static_resources": {"clusters": [agent_cluster(agent_address, trust, filters)]},
         "layered_runtime": {"layers": [REGEX_LIMIT_LAYER]},
@@ -67,12 +67,12 @@ def render_sidecar_bootstrap(
 
 
 def render_sidecar_secrets(
-    *, cluster: ClusterName, trust_domain: str, bundle: PurePath, token: PurePath
+    *, cluster: ClusterName, trust_domain: str, bundle_path: PurePath, token_path: PurePath
 ) -> dict[str, str]:
     """Return the SDS files by name. They hold only the paths of the trust bundle and the token."""
     credential: Json = {
         "@type": f"{_TYPES}.transport_sockets.tls.v3.Secret",
         "name": _CREDENTIAL,
-        "generic_secret": {"secret": {"filename": str(token)}},
+        "generic_secret": {"secret": {"filename": str(token_path)}},
     }
-    return render_secret_files([agent_trust_secret(cluster, trust_domain, bundle), credential])
+    return render_secret_files([agent_trust_secret(cluster, trust_domain, bundle_path), credential])

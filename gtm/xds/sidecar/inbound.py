@@ -53,7 +53,7 @@ def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     cluster.load_assignment.cluster_name = name
     endpoint = cluster.load_assignment.endpoints.add().lb_endpoints.add().endpoint
-    endpoint.address.CopyFrom(socket_address(*port.application))
+    endpoint.address.CopyFrom(socket_address(*port.application_address))
     protocols: Sequence[str] = ()
     if port.protocol in {"tcp", "tls"}:
         secure = _tcp_filters(name, authorization.for_connections(port, trust))
@@ -73,7 +73,7 @@ def _port_resources(port: InboundPort, trust: SidecarTrust) -> Iterator[Resource
         transport_socket=tls.inbound_socket(protocols),
         transport_socket_connect_timeout=seconds(5),
     )
-    if port.plaintext:
+    if port.accepts_plaintext:
         _accept_plaintext(listener, port, chain)
         listener.filter_chains.add(filters=plain)
     yield make_resource(LISTENER, name, listener)
@@ -113,14 +113,14 @@ def _http_filter(name: str, port: InboundPort, trust: SidecarTrust) -> listener_
     manager.http1_safe_max_connection_duration = True
     manager.forward_client_cert_details = manager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
-    record_sidecar_caller(manager, trust.gateway, trust.trust_domain)
+    record_sidecar_caller(manager, trust.gateway_spiffe_id, trust.trust_domain)
     return http.manager_filter(manager)
 
 
 def _routes(name: str, port: InboundPort, trust: SidecarTrust) -> Resource:
     proxied, direct = http.route_to(name), http.route_to(name)
     peer = proxied.match.headers.add(name=PEER_HEADER)
-    peer.string_match.exact = f"peer={trust.gateway}"
+    peer.string_match.exact = f"peer={trust.gateway_spiffe_id}"
     caller = f"%DYNAMIC_METADATA({CALLER_METADATA}:{WORKLOAD_KEY})%"
     for route, security in (
         (proxied, authorization.for_gateway_requests(port, trust)),

@@ -47,7 +47,7 @@ class LocalCluster:
     name: ClusterName
     trust_domain: str
     bundle_pem: str
-    gateways: tuple[tuple[str, int], ...]
+    gateway_addresses: tuple[tuple[str, int], ...]
 
 
 def inbound_resources(
@@ -63,13 +63,13 @@ def inbound_resources(
 
 
 def build_sidecar_snapshot(
-    local: LocalCluster,
+    local_cluster: LocalCluster,
     options: SidecarOptions,
     key_pair: Resource,
     inbound: tuple[Resource, Resource] | None,
 ) -> XdsSnapshot:
     """Build a sidecar's snapshot. `inbound` is the result of `inbound_resources`."""
-    resources = [key_pair, *_gateway_resources(local), _outbound_listener(*options.outbound_socket)]
+    resources = [key_pair, *_gateway_resources(local_cluster), _outbound_listener(*options.outbound_socket)]
     if inbound is not None:
         packed, trust = inbound
         resources += [trust, *_unpack_inbound(packed, options.inbound)]
@@ -109,7 +109,7 @@ def _gateway_resources(local: LocalCluster) -> tuple[Resource, ...]:
     )
     endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=_GATEWAYS)
     group = endpoints.endpoints.add()
-    for address, port in local.gateways:
+    for address, port in local.gateway_addresses:
         group.lb_endpoints.add().endpoint.address.CopyFrom(socket_address(address, port))
     identities = [gateway_id(local.trust_domain, local.name)]
     return (

@@ -27,10 +27,10 @@ def outbound_socket(cluster: ClusterName) -> base_pb2.TransportSocket:
     return base_pb2.TransportSocket(name=_TLS, typed_config=pack(context))
 
 
-def inbound_socket(protocols: Sequence[str]) -> base_pb2.TransportSocket:
+def inbound_socket(alpn_protocols: Sequence[str]) -> base_pb2.TransportSocket:
     """Build the socket that requires a certificate from the cluster's trust domain or one of its meshes."""
     context = tls_pb2.DownstreamTlsContext(
-        common_tls_context=_context(WORKLOAD_TRUST, protocols),
+        common_tls_context=_context(WORKLOAD_TRUST, alpn_protocols),
         require_client_certificate=boolean(True),
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,

@@ -58,7 +58,7 @@ def _service_assignments(
     edition: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    found, service = _planned_assignments(edition, cluster, key), edition.catalog.services[key].policy
+    found, service = _planned_assignments(edition, cluster, key), edition.catalog.services[key].service
     if not service.session_persistence.sessions:
         return found
     planned = edition.ways[key].planned
@@ -79,7 +79,7 @@ def _planned_assignments(
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
     places, ways, parts = edition.catalog.places, edition.ways[key], edition.catalog.services[key]
-    every = bool(parts.policy.session_persistence.sessions)  # a session may be pinned to any cluster
+    every = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
     whole = serialised_localities(ways, cluster, places, all_fallbacks=every)
     yield _shared_load_assignment(names.egress_cluster(key), tuple(whole))
     for one in parts.narrower:

@@ -26,7 +26,7 @@ def patch_findings(
     catalog = read_catalog(World(documents=Map(found), created=Map(created or {})))
     return [
         Finding(
-            severity=Severity.ERROR if each.refused else Severity.WARNING,
+            severity=Severity.ERROR if each.is_rejected else Severity.WARNING,
             document=str(each.document),
             path=each.path,
             message=each.message,

@@ -111,7 +111,7 @@ class ScopedCatalog:
             and (
                 key in self.visible
                 or self.scope.name in basis.reports
-                or (basis.policy is None and self.scope.imports_namespace(key.namespace))
+                or (basis.service is None and self.scope.imports_namespace(key.namespace))
             )
         }
         return (
@@ -143,9 +143,9 @@ def scope_catalog(
     if conflict := _conflict(whole, seen):
         why = f"it would change the protocol or session persistence of {conflict}"
         seen, findings = whole, (*findings, f"{cluster}: exportTo of rules is ignored, because {why}")
-    for_clients = public.union(*(_destinations(whole.services[key].policy) for key in public))
+    for_clients = public.union(*(_destinations(whole.services[key].service) for key in public))
     needed = for_clients.union(
-        exported, visible, scopes.used_by_patches, *(_destinations(seen.services[k].policy) for k in visible)
+        exported, visible, scopes.used_by_patches, *(_destinations(seen.services[k].service) for k in visible)
     )
     split = splits.hosts_in(cluster) if splits else {}
     seen_split = split if seen is whole else read_subset_splits(seen, plan, None).hosts_in(cluster)
@@ -178,7 +178,7 @@ def scope_catalog(
 
 def _with_services(whole: Catalog, services: Mapping[ServiceKey, ServiceParts]) -> Catalog:
     """Return a catalog with these services, and only their telemetry and WasmPlugins."""
-    telemetries = tuple(dict.fromkeys(parts.policy.telemetry for parts in services.values()))
+    telemetries = tuple(dict.fromkeys(parts.service.telemetry for parts in services.values()))
     plugins = whole.plugins
     by_service = {key: own for key, own in plugins.by_service.items() if key in services}
     if len(by_service) < len(plugins.by_service):
@@ -194,7 +194,7 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
     found = {key for key, parts in services.items() if parts.hosts.guests}
-    with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.policy.hosts.public)}
+    with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
         spec = scopes.documents[key].spec
         named = (*spec.routing.order, *spec.routing.weights, *(each.cluster for each in spec.targets or ()))
@@ -202,7 +202,7 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
             found.add(key)
     # Otherwise a wildcard would route a missing host's clients to the wrong service.
     served = (
-        host for key in found for host in (*with_hosts.get(key, ()), *services[key].policy.hosts.attached)
+        host for key in found for host in (*with_hosts.get(key, ()), *services[key].service.hosts.attached)
     )
     wildcards = [host for host in served if "*" in host]
     return found | {key for key, own in with_hosts.items() if matches_host(wildcards, own)}
@@ -254,7 +254,7 @@ def _catalog_for_callers(
         if key not in visible
         for name in (str(key), *declared[0].hosts)
     }
-    used = {target for key in visible for target in _destinations(scopes.catalog.services[key].policy)}
+    used = {target for key in visible for target in _destinations(scopes.catalog.services[key].service)}
     unused -= {name for key in used for name in (str(key), *scopes.declarations[key][0].hosts)}
     hidden = {rule.key: rule for rule in rules if not unused.issuperset(_hosts(rule))}
     if not hidden:

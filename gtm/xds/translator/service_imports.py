@@ -30,7 +30,7 @@ class _ImportInputs:
     name: str
     reports: Map[ClusterName, ServiceReport]
     shards: Shards
-    policy: Service | None
+    service: Service | None
     forbidden: frozenset[ClusterName]
 
 
@@ -46,14 +46,14 @@ class Imports:
     declared: frozenset[ClusterName] = frozenset()
     lost: frozenset[ClusterName] = frozenset()
     bases: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
-    policies: Mapping[ServiceKey, Service] = field(default_factory=dict)
+    services: Mapping[ServiceKey, Service] = field(default_factory=dict)
     reports: Mapping[ServiceKey, object] = field(default_factory=dict)
     endpoints: Mapping[ServiceKey, object] = field(default_factory=dict)
 
 
 def next_imports(
     world: World,
-    policies: Mapping[ServiceKey, Service],
+    services: Mapping[ServiceKey, Service],
     declared: frozenset[ClusterName],
     lost: frozenset[ClusterName],
     before: Imports,
@@ -68,20 +68,20 @@ def next_imports(
     bases: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
-    if same and policies is before.policies and world.endpoints is before.endpoints:
+    if same and services is before.services and world.endpoints is before.endpoints:
         changed = changed_keys(world.services, before.reports)
         if all(key in world.services for key in changed):
             keys, bases, resources = changed, dict(before.bases), dict(before.resources)
     for key in keys:
         reports = world.services[key]
-        shards, policy = world.endpoints.get(key, _NO_SHARDS), policies.get(key)
+        shards, policy = world.endpoints.get(key, _NO_SHARDS), services.get(key)
         forbidden = frozenset(cluster for cluster in reports if forbids(key, cluster))
         basis = before.bases.get(key)
         known = before.resources.get(basis.name) if basis else None
         if (
             not same
             or basis is None
-            or not (basis.reports is reports and basis.shards is shards and basis.policy is policy)
+            or not (basis.reports is reports and basis.shards is shards and basis.service is policy)
             or basis.forbidden != forbidden
         ):
             basis = _ImportInputs(str(key), reports, shards, policy, forbidden)
@@ -99,7 +99,7 @@ def next_imports(
         declared=declared,
         lost=lost,
         bases=bases,
-        policies=policies,
+        services=services,
         reports=world.services,
         endpoints=world.endpoints,
     )
@@ -120,7 +120,7 @@ def _import(
     if not exports:
         return None
     merged = merge_exports(exports)
-    places = dict(_gateway_ports(basis.policy)) if basis.policy else {}
+    places = dict(_gateway_ports(basis.service)) if basis.service else {}
     ports = tuple(
         ImportedPort(
             port=port.port,
@@ -131,8 +131,8 @@ def _import(
         )
         for port in merged.ports
     )
-    first = merged.first
-    public = basis.policy is not None and basis.policy.hosts.public
+    first = merged.oldest
+    public = basis.service is not None and basis.service.hosts.public
     told = Import(
         clusters=merged.clusters,
         ports=ports,

@@ -68,7 +68,7 @@ class SubsetOrPortParts:
 class ServiceParts:
     """The parts of one service that are the same in every assignment.
 
-    - `name`: the service key as text. `written`: the IR derived from the documents alone.
+    - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
     - `peers`: the exporters that can be authenticated, sorted.
     - `egress`, `local`: the Envoy clusters for all peers and for local endpoints only.
     - `entrances`: the non-HTTP entry points, by port. `narrower`: the subsets and additional ports.
@@ -78,8 +78,8 @@ class ServiceParts:
     """
 
     name: str
-    written: Service
-    policy: Service
+    declared_service: Service
+    service: Service
     exporters: frozenset[ClusterName]
     peers: tuple[ClusterName, ...]
     egress: Resource
@@ -181,7 +181,7 @@ def read_catalog(
     services = dict(before.services)
     for key in changed:
         services[key] = _parts(
-            services[key].written, before.shared.patches, world, before.anchors, services[key]
+            services[key].declared_service, before.shared.patches, world, before.anchors, services[key]
         )
     return replace(
         before, services=services, idle=_idle(services), outcomes=_outcomes(before.shared, services)
@@ -196,7 +196,7 @@ def _rebuild_catalog(
     changed: set[ServiceKey],
 ) -> Catalog:
     """Rebuild the catalog. `changed` lists the services whose exports differ from `before`."""
-    memo, anchors = before.memo.following() if before else Memo(), read_gateway_trust_bundles(world)
+    memo, anchors = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), anchors.federated)
     clients = read_client_localities(world.client_map(), territory, before.clients if before else None)
     ir_services, conflicts = translate_services(world, clients.localities, memo)
@@ -244,11 +244,18 @@ def _all_parts(
 ) -> dict[ServiceKey, ServiceParts]:
     known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
     if before is not None and before.callers != anchors.gateways:
-        known, changed = {key: parts for key, parts in known.items() if parts.policy.is_http_only}, set(known)
+        known, changed = (
+            {key: parts for key, parts in known.items() if parts.service.is_http_only},
+            set(known),
+        )
     services = {}
     for service in ir_services:
         parts = known.get(key := service.key)
-        if parts is None or key in changed or (parts.written, parts.patches) != (service, patches.of(key)):
+        if (
+            parts is None
+            or key in changed
+            or (parts.declared_service, parts.patches) != (service, patches.of(key))
+        ):
             parts = _parts(service, patches, world, anchors, parts)
         services[key] = parts
     return services
@@ -312,7 +319,7 @@ def _services_with_changed_exports(before: Catalog, seen: Reports, now: Reports)
         if parts is not None and (
             parts.exporters != frozenset(reports or ())
             or any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower)
-            or parts.policy.has_multi_port_endpoints != _has_several_ports(parts.policy, reports or {})
+            or parts.service.has_multi_port_endpoints != _has_several_ports(parts.service, reports or {})
         ):
             yield key
 
@@ -344,25 +351,27 @@ def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceRe
 
 
 def _parts(
-    written: Service,
+    declared_service: Service,
     patches: Patches,
     world: World,
     anchors: GatewayTrustBundles,
     before: ServiceParts | None,
 ) -> ServiceParts:
-    reports = world.services.get(written.key, Map())
+    reports = world.services.get(declared_service.key, Map())
     exporters = frozenset(reports)
     service = (
-        replace(written, has_multi_port_endpoints=True) if _has_several_ports(written, reports) else written
+        replace(declared_service, has_multi_port_endpoints=True)
+        if _has_several_ports(declared_service, reports)
+        else declared_service
     )
     peers = tuple(sorted(anchors.domains.keys() & exporters))
     unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _subsets_and_ports(service)}
     own = patches.of(service.key)
-    if before is not None and before.policy == service and before.patches == own:
+    if before is not None and before.service == service and before.patches == own:
         same = before.exporters == exporters and before.peers == peers
         if same and {(part.subset, part.port): part.unfit for part in before.narrower} == unfit:
             return before
-    if before is not None and before.policy == service and not before.patches:
+    if before is not None and before.service == service and not before.patches:
         hosts = before.hosts
     else:
         hosts = virtual_hosts.build_virtual_hosts(service)
@@ -370,14 +379,14 @@ def _parts(
     egress, local = clusters.build_egress_and_local_clusters(service, service.ports[0], peers)
     parts = ServiceParts(
         name=str(service.key),
-        written=written,
-        policy=service,
+        declared_service=declared_service,
+        service=service,
         exporters=exporters,
         peers=peers,
         egress=egress,
         local=local,
         hosts=hosts,
-        secured=tuple(port.security.requests for port in service.ports if port.security.requests.tokens),
+        secured=tuple(port.security.requests for port in service.ports if port.security.requests.jwt_issuers),
         entered=public_jwt_policies(service),
         entrances=tuple(
             build_tcp_listeners(service, port, anchors.gateways)
@@ -386,14 +395,14 @@ def _parts(
         ),
         narrower=tuple(_narrower_parts(service, peers, unfit)),
     )
-    parts = _patched(parts, own, patches.subjects[service.key]) if own else parts
+    parts = _patched(parts, own, patches.targets[service.key]) if own else parts
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
     originals, fleet = (
         (parts.egress, *(each.egress for each in parts.narrower)),
-        parts.policy.session_persistence.clusters,
+        parts.service.session_persistence.clusters,
     )
     pinned = (copy for each in originals for copy in session_persistence.pinned_clusters(each, fleet))
     return replace(parts, pinned=tuple(pinned))
@@ -423,10 +432,10 @@ def _patched(parts: ServiceParts, patches: tuple[Patch, ...], subject: PatchTarg
     tally = PatchResults()
 
     def amended(resource: Resource, port: int = 0) -> Resource:
-        return patch_cluster(resource, subject.at(port or subject.port), patches, tally)
+        return patch_cluster(resource, subject.for_port(port or subject.port), patches, tally)
 
     # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
-    first = subject.at(subject.port)
+    first = subject.for_port(subject.port)
     on_hosts = tuple(patch for patch in patches if patch.covers(first))
 
     return replace(

@@ -39,9 +39,11 @@ class FleetSidecars:
         """Build the inbound resources of a cluster's exported services, by name."""
         trust = SidecarTrust(
             trust_domain=trust_domain,
-            gateway=gateway_id(trust_domain, cluster),
-            meshes=tuple(each.trust_domain for each in self.identity.spec.meshes if each.covers(cluster)),
-            fleet=self.trust,
+            gateway_spiffe_id=gateway_id(trust_domain, cluster),
+            mesh_trust_domains=tuple(
+                each.trust_domain for each in self.identity.spec.meshes if each.covers(cluster)
+            ),
+            fleet_trust=self.trust,
         )
         return {
             str(key): memo.call(key, build_inbound, key, self.ports[key], trust)

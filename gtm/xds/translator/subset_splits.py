@@ -57,14 +57,14 @@ def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits
         if isinstance(split := service.subset_split, SubsetSplit):
             parts = catalog.services.get(key := ServiceKey.parse(name))
             # Agents report a deleted subset for a moment longer, but its Envoy cluster is gone.
-            if parts is not None and (possible := _with_defined_subsets(split, parts.policy)) is not None:
+            if parts is not None and (possible := _with_defined_subsets(split, parts.service)) is not None:
                 splits[key] = possible
     if before is not None and before.catalog is catalog and before.splits == splits:
         return before
     affected = {
         key: targets
         for key, parts in (catalog.services.items() if splits else ())
-        if (targets := tuple(sorted(_destinations(parts.policy) & splits.keys())))
+        if (targets := tuple(sorted(_destinations(parts.service) & splits.keys())))
     }
     return SubsetSplits(catalog=catalog, splits=splits, affected=affected)
 
@@ -84,14 +84,14 @@ def _destinations(service: Service) -> set[ServiceKey]:
 
 
 def _build(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHosts:
-    service = parts.policy
+    service = parts.service
     hosts = build_virtual_hosts(
         service.with_ports(_split_port(service, port, weights) for port in service.ports)
     )
     if not parts.patches:
         return hosts
-    subject = catalog.shared.patches.subjects[service.key]
-    first = subject.at(subject.port)
+    subject = catalog.shared.patches.targets[service.key]
+    first = subject.for_port(subject.port)
     patches = [patch for patch in parts.patches if patch.covers(first)]
     return patch_virtual_hosts(hosts, first, patches, PatchResults())
 
@@ -107,7 +107,7 @@ def _split_port(service: Service, port: Port, weights: Weights) -> Port:
 
 
 def _split_rule(rule: Rule, service: Service, port: Port, weights: Weights) -> Rule:
-    if rule.redirect is not None or rule.answer is not None:
+    if rule.redirect is not None or rule.direct_response is not None:
         return rule
     written = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
     split = [part for each in written for part in _split_destination(each, weights)]

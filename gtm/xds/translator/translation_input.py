@@ -103,9 +103,9 @@ def prepare_translation(
         scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
         imports=next_imports(
             world,
-            before.imports.policies
+            before.imports.services
             if before and before.catalog is catalog
-            else {key: parts.policy for key, parts in catalog.services.items()},
+            else {key: parts.service for key, parts in catalog.services.items()},
             frozenset(catalog.places),
             frozenset(name for name, one in plan.clusters.items() if one.liveness is Liveness.LOST),
             before.imports if before else Imports(),
@@ -129,7 +129,7 @@ def _resolve_peers(
         found, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, same.plan.services))
     for key in keys:
         parts = catalog.services.get(key)
-        if parts is None or parts.policy.is_external:
+        if parts is None or parts.service.is_external:
             continue
         planned, was = plan.services.get(parts.name), old.get(key)
         routing = catalog.routing.get(key, DEFAULT_ROUTING)

@@ -65,16 +65,16 @@ class WasmPlugins:
         enabled = self._enabled_parts[resource.name == ListenerName.PUBLIC]
         return resource_from_bytes(ROUTE, resource.name, [enabled[part] for part in resource.parts])
 
-    def close_passthrough(self, policy: Service) -> Service:
+    def close_passthrough(self, service: Service) -> Service:
         """Deny TLS passthrough to the HTTP ports of a service, if it would bypass a fail-closed plugin."""
-        if not policy.ports[0].tls_passthrough or not _fail_closed(self.by_service.get(policy.key, _NONE)):
-            return policy
+        if not service.ports[0].tls_passthrough or not _fail_closed(self.by_service.get(service.key, _NONE)):
+            return service
         deny_all = ServiceSecurity(allow=())
-        return policy.with_ports(
+        return service.with_ports(
             replace(port, security=replace(port.security, connections=deny_all))
             if port.protocol == "http"
             else port
-            for port in policy.ports
+            for port in service.ports
         )
 
     def of_cluster(self, name: str) -> _Plugins:

@@ -53,7 +53,7 @@ class SmallManager:
         self._board = SnapshotCache()
         self._server = XdsServer(
             self._board,
-            identify=lambda _peer, _node: "eu",
+            view_for_peer=lambda _peer, _node: "eu",
             registry=registry,
         )
         self._pki = pki
@@ -251,7 +251,7 @@ class Stage:
             hosts=["web.shop.global"],
             endpoints=[(backend.address, backend.port) for backend in self.backends],
             identity=self.pki.agent_folder("eu") / "gateway",
-            trusted=self.pki.control.bundle().pem(),
+            trust_bundle=self.pki.control.bundle().pem(),
         )
         envoy = await Envoy.start(self.folder / "external", bootstrap, self.admin)
         try:

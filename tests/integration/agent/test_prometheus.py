@@ -122,17 +122,17 @@ async def test_a_query_decides_for_all_endpoints_and_is_held_while_nobody_answer
     ):
 
         def verdict() -> EndpointProbeStatus:
-            return board.verdict(EndpointKey(WEB, "10.0.0.1", 80)) or EndpointProbeStatus(None)
+            return board.status(EndpointKey(WEB, "10.0.0.1", 80)) or EndpointProbeStatus(None)
 
         def healthy() -> int:
-            return summarize(service, evaluate_endpoints(service, board.verdict) or (), Served()).healthy
+            return summarize(service, evaluate_endpoints(service, board.status) or (), Served()).healthy
 
         board.update({WEB: service})
-        await until(lambda: bool(verdict().doubt))
-        assert (board.undecided, healthy()) == (0, 3), "who was never answered goes by what is listed"
+        await until(lambda: bool(verdict().inconclusive_reason))
+        assert (board.undecided_count, healthy()) == (0, 3), "who was never answered goes by what is listed"
         try:
             await server.start(port)
-            await until(lambda: "no series" in verdict().doubt or verdict().up is not None)
+            await until(lambda: "no series" in verdict().inconclusive_reason or verdict().up is not None)
             errors.labels("a").set(0.01)
             await until(lambda: verdict() == EndpointProbeStatus(True))
             errors.labels("b").set(0.5)
@@ -140,9 +140,9 @@ async def test_a_query_decides_for_all_endpoints_and_is_held_while_nobody_answer
             assert "0.5 of {" in verdict().reason
             assert healthy() == 0
             await server.kill()
-            await until(lambda: bool(verdict().doubt))
+            await until(lambda: bool(verdict().inconclusive_reason))
             assert verdict().up is False, "what was said last stands"
-            report = summarize(service, evaluate_endpoints(service, board.verdict) or (), Served())
+            report = summarize(service, evaluate_endpoints(service, board.status) or (), Served())
             assert report.doubt
             errors.labels("b").set(0)
             await server.start(port)
@@ -168,9 +168,9 @@ async def test_the_token_goes_to_the_server_of_the_settings_alone(tmp_path: Path
     url = f"http://127.0.0.1:{runner.addresses[0][1]}/prom"
     prometheus = Prometheus(PrometheusSettings(url=url, token_file=tmp_path / "token"))
     try:
-        assert (await prometheus.ask("1", 5.0))[0] == 302, "led nowhere else"
+        assert (await prometheus.query("1", 5.0))[0] == 302, "led nowhere else"
         (tmp_path / "token").write_text("second\n")
-        await prometheus.ask("1", 5.0)
+        await prometheus.query("1", 5.0)
         assert seen == ["Bearer first", "Bearer second"]
     finally:
         await prometheus.close()

@@ -30,7 +30,7 @@ async def eu(tmp_path):
         cluster.write_config()
         settings = yaml.safe_load(cluster.config.read_text())
         ca = Authority.create(tmp_path / "workload-ca", "workloads.test")
-        settings["sidecars"] = {"listen": f"127.0.0.1:{free_port()}", "ca": str(ca.folder)}
+        settings["sidecars"] = {"listen": f"127.0.0.1:{free_port()}", "ca": str(ca.directory)}
         cluster.config.write_text(yaml.safe_dump(settings))
         yield cluster
 
@@ -53,7 +53,7 @@ async def test_an_agent_survives_the_failure_of_each_task(eu):
             assert {"health checks", "reports", "witness", "sidecars", "drill orders"} <= set(names)
             for name in names:
                 await tasks.fail(name)
-                assert f"{name} failed and was restarted: RuntimeError: injected" in agent.supervisor.faults
+                assert f"{name} failed and was restarted: RuntimeError: injected" in agent.supervisor.alerts
                 assert await eu.ask() in {"b0", "b1"}
                 assert manager.report() == report
             assert await status_of(eu.api, "/healthz") == await status_of(eu.api, "/readyz") == 200

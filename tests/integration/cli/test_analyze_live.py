@@ -29,7 +29,9 @@ async def test_a_viewer_learns_that_a_canary_would_reach_nobody_and_nothing_is_w
         puts += [Put(keys.service_report(name, WEB), codec.encode(counted(v2=0))) for name in ADDRESSES]
         await stage.store.commit((), puts)
         node = stage.node("m1", dns=None)
-        gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.dns("d1").folder), COLUMNS="300")
+        gtm = Command(
+            tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.dns("d1").directory), COLUMNS="300"
+        )
         async with running(node):
             await stage.settled(node)
             stored = await stage.ask(node, "documents")

@@ -45,7 +45,7 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> LabPki:
 @pytest.fixture
 def settings(tmp_path: Path, pki: LabPki) -> Path:
     """A manager's file that is good, but whose etcd is away."""
-    identity = pki.manager().folder
+    identity = pki.manager().directory
     tls = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
     content = {
         "name": "m1",
@@ -138,7 +138,7 @@ async def test_nobody_is_named(gtm: Command) -> None:
 
 
 async def test_nobody_answers(gtm: Command, pki: LabPki) -> None:
-    operator, root = str(pki.operator().folder), str(pki.etcd_root().folder)
+    operator, root = str(pki.operator().directory), str(pki.etcd_root().directory)
     status, drain, dns, etcd, wait, bad = await asyncio.gather(
         gtm("status", "--api", NOBODY, "--identity", operator),
         gtm("drain", "eu", "--reason", "x", "--api", f"{NOBODY},127.0.0.1:2", "--identity", operator),
@@ -165,7 +165,7 @@ async def test_identities_that_cannot_be_used(gtm: Command, pki: LabPki, tmp_pat
     empty, open_key, torn = tmp_path / "empty", tmp_path / "open", tmp_path / "torn"
     empty.mkdir()
     for copy in (open_key, torn):
-        shutil.copytree(pki.operator().folder, copy)
+        shutil.copytree(pki.operator().directory, copy)
     (open_key / "key.pem").chmod(0o644)
     (torn / "svid.pem").write_text("-----BEGIN CERTIFICATE-----\nnonsense\n")
     absent, wide, broken = await asyncio.gather(

@@ -34,7 +34,7 @@ async def gtm(tmp_path):
     """Run a command, check its exit code, and wait until the manager has seen its changes."""
     async with open_stage(tmp_path) as stage:
         node = stage.node("m1", dns=None)
-        command = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+        command = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
 
         async def run(line, code=0, stdin=""):
             await stage.settled(node)

@@ -48,7 +48,7 @@ async def status_with(stage: Stage, node: Node, **gateways: GatewayStatus) -> Ra
     puts = [Put(keys.gateway_status(name, "gw-0"), codec.encode(status)) for name, status in gateways.items()]
     await stage.store.commit((), puts)
     await stage.settled(node)
-    identity = str(stage.pki.operator().folder)
+    identity = str(stage.pki.operator().directory)
     gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=identity, COLUMNS="200")
     return await gtm("xds", "status")
 
@@ -89,7 +89,7 @@ async def test_status_fails_while_a_gateway_is_behind_refuses_or_is_gone_and_say
 async def test_what_a_gateway_left_unanswered_or_refused_is_the_difference(tmp_path: Path) -> None:
     async with agent_stage(tmp_path) as eu, eu.manager(), eu.agent():
         identity = eu.pki.gateway("eu")
-        words = ["xds", "config", GATEWAY, "--agent", eu.xds, "--identity", str(identity.folder), "--diff"]
+        words = ["xds", "config", GATEWAY, "--agent", eu.xds, "--identity", str(identity.directory), "--diff"]
         gtm = Command(tmp_path, COLUMNS="200")
 
         async def answers() -> bool:
@@ -136,7 +136,7 @@ async def managed(eu: AgentStage) -> AsyncIterator[Command]:
     around = Stage(eu.etcd, eu.pki, eu.folder / "manager", store)
     around.root.mkdir()
     node = around.node("m1", dns=None, xds={"listen": f"127.0.0.1:{eu.manager_port}"})
-    identity = str(eu.pki.operator().folder)
+    identity = str(eu.pki.operator().directory)
     try:
         async with running(node):
             yield Command(eu.folder, GTM_API=node.api, GTM_IDENTITY=identity, COLUMNS="200")
@@ -159,7 +159,7 @@ async def until_shown(gtm: Command, state: str, lag_s: int = 0) -> Ran:
 
 async def test_a_frozen_envoy_is_behind_since_the_change_that_it_misses_and_by_that(tmp_path: Path) -> None:
     async with agent_stage(tmp_path) as eu, managed(eu) as gtm, eu.agent(), eu.envoy() as envoy:
-        identity = str(eu.pki.gateway("eu").folder)
+        identity = str(eu.pki.gateway("eu").directory)
         diff = ["xds", "config", GATEWAY, "--agent", eu.xds, "--identity", identity, "--diff"]
 
         async def holds_all() -> bool:

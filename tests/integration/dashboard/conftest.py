@@ -21,4 +21,4 @@ async def screen(shared_screen: Screen) -> AsyncIterator[Screen]:
     yield shared_screen
     await shared_screen.browser.open("about:blank")
     await shared_screen.browser.until("location.href === 'about:blank'")
-    shared_screen.browser.faults.clear()
+    shared_screen.browser.console_errors.clear()

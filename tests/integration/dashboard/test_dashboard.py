@@ -79,7 +79,7 @@ async def test_an_operator_rehearses_a_failure_and_ends_it(screen: Screen) -> No
     await browser.until_text("aborted by bob: requested on the dashboard")
     await browser.until("document.querySelector('table .tag')?.innerText.includes('aborted')")
     assert not (await screen.store.list(keys.override("drill-"))).entries
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_drill_that_failed_says_what_was_expected_and_what_came(screen: Screen) -> None:
@@ -94,7 +94,7 @@ async def test_a_drill_that_failed_says_what_was_expected_and_what_came(screen: 
     await browser.open("about:blank")  # an open page could request the deleted drill and log a 404
     await browser.until("location.href === 'about:blank'")
     await screen.store.commit([], [Delete(drill.key), Delete(report_key("evacuation"))])
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_service_is_found_by_a_part_of_its_name(screen: Screen) -> None:
@@ -107,7 +107,7 @@ async def test_a_service_is_found_by_a_part_of_its_name(screen: Screen) -> None:
     await browser.until("document.querySelector('h1').innerText === 'shop/search'")
     await browser.run("history.back()")
     await browser.until("document.querySelector('h1').innerText === 'Services'")
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_failure_shows_by_itself_with_its_reason(screen: Screen) -> None:
@@ -134,7 +134,7 @@ async def test_a_failure_shows_by_itself_with_its_reason(screen: Screen) -> None
     await browser.until("document.querySelector('[aria-label=Timeline]').innerText.includes('kernel update')")
     await browser.run("location.hash = '#/gateways'")
     await browser.until_text("EnvoyFilter/shop/limits")
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_manager_that_goes_away_is_told_and_what_was_known_stays(screen: Screen) -> None:
@@ -169,7 +169,7 @@ async def test_a_page_that_is_opened_later_shows_what_was_before(screen: Screen)
     await until_answered(known)
     (eu,) = [each for each in past["series"] if each["cluster"] == "eu"]
     assert (eu["planned"][0], eu["measured"][0]) == (100, 100)
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_drills_report_is_one_file_that_opens_by_itself(screen: Screen, tmp_path: Path) -> None:
@@ -187,7 +187,7 @@ async def test_a_drills_report_is_one_file_that_opens_by_itself(screen: Screen, 
         await browser.ask("Runtime.evaluate", expression=AXE.read_text())
         assert await browser.run(VIOLATIONS) == []
     await browser.size(1280)
-    assert (browser.requests, browser.faults) == ([path.as_uri()], [])
+    assert (browser.requests, browser.console_errors) == ([path.as_uri()], [])
 
 
 VIEWS = {
@@ -230,7 +230,7 @@ async def test_every_view_fits_a_telephone_and_asks_nobody_else(screen: Screen) 
         assert await browser.run("document.querySelectorAll('h1').length") == 1
     await browser.size(1280)
     assert all(url.startswith(screen.url) for url in browser.requests), browser.requests
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 @pytest.mark.skipif(not AXE.exists(), reason="no axe-core; `.ci/setup browser` installs it")
@@ -312,7 +312,7 @@ async def test_names_never_become_markup(screen: Screen) -> None:
     await screen.show("world")
     await screen.browser.until_text("by <img src=x onerror=alert(1)>")
     assert await screen.browser.run("document.querySelectorAll('main img, main b').length") == 0
-    assert screen.browser.faults == []
+    assert screen.browser.console_errors == []
 
 
 async def test_many_clusters_are_shown_by_region_and_only_those_in_trouble_one_by_one(screen: Screen) -> None:
@@ -323,4 +323,4 @@ async def test_many_clusters_are_shown_by_region_and_only_those_in_trouble_one_b
     await screen.browser.until_text("All 24 clusters")
     assert await screen.browser.run("document.querySelectorAll('.cluster').length") <= 14
     assert await screen.browser.run("document.querySelectorAll('.cluster.good').length") == 0
-    assert screen.browser.faults == []
+    assert screen.browser.console_errors == []

@@ -71,4 +71,4 @@ async def test_an_operator_controls_a_rollout_and_a_viewer_sees_why_it_failed(tm
         await browser.until(
             "/rolled back.*fails too often/s.test(document.querySelector('[data-rollout]').innerText)"
         )
-        assert browser.faults == []
+        assert browser.console_errors == []

@@ -107,7 +107,7 @@ async def views(browser, etcd, store, webhook, tmp_path):
     stage = Stage(etcd, pki, tmp_path, store, prefix=f"/{tmp_path.name}/")
     api = {"listen": f"127.0.0.1:{free_port()}", "local_listen": local, "access_file": str(access)}
     node = stage.node("m1", dns=None, api=api, notifications=notifications(tmp_path, webhook))
-    gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         yield Views(gtm, browser, webhook, f"http://{local}", token)

@@ -77,7 +77,7 @@ def mounted(folder: Path, identity: IdentityFiles) -> None:
     """What an identity is as a Secret in a pod."""
     folder.mkdir(parents=True)
     for own, name in zip(SVID_FILE_NAMES, SECRET_NAMES, strict=True):
-        (folder / name).write_bytes((identity.folder / own).read_bytes())
+        (folder / name).write_bytes((identity.directory / own).read_bytes())
         (folder / name).chmod(0o600)
 
 
@@ -341,7 +341,7 @@ async def test_a_release_whose_pods_could_not_be_made_is_refused(chart: str, val
 
 @pytest.mark.parametrize(("chart", "values"), [("gtm-manager", MANAGER), ("gtm-cluster-agent", AGENT)])
 async def test_charts_are_sound(chart: str, values: Tree) -> None:
-    assert "0 chart(s) failed" in await helm("lint", "--strict", str(CHARTS / chart), given=values)
+    assert "0 chart(s) failed" in await helm("lint", "--strict", str(CHARTS / chart), values=values)
 
 
 async def test_pods_run_where_values_say_with_labels_that_policies_demand() -> None:
@@ -416,7 +416,7 @@ async def test_the_api_server_takes_what_is_rendered(plane: ControlPlane, chart:
     objects = await render(chart, values, "gtm", f"--kube-version={await plane.version()}")
     listed = yaml.safe_dump_all(objects)
     apply = ("apply", "--dry-run=server", "--warnings-as-errors", "--namespace=gtm", "-f", "-")
-    taken = await plane.kubectl(*apply, given=listed)
+    taken = await plane.kubectl(*apply, stdin=listed)
     assert len(taken.splitlines()) == len(objects)
 
 
@@ -432,11 +432,11 @@ async def test_gateways_are_where_their_load_balancer_is(plane: ControlPlane) ->
         kubeconfig,
     )
     values = {**AGENT, "gateway": {}, "agent": {}}
-    assert "has no address" in await helm(*install, given=values)
+    assert "has no address" in await helm(*install, values=values)
     status = '{"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.77"}]}}}'
     patch = ("patch", "service", "edge-gateway", "--subresource=status", "--type=merge", f"--patch={status}")
     await plane.kubectl("--namespace=gtm", *patch)
-    assert "192.0.2.77" in await helm(*install, given=values)
+    assert "192.0.2.77" in await helm(*install, values=values)
     get = ("--namespace=gtm", "get", "configmap", "edge-agent", "-o", "yaml")
     settings = await plane.kubectl(*get)
     assert "service: gtm/edge-gateway" in settings
@@ -449,7 +449,7 @@ async def test_gateways_are_where_their_load_balancer_is(plane: ControlPlane) ->
         else:
             with pytest.raises(RuntimeError):
                 await answer
-    await helm(*install, given={**AGENT, "gateway": {}})
+    await helm(*install, values={**AGENT, "gateway": {}})
     assert "address: 192.0.2.77" in await plane.kubectl(*get), "with services that are listed"
 
 
@@ -476,7 +476,7 @@ async def test_kubectl_shows_all_clusters_of_an_import(plane: ControlPlane) -> N
     definition = str(CHARTS.parent / "crds" / "serviceimports.yaml")
     await plane.kubectl("apply", "--server-side", "-f", definition)
     await plane.kubectl("wait", "--for=condition=Established", "-f", definition, "--timeout=60s")
-    await plane.kubectl("apply", "-f", "-", given=IMPORT)
+    await plane.kubectl("apply", "-f", "-", stdin=IMPORT)
     status = '{"status": {"clusters": [{"cluster": "eu"}, {"cluster": "us"}]}}'
     patch = ("patch", "serviceimport", "web", "--subresource=status", "--type=merge", f"--patch={status}")
     await plane.kubectl("--namespace=gtm", *patch)
@@ -486,8 +486,8 @@ async def test_kubectl_shows_all_clusters_of_an_import(plane: ControlPlane) -> N
 
 
 async def test_documents_are_objects_of_the_cluster(plane: ControlPlane) -> None:
-    await plane.kubectl("apply", "-f", "-", given=GOOD)
-    await plane.kubectl("apply", "-f", "-", given=GOOD.replace("20%", "0.2"))
+    await plane.kubectl("apply", "-f", "-", stdin=GOOD)
+    await plane.kubectl("apply", "-f", "-", stdin=GOOD.replace("20%", "0.2"))
     assert "web.shop.example.com" in await plane.kubectl("get", "gsvc", "--namespace=gtm")
     for right, wrong, told in (
         ("weighted", "random", "supported values"),
@@ -497,4 +497,4 @@ async def test_documents_are_objects_of_the_cluster(plane: ControlPlane) -> None
         ("name: web", "name: web.shop", "metadata.name"),
     ):
         with pytest.raises(RuntimeError, match=told):
-            await plane.kubectl("apply", "-f", "-", given=GOOD.replace(right, wrong))
+            await plane.kubectl("apply", "-f", "-", stdin=GOOD.replace(right, wrong))

@@ -29,7 +29,7 @@ async def test_notes_know_named_load_balancers(
 ) -> None:
     place = ("--namespace=gtm", f"--kubeconfig={plane.kubeconfig()}")
     install = ("upgrade", "--install", "named", str(CHARTS / chart), *place)
-    assert told not in await helm(*install, given=values)
+    assert told not in await helm(*install, values=values)
     status = '{"status": {"loadBalancer": {"ingress": [{"hostname": "lb.example.com"}]}}}'
     patch = (
         "patch",
@@ -40,5 +40,5 @@ async def test_notes_know_named_load_balancers(
         f"--patch={status}",
     )
     await plane.kubectl("--namespace=gtm", *patch)
-    assert told in await helm(*install, given=values)
+    assert told in await helm(*install, values=values)
     await helm("uninstall", "named", *place)

@@ -65,7 +65,7 @@ async def test_an_annotation_starts_a_run_and_the_status_follows_it(plane, tmp_p
         await api.post("documents", {"text": json.dumps(rule)})
         await api.post("overrides/lock", {"reason": "change freeze"})
         await plane.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}, rollout)
-        gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator("sync").folder))
+        gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator("sync").directory))
         process = await gtm.start("sync", "--source", "eu", "--kubeconfig", kubeconfig)
         try:
             await until_status(phase="not-started")

@@ -39,7 +39,7 @@ async def test_objects_become_documents_and_learn_what_became_of_them(
     await plane.apply(shop, service("cart", strategy="spray"), service("web", port=81))
     async with open_stage(tmp_path) as stage, running(stage.node("m1", dns=None)):
         node = stage.nodes["m1"]
-        operator = stage.pki.operator().folder
+        operator = stage.pki.operator().directory
         environment = {"GTM_API": node.api, "GTM_IDENTITY": str(operator)}
         words = ("sync", "--source", "eu", "--kubeconfig", str(plane.kubeconfig()))
         process = await Command(tmp_path, **environment).start(*words)

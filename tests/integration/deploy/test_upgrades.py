@@ -56,5 +56,5 @@ async def test_a_new_chart_leaves_connections_alone(
         later = (f"--version={version}", f"--app-version={version}", f"--destination={tmp_path}")
         await helm("package", str(CHARTS / chart), *later)
         package = str(tmp_path / f"{chart}-{version}.tgz")
-        made.append(pods(parse(await helm("template", "gtm", package, "--namespace=gtm", given=values))))
+        made.append(pods(parse(await helm("template", "gtm", package, "--namespace=gtm", values=values))))
     assert made[0][name] == made[1][name]

@@ -47,19 +47,19 @@ async def test_the_last_good_addresses_stand(tmp_path: Path) -> None:
         resolver = AliasResolver([silent, address], timeout_s=5)
         running = asyncio.create_task(resolver.run(changed.set))
         try:
-            resolver.want([TARGET])
+            resolver.set_targets([TARGET])
             async with asyncio.timeout(60):
                 await changed.wait()
-            found = resolver.found[TARGET]
+            found = resolver.addresses[TARGET]
             assert (found.v4, found.v6, found.ttl) == ((b"\xcb\0\x71\7",), (found.v6[0],), 1)
-            assert not resolver.faults
+            assert not resolver.errors
             # Its zone says now that there is no such name; it is asked again after the TTL of 1 s.
             await pool.publish(compile_table([parse_zone(ELSEWHERE, "elsewhere.test")]))
-            await until(lambda: bool(resolver.faults), deadline_s=60)
-            assert "NXDOMAIN" in resolver.faults[0]
-            assert resolver.found[TARGET] == found
-            resolver.want([])
-            await until(lambda: not resolver.found)
+            await until(lambda: bool(resolver.errors), deadline_s=60)
+            assert "NXDOMAIN" in resolver.errors[0]
+            assert resolver.addresses[TARGET] == found
+            resolver.set_targets([])
+            await until(lambda: not resolver.addresses)
         finally:
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)

@@ -32,7 +32,9 @@ async def server(tmp_path: Path) -> AsyncIterator[tuple[str, int]]:
 @pytest.mark.parametrize("transport", ["udp", "tcp"])
 @pytest.mark.parametrize("subnets", [0, 100])
 async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: int) -> None:
-    plan = BenchPlan(server=server, questions=QUESTIONS, transport=transport, duration_s=0.5, subnets=subnets)
+    plan = BenchPlan(
+        server=server, questions=QUESTIONS, transport=transport, duration_s=0.5, subnet_count=subnets
+    )
     found = await asyncio.to_thread(run_bench, plan)
     assert found.sent == found.answered + found.lost
     assert found.lost == 0
@@ -48,7 +50,9 @@ async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: i
 
 
 async def test_the_rate_is_kept(server: tuple[str, int]) -> None:
-    plan = BenchPlan(server=server, questions=QUESTIONS, duration_s=1.0, rate=200, outstanding=256)
+    plan = BenchPlan(
+        server=server, questions=QUESTIONS, duration_s=1.0, max_rate_per_s=200, max_outstanding=256
+    )
     found = await asyncio.to_thread(run_bench, plan)
     assert found.sent == int(found.elapsed_s * 200) + 1 <= 201
 
@@ -57,7 +61,11 @@ async def test_silence_is_counted_as_lost() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
         plan = BenchPlan(
-            server=silent.getsockname(), questions=QUESTIONS, duration_s=0.3, timeout_s=0.1, outstanding=16
+            server=silent.getsockname(),
+            questions=QUESTIONS,
+            duration_s=0.3,
+            timeout_s=0.1,
+            max_outstanding=16,
         )
         found = await asyncio.to_thread(run_bench, plan)
     assert found.answered == 0
@@ -71,7 +79,7 @@ def test_no_server_over_tcp_is_an_error() -> None:
 
 
 def test_a_plan_out_of_bounds_is_refused_with_every_fault() -> None:
-    plan = BenchPlan(server=("127.0.0.1", 1), questions=(), duration_s=1e6, clients=0, transport="sctp")
+    plan = BenchPlan(server=("127.0.0.1", 1), questions=(), duration_s=1e6, client_count=0, transport="sctp")
     with pytest.raises(ConfigError) as caught:
         run_bench(plan)
     for word in ("duration_s", "clients", "questions", "transport"):

@@ -73,7 +73,7 @@ class World:
 
     def pairs(self, zone: str) -> list[KeyPair]:
         owner = name_from_text(zone + ".")
-        return [pair for pair in KeyDirectory(self.keys).read().pairs if pair.key.zone == owner]
+        return [pair for pair in KeyDirectory(self.keys).read().key_pairs if pair.key.zone == owner]
 
     async def run(self, *words: str, code: int = 0) -> str:
         ran = await self.gtm("dns", *words, "--keys", str(self.keys))
@@ -175,7 +175,7 @@ def tools_validate(world: World) -> None:
     flags, protocol, algorithm, public = record.split()[4:8]
     anchor.write_text(f'trust-anchors {{ corp. static-key {flags} {protocol} {algorithm} "{public}"; }};\n')
     drill_anchor.write_text(record + "\n")
-    assert key.entry
+    assert key.is_ksk
     for name, rtype, secure in ASKED:
         told = run("delv", "@127.0.0.1", "-p", str(world.port), "-a", str(anchor), "+root=corp", name, rtype)
         assert ("fully validated" if secure else "unsigned answer") in told or "negative response" in told, (
@@ -213,7 +213,7 @@ async def test_resolvers_validate_through_a_whole_rollover(world: World, tmp_pat
         while True:
             now = time.time()
             keys = [pair.key for pair in world.pairs("shop.corp")]
-            standing = rollover_state(keys, now, entry=True)
+            standing = rollover_state(keys, now, is_ksk=True)
             seen.append(standing.stage)
             if standing.stage is RolloverStage.NONE:
                 break
@@ -272,7 +272,7 @@ async def test_a_check_from_outside_sees_what_a_resolver_would(world: World) -> 
     await world.vouch()
     assert "validat" not in (await world.gtm(*words, *parent)).out
     pair = world.pairs("shop.corp")[0]
-    other = generate_key_pair("shop.corp", Algorithm.ED25519, pair.key.times, entry=True)
+    other = generate_key_pair("shop.corp", Algorithm.ED25519, pair.key.times, is_ksk=True)
     write_keys(world.keys, [other, with_times(pair, replace(pair.key.times, inactive=1, delete=1))], 3600)
     await world.reload()
     stolen = await world.gtm(*words, *parent)

@@ -100,9 +100,9 @@ def test_a_client_that_is_gone_before_tls_begins_costs_nothing(pki: WebPki) -> N
 def test_connections_are_bounded_for_each_client_and_for_all() -> None:
     clients = ConnectionLimiter(2, 3)
     hosts = ["2001:db8::1", "2001:db8::2", "2001:db8::3", "192.0.2.1", "192.0.2.2"]
-    assert [clients.enter(host) for host in hosts] == [True, True, False, True, False]
-    clients.leave("2001:db8::1")
-    assert clients.enter("192.0.2.2")
+    assert [clients.acquire(host) for host in hosts] == [True, True, False, True, False]
+    clients.release("2001:db8::1")
+    assert clients.acquire("192.0.2.2")
 
 
 async def test_padding_in_options_that_are_refused(pki: WebPki, server: Server) -> None:

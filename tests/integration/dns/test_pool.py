@@ -146,7 +146,7 @@ async def test_a_machine_without_room_for_a_process_gets_its_worker_later(port: 
 
     slot = WorkerSlot(0, tmp_path, (("127.0.0.1", port),), lambda *_: None, lambda: arguments, options)
     with pytest.raises(WorkerUnresponsive, match="no process can be started: Argument list too long"):
-        await slot.begin()
+        await slot.start()
     with capture_logs() as logs:
         supervising = asyncio.create_task(slot.supervise())
 
@@ -307,7 +307,7 @@ async def test_a_disk_that_takes_nothing_keeps_no_table_from_the_workers(
     in_the_way.mkdir()
     changed = table(plan(web=service(route("west", eu=100), route("east", eu=100))))
     await pool.publish(changed)
-    assert "fix the directory" in pool.disk_fault
+    assert "fix the directory" in pool.disk_error
     assert await answered_by_all(pool, changed.digest)
     assert addresses(await ask(port))[0] in ("203.0.113.1", "203.0.113.2")
     os.kill(victim := pool.pids()[0], signal.SIGKILL)
@@ -318,7 +318,7 @@ async def test_a_disk_that_takes_nothing_keeps_no_table_from_the_workers(
     await until_answered(replaced)
     in_the_way.rmdir()
     await pool.publish(changed)
-    assert pool.disk_fault == ""
+    assert pool.disk_error == ""
     saved = load_table(tmp_path)
     assert saved is not None
     assert saved.digest == changed.digest
@@ -332,7 +332,7 @@ async def test_a_disk_that_hangs_keeps_no_table_from_the_workers(
     for shares in ({"eu": 100}, {"us": 100}):
         changed = table(plan(web=service(route("west", **shares), route("east", **shares))))
         await pool.publish(changed)
-        assert "a write took more than" in pool.disk_fault
+        assert "a write took more than" in pool.disk_error
         assert await answered_by_all(pool, changed.digest)
     hanging = os.open(in_the_way, os.O_PATH)
     in_the_way.unlink()
@@ -340,7 +340,7 @@ async def test_a_disk_that_hangs_keeps_no_table_from_the_workers(
 
     async def saved() -> bool:
         there = load_table(tmp_path)
-        return there is not None and there.digest == changed.digest and not pool.disk_fault
+        return there is not None and there.digest == changed.digest and not pool.disk_error
 
     await until_answered(saved)
     os.close(reader)
@@ -359,7 +359,7 @@ async def test_the_client_for_operators(pool: WorkerPool, port: int) -> None:
     from ipaddress import ip_address
 
     server = ("127.0.0.1", port)
-    reply = await query(server, HOST, "A", client=ip_address("10.1.2.3"))
+    reply = await query(server, HOST, "A", client_subnet=ip_address("10.1.2.3"))
     assert reply.rcode == "NOERROR"
     assert reply.scope == 10
     assert reply.answer[0].ttl_s == 20

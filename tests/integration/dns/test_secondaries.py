@@ -24,7 +24,7 @@ from gtm.dns.zone import parse_zone
 from gtm.model.document import TransferPart
 from tests.conformance.peers import installed
 from tests.support.dns import CLIENT_MAP, ZONE, plan, route, service
-from tests.support.dns_transfer import ANYBODY, zone_of
+from tests.support.dns_transfer import ALLOW_ALL, zone_of
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
 
@@ -211,7 +211,7 @@ zone "catalog.test" {{ type secondary; file "catalog"; primaries {{ 127.0.0.1 po
 async def test_a_secondary_that_reads_the_catalog(kind: str, template: str, tmp_path: Path) -> None:
     """RFC 9432: it takes every zone that the catalog lists, with no word of it in its own files."""
     stub = "@ SOA invalid. invalid. 1 60 60 3600 0\n@ NS invalid.\n"
-    catalog = replace(parse_zone(stub, "catalog.test"), transfer=ANYBODY, catalog=True)
+    catalog = replace(parse_zone(stub, "catalog.test"), transfer=ALLOW_ALL, catalog=True)
     primary = free_port()
     async with WorkerPool([("127.0.0.1", primary)], 1, tmp_path / "state", CollectorRegistry()) as pool:
         await pool.publish(compile_table([catalog, zone_of(ZONE)], plan(), CLIENT_MAP))

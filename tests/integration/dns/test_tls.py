@@ -199,7 +199,7 @@ async def quic_port(pki: WebPki, tmp_path: Path) -> AsyncIterator[int]:
 async def test_a_query_a_stream_rfc9250_4_2(pki: WebPki, quic_port: int) -> None:
     """RFC 9250 section 4.2: several at once over one connection, each on a stream of its own, under ID 0."""
     # dnspython's asyncio QUIC client can miss the arrival of a response's second packet, and time out.
-    settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.anchor), server_name=HOST)
+    settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.ca_certificate), server_name=HOST)
     async with connect("127.0.0.1", quic_port, configuration=settings) as client:
 
         async def ask(name: str, rtype: str) -> dns.message.Message:
@@ -235,7 +235,7 @@ async def test_what_breaks_the_rules_ends_the_connection_rfc9250_4_3(
     pki: WebPki, quic_port: int, wire: bytes
 ) -> None:
     """RFC 9250 section 4.3: closed with DOQ_PROTOCOL_ERROR."""
-    settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.anchor), server_name=HOST)
+    settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.ca_certificate), server_name=HOST)
     async with connect("127.0.0.1", quic_port, configuration=settings, create_protocol=Ended) as client:
         reader, writer = await client.create_stream()
         writer.write(wire)

@@ -15,7 +15,7 @@ import pytest
 
 from tests.architecture.tree import ROOT
 from tests.support.command import Ran
-from tests.support.network import WHY_NOT
+from tests.support.network import SKIP_REASON
 from tests.support.waiting import until, until_answered
 
 RESOLVER = "192.0.2.1"
@@ -26,8 +26,8 @@ _WITH_RESOLVER = 'mount --bind "$0" /etc/resolv.conf && exec bash -e -o pipefail
 
 def needs(*programs):
     missing = [program for program in (*programs, "setpriv") if not shutil.which(program, path=_PATH)]
-    reason = WHY_NOT or f"needs {', '.join(missing)}"
-    return [pytest.mark.integration, pytest.mark.skipif(bool(WHY_NOT or missing), reason=reason)]
+    reason = SKIP_REASON or f"needs {', '.join(missing)}"
+    return [pytest.mark.integration, pytest.mark.skipif(bool(SKIP_REASON or missing), reason=reason)]
 
 
 class Guide:

@@ -72,7 +72,7 @@ def inputs(*labels: str, **weights: int) -> PublicationInputs:
 
 
 async def put(one: ServerPublication, wanted: PublicationInputs, **options: bool) -> Proposal:
-    return await one.publish(wanted, allowed=lambda: True, **options)
+    return await one.publish(wanted, may_write=lambda: True, **options)
 
 
 def actions(proposal: Proposal) -> dict[str, str]:
@@ -239,7 +239,7 @@ async def test_a_server_that_is_away_is_told_and_written_to_when_it_is_back(
 
 async def test_who_is_no_longer_in_charge_writes_nothing(primary: Primary, secret_file: Path) -> None:
     with pytest.raises(PublishFault, match="another manager"):
-        await publication(primary.address, secret_file).publish(inputs("web"), allowed=lambda: False)
+        await publication(primary.address, secret_file).publish(inputs("web"), may_write=lambda: False)
     assert await primary.texts("web") == ["NXDOMAIN"]
 
 

@@ -110,16 +110,16 @@ class Site:
 
     def _new_server(self) -> XdsServer:
         reports = LoadReportService(
-            identify=lambda *_: self.name,
+            identify_gateway=lambda *_: self.name,
             on_load=lambda _, load: self.loads.append(load),
             registry=CollectorRegistry(),
         )
         return XdsServer(
             self.board,
-            identify=self._identify,
+            view_for_peer=self._identify,
             on_status=self._on_status,
             registry=CollectorRegistry(),
-            beside=(reports.register,),
+            extra_services=(reports.register,),
         )
 
     async def start_server(self, port: int = 0) -> None:
@@ -137,7 +137,7 @@ class Site:
         secrets = render_file_secrets(
             cluster=self.name,
             trust_domain=cluster_trust_domain(self.name),
-            identity=self.pki.gateway(self.name).folder,
+            identity=self.pki.gateway(self.name).directory,
         )
         for name, text in secrets.items():
             write_file(self.folder / "secrets" / name, text)
@@ -147,7 +147,7 @@ class Site:
             trust_domain=cluster_trust_domain(self.name),
             locality=Locality(f"{self.name}-region"),
             agent_address=f"{self.address}:{self.xds_port}",
-            identity=self.pki.gateway(self.name).folder,
+            identity=self.pki.gateway(self.name).directory,
             admin=self.admin,
             secrets=self.folder / "secrets",
             metrics=self.metrics,
@@ -159,7 +159,7 @@ class Site:
             del document["bootstrap_extensions"], document["node"]["extensions"]
             bootstrap = json.dumps(document)
         self.envoy = await Envoy.start(
-            self.folder, bootstrap, self.admin, *self.arguments, anchors=self.anchors
+            self.folder, bootstrap, self.admin, *self.arguments, ca_bundle=self.anchors
         )
 
     def publish(self, fleet: Fleet) -> None:
@@ -171,7 +171,7 @@ class Site:
             add_local_endpoints(assignment, self._endpoints()), self._bind(), self._keys()
         )
         if self.modules:
-            self.modules.take_assignment(assignment)
+            self.modules.set_assignment(assignment)
             filled = self.modules.apply(filled)
         self.target = adapt_to_extensions(filled, self.extensions, self.hops)
         assert check_snapshot(self.target) == []
@@ -195,8 +195,8 @@ class Site:
             asyncio.get_running_loop().time(),
             rejected_virtual_hosts(self.memory),
         )
-        self.state, self.late = done.state, done.late
-        self.board.publish(self.name, with_faults(done.publish, self.faults))
+        self.state, self.late = done.state, done.overdue_switches
+        self.board.publish(self.name, with_faults(done.snapshot_to_publish, self.faults))
 
     def _identify(self, peer: object, node: NodeInfo) -> str:
         assert getattr(peer, "spiffe_ids", ()) == (
@@ -274,7 +274,7 @@ class Mesh:
                     for url, found in site.state.published.resources.items()
                     for name, resource in found.items()
                 )
-                and not site.state.waiting
+                and not site.state.waiting_since_s
                 for site in self.sites.values()
                 if site.state.published is not None
             )

@@ -365,7 +365,7 @@ async def test_what_a_gateway_refuses_is_laid_to_its_document_and_holds_up_nobod
     assert blamed()
     mesh.publish(policies=(good,))
     await mesh.settle()
-    assert eu.memory.blamed == {}
+    assert eu.memory.blamed_parts == {}
     for site in mesh.sites.values():
         assert all("script load" in text or "missing )" in text for text in site.refusals), site.refusals
         site.refusals.clear()

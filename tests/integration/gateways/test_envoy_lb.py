@@ -394,7 +394,7 @@ def count_all(path: Path) -> dict[str, Counted]:
     """Every case's requests, one after the other: few where all are refused, which is certain."""
     found = {}
     for number, case in enumerate(CASES):
-        is_refused = case.predicted().refused > 0
+        is_refused = case.predicted().rejected_percent > 0
         found[case.name] = count_requests(path, number, REFUSED if is_refused else REQUESTS)
     return found
 
@@ -419,8 +419,8 @@ def test_requests_go_where_the_prediction_says(case: Case, measured: dict[str, C
         for place in range(len(level))
         for status in (HEALTHY, DEGRADED, DRAINING, UNHEALTHY)
     ]
-    if predicted.refused > 0:
-        assert predicted.refused == pytest.approx(100)
+    if predicted.rejected_percent > 0:
+        assert predicted.rejected_percent == pytest.approx(100)
         assert counted.refused == total
         return
     assert counted.refused == 0

@@ -32,8 +32,8 @@ async def test_callers_are_served_through_a_gateway_that_others_run(
         admin=us.admin,
         hosts=["web.shop.global", "web.example.com"],
         endpoints=[(backend.address, backend.port) for backend in us.backends["shop/web"]],
-        identity=pki.gateway("us").folder,
-        trusted=pki.clusters["eu"].bundle().pem() + pki.control.bundle().pem(),
+        identity=pki.gateway("us").directory,
+        trust_bundle=pki.clusters["eu"].bundle().pem() + pki.control.bundle().pem(),
         alpn=alpn,
     )
     us.envoy = await Envoy.start(us.folder / "external", bootstrap, us.admin)

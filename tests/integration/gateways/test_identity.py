@@ -359,7 +359,7 @@ def issue(authority: Authority, cluster: str, folder: Path) -> IdentityFiles:
 
 def two_names(authority: Authority, uris: list[str], folder: Path) -> IdentityFiles:
     """A leaf that breaks the standard: two SPIFFE IDs, signed by a known authority."""
-    chain, key = forge(authority.folder, Leaf(uris=tuple(uris)))
+    chain, key = forge(authority.directory, Leaf(uris=tuple(uris)))
     folder.mkdir()
     (folder / "svid.pem").write_bytes(chain)
     (folder / "key.pem").write_bytes(key)

@@ -14,7 +14,7 @@ import pytest
 from gtm.model.document import GlobalService
 from gtm.policy.load import load_documents
 from tests.integration.gateways.mesh import Mesh, apply, ask, running_mesh
-from tests.support.bookinfo import OLDER, QUOTAS, SERVICE
+from tests.support.bookinfo import LEGACY_QUOTAS, QUOTAS, SERVICE
 from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import LabPki
@@ -157,7 +157,7 @@ def quota(amount: int, duration: str, charges: dict[str, int]) -> str:
         for path, charge in charges.items()
     ]
     return (
-        OLDER.replace("maxAmount: 500", f"maxAmount: {amount}")
+        LEGACY_QUOTAS.replace("maxAmount: 500", f"maxAmount: {amount}")
         .replace("validDuration: 1s", f"validDuration: {duration}")
         .replace("[{quotas: [{charge: 2, quota: requestcount}]}]", json.dumps(rules))
     )

@@ -195,7 +195,7 @@ spec: {accessLogging: [{providers: [{name: stdout-json}]}]}
     assert [await plain(eu), await plain(eu, headers=known)] == [403, FIRST]
     assert await plain(eu, headers={"authorization": f"Bearer {issuer.token(exp=1)}"}) == 401
     assert eu.envoy is not None
-    said = eu.envoy.said
+    said = eu.envoy.stdout
     await eventually(lambda: sum('"side":"ingress"' in line for line in said.lines()) >= 3, "three lines")
     limit = {"rateLimits": {"rules": [{"name": "all", "requests": 1, "per": "1h"}], "sides": ["ingress"]}}
     services = running.fleet.services

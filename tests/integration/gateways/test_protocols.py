@@ -16,7 +16,7 @@ import grpc
 import pytest
 import pytest_asyncio
 
-from gtm.lab.faults.network_partition import missing_for_cuts
+from gtm.lab.faults.network_partition import partition_unsupported_reason
 from tests.integration.gateways.mesh import Mesh, Site, ask, running_mesh
 from tests.integration.gateways.streams import (
     NAME,
@@ -225,7 +225,7 @@ def cut_off(site: Site) -> Iterator[None]:
             nft.kill()  # its table goes with it
 
 
-@pytest.mark.skipif(missing_for_cuts() != "", reason=missing_for_cuts())
+@pytest.mark.skipif(partition_unsupported_reason() != "", reason=partition_unsupported_reason())
 async def test_a_stream_ends_with_the_link_to_its_cluster(mesh: Mesh, eu: Site) -> None:
     options = [("grpc.default_authority", "echo.shop.global")]
     async with grpc.aio.insecure_channel(f"{eu.address}:{eu.ports['egress']}", options=options) as channel:

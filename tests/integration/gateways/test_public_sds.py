@@ -45,7 +45,9 @@ class Issuer:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
-        server = XdsServer(self._board, identify=lambda _peer, _node: "all", registry=CollectorRegistry())
+        server = XdsServer(
+            self._board, view_for_peer=lambda _peer, _node: "all", registry=CollectorRegistry()
+        )
         await server.start(f"unix:{self._eu.public_sds}", None)
         try:
             yield

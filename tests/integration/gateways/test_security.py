@@ -19,14 +19,14 @@ from gtm.federation.ca.operations import init_trust_domain
 from gtm.model.document import Document
 from gtm.xds.resource import LISTENER
 from tests.integration.gateways.mesh import Mesh, Site, ask
-from tests.support.envoy import why_no_anchors
+from tests.support.envoy import why_no_custom_ca_bundle
 from tests.support.gateway_world import policy_document, route
 from tests.support.pki import Leaf, forge
 from tests.support.tls_site import serving
 
 pytestmark = pytest.mark.integration
 
-WHY_NOT = why_no_anchors()
+WHY_NOT = why_no_custom_ca_bundle()
 PUBLIC = {"side": "public", "host": "web.example.com"}
 
 

@@ -123,7 +123,7 @@ class Cluster:
         settings = SidecarSettings.model_validate(
             {
                 "listen": f"{HERE}:{self.xds}",
-                "ca": self.ca.folder,
+                "ca": self.ca.directory,
                 "certificate_ttl": ttl,
                 "workloads": workloads,
             }

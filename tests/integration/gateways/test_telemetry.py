@@ -135,7 +135,7 @@ async def test_standard_output_is_written_whatever_it_is(mesh: Mesh) -> None:
     await hold(mesh, telemetry(f"{{accessLogging: {both}}}"))
     eu = mesh.sites["eu"]
     assert eu.envoy is not None
-    said = eu.envoy.said
+    said = eu.envoy.stdout
     await fresh(eu, host="nobody.example.com")
     await fresh(eu)
     await eventually(lambda: len(said.lines()) == 2, "a line in either form")
@@ -147,7 +147,7 @@ async def test_standard_output_is_written_whatever_it_is(mesh: Mesh) -> None:
 async def test_lines_of_text_tell_locality_cluster_and_reason(mesh: Mesh, tmp_path: Path) -> None:
     eu, log = mesh.sites["eu"], tmp_path / "access.text"
     assert eu.envoy is not None
-    said = eu.envoy.said
+    said = eu.envoy.stdout
     form = {"text": "%UPSTREAM_METADATA(gtm:reason)% %UPSTREAM_METADATA(gtm:fallback)%"}
     own = providers(own={"envoyFileAccessLog": {"path": str(log), "logFormat": form}})
     both = "{match: {mode: CLIENT}, providers: [{name: stdout-text}, {name: own}]}"
@@ -171,7 +171,7 @@ async def test_lines_of_text_tell_locality_cluster_and_reason(mesh: Mesh, tmp_pa
 async def test_a_service_whose_log_is_off_has_no_lines(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     assert eu.envoy is not None
-    said, fleet = eu.envoy.said, telemetry("{accessLogging: [{providers: [{name: envoy}]}]}")
+    said, fleet = eu.envoy.stdout, telemetry("{accessLogging: [{providers: [{name: envoy}]}]}")
     for path, disabled in (("/before", "false"), ("/off", "true"), ("/after", "false")):
         await hold(mesh, fleet, telemetry(f"{{accessLogging: [{{disabled: {disabled}}}]}}", "shop"))
         await fresh(eu, path=path)

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 async def publish(target, plan, ports=(), **options):
     inputs = PublicationInputs(plan=plan, services={"shop/s0": ServiceDns(ports=ports)})
-    return await target.publish(inputs, allowed=lambda: True, **options)
+    return await target.publish(inputs, may_write=lambda: True, **options)
 
 
 def writes(zone):

@@ -64,6 +64,6 @@ class TlsEtcd:
 async def etcd(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[TlsEtcd]:
     """One member, or as many as the test asks for; without users yet."""
     pki = make_pki(tmp_path / "pki", ["eu", "us"])
-    files = EtcdTls.of(pki.etcd().folder, pki.etcd_root().folder)
+    files = EtcdTls.of(pki.etcd().directory, pki.etcd_root().directory)
     async with EtcdCluster(getattr(request, "param", 1), tls=files) as cluster:
         yield TlsEtcd(cluster, pki)

@@ -53,7 +53,7 @@ class Owner:
             self.ports[name] = free_port()
         self.backend = Backend(self.cluster)
         environment = {"GTM_API": self.at("api"), "GTM_IDENTITY": str(self.identity("operator"))}
-        self.gtm = Command(self.root, SSL_CERT_FILE=str(self.web.anchor), **environment)
+        self.gtm = Command(self.root, SSL_CERT_FILE=str(self.web.ca_certificate), **environment)
 
     @property
     def trust_domain(self) -> str:
@@ -253,7 +253,7 @@ async def _renewing(owner: Owner) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def _process(owner: Owner, name: str, module: tuple[str, ...]) -> AsyncIterator[None]:
-    environment = {"PATH": os.environ["PATH"], "SSL_CERT_FILE": str(owner.web.anchor)}
+    environment = {"PATH": os.environ["PATH"], "SSL_CERT_FILE": str(owner.web.ca_certificate)}
     with (owner.root / f"{name}.log").open("wb") as log:
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", *module, stdout=log, stderr=log, env=environment

@@ -72,7 +72,7 @@ async def test_an_etcd_that_is_still_starting_is_waited_for(etcd: TlsEtcd) -> No
         async with etcd.channel(etcd.pki.etcd_root()) as channel:
             with pytest.raises(StoreUnavailable, match="etcd did not respond"):
                 await bootstrap_etcd(channel)
-            made = asyncio.create_task(bootstrap_etcd(channel, patience_s=300))
+            made = asyncio.create_task(bootstrap_etcd(channel, timeout_s=300))
             await until(lambda: any(entry["event"] == "etcd_awaited" for entry in entries))
             await member.start()
             assert "authentication switched on" in (await made).changes
@@ -145,13 +145,20 @@ async def test_etcd_takes_a_renewed_certificate_without_restart(etcd: TlsEtcd) -
     files = etcd.pki.etcd()
     before = files.load()
     authority = etcd.pki.root / "authorities" / CONTROL
-    issue_identity(authority, "etcd", "e1", files.folder, ip_addresses=["127.0.0.1"], ttl_s=7200)
+    issue_identity(authority, "etcd", "e1", files.directory, ip_addresses=["127.0.0.1"], ttl_s=7200)
     assert files.load().not_after > before.not_after > datetime.now(UTC)
     await etcd.put(etcd.pki.agent("eu"), "/gtm/v1/clusters/eu/profile")
 
 
 async def test_the_command_prints_each_change_once(etcd: TlsEtcd, tmp_path: Path) -> None:
-    flags = ("--endpoint", etcd.endpoint, "--identity", str(etcd.pki.etcd_root().folder), "--cluster", "eu")
+    flags = (
+        "--endpoint",
+        etcd.endpoint,
+        "--identity",
+        str(etcd.pki.etcd_root().directory),
+        "--cluster",
+        "eu",
+    )
     ran = await Command(tmp_path)("bootstrap", "etcd", *flags)
     assert ran.code == 0
     assert (ran.out + ran.err).count("role agent-eu added") == 1

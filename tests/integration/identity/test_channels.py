@@ -107,7 +107,7 @@ async def world(etcd: TlsEtcd, tmp_path: Path) -> AsyncIterator[World]:
         "api": {"listen": api},
         "xds": {"listen": xds},
         "state_dir": str(tmp_path / "state"),
-        "identity": {"dir": str(files.folder)},
+        "identity": {"dir": str(files.directory)},
     }
     config = tmp_path / "manager.yaml"
     config.write_text(yaml.safe_dump(settings))
@@ -168,7 +168,7 @@ async def busy(world: World) -> AsyncIterator[Callable[[], Awaitable[None]]]:
             store = store_of(etcd, files)
             stack.push_async_callback(store.close)
             channels[f"{name}-etcd"] = Channel(writing(store, places[name]))
-        client = await stack.enter_async_context(ApiClient([world.api], pki.operator().folder))
+        client = await stack.enter_async_context(ApiClient([world.api], pki.operator().directory))
         channels["cli-api"] = Channel(lambda: client.get("session"))
         host, _, port = world.api.rpartition(":")
         probe = ReadyConnection(host, int(port), "manager.gtm.internal", client_ssl_context(pki.dns("d1")))
@@ -210,7 +210,7 @@ async def test_no_request_fails_while_the_control_planes_root_is_replaced(
 ) -> None:
     """One command, then etcd's members one at a time, because they read their trusted
     CA at start alone."""
-    pki, control = world.etcd.pki, world.etcd.pki.control.folder
+    pki, control = world.etcd.pki, world.etcd.pki.control.directory
     former = pki.control.bundle().x509_authorities
     async with busy(world) as answered:
         ran = await Command(tmp_path)("ca", "rotate", str(control), "--root")
@@ -240,14 +240,14 @@ async def test_servers_learn_by_the_next_connection_who_a_client_has_become(worl
         digests = world.app.assignment_digests()
         assert digests["eu"] != digests["us"]
         await until(lambda: bool(taken) and taken[-1].digest() == world.app.assignment_digests()["eu"])
-        issue_identity(authority, "agent", "us", agent.folder)
+        issue_identity(authority, "agent", "us", agent.directory)
         await until(lambda: taken[-1].digest() == world.app.assignment_digests()["us"])
         await store.commit([], [Put("clusters/us/load/0", b"{}")])
     await store.close()
-    issue_identity(authority, "operator", "other", operator.folder)
+    issue_identity(authority, "operator", "other", operator.directory)
 
     async def renamed() -> bool:
-        async with ApiClient([world.api], operator.folder) as client:
+        async with ApiClient([world.api], operator.directory) as client:
             return bool((await client.get("session"))["name"] == "other")
 
     await until_answered(renamed)

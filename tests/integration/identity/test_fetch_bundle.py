@@ -41,7 +41,7 @@ def web(tmp_path_factory: pytest.TempPathFactory) -> WebPki:
 def endpoint_identity(theirs: Authority, tmp_path_factory: pytest.TempPathFactory) -> IdentityFiles:
     """The SVID that the endpoint shows by https_spiffe."""
     folder = tmp_path_factory.mktemp("endpoint") / "identity"
-    issue_identity(theirs.folder, "bundle", "endpoint", folder)
+    issue_identity(theirs.directory, "bundle", "endpoint", folder)
     return IdentityFiles(folder)
 
 
@@ -59,7 +59,7 @@ async def refused(
 ) -> str:
     """Why a fetch fails."""
     with pytest.raises(FetchFailed) as caught:
-        await fetch_bundle(endpoint, proof, web=web.client(), timeout_s=within_s)
+        await fetch_bundle(endpoint, proof, web_context=web.client(), timeout_s=within_s)
     return str(caught.value)
 
 
@@ -75,7 +75,8 @@ async def test_both_profiles_bring_the_bundle_of_our_own_endpoint(
     ):
         url = f"https://localhost:{web_port}/{THEIRS}"
         assert (
-            await fetch_bundle(BundleEndpointConfig(trust_domain=THEIRS, url=url), web=web.client()) == bundle
+            await fetch_bundle(BundleEndpointConfig(trust_domain=THEIRS, url=url), web_context=web.client())
+            == bundle
         )
         # Host names mean nothing by https_spiffe: 127.0.0.1 stands in no certificate.
         url = f"https://127.0.0.1:{spiffe_port}/{THEIRS}"
@@ -161,7 +162,7 @@ async def test_redirects_are_followed_under_the_same_rules_and_never_remembered(
         elsewhere = await server(stranger.server(), BundleServer(body=theirs.bundle_json()))
         first = await server(web.server(), BundleServer(status="302 Found", headers={"Location": there.url}))
         for _ in range(2):
-            assert await fetch_bundle(at(first), web=web.client()) == theirs.bundle()
+            assert await fetch_bundle(at(first), web_context=web.client()) == theirs.bundle()
         assert (first.requests, there.requests) == (2, 2)
         assert "does not allow redirects" in await refused(at(first, follow=False), None, web)
         first.headers = {"Location": elsewhere.url}
@@ -176,7 +177,7 @@ async def test_redirects_are_followed_under_the_same_rules_and_never_remembered(
 
 
 def _wrong_id(theirs: Authority, folder: Path) -> tuple[Path, Authority]:
-    return theirs.folder, theirs
+    return theirs.directory, theirs
 
 
 def _wrong_authority(theirs: Authority, folder: Path) -> tuple[Path, Authority]:
@@ -213,9 +214,9 @@ async def test_a_renewed_web_certificate_is_taken_up_and_a_broken_one_is_not(
     old, new = make_web_pki(tmp_path / "old"), make_web_pki(tmp_path / "new")
     context = ReloadingWebContext(old.certificate, old.key)
     async with bundle_server(context, BundleServer(body=theirs.bundle_json())) as server:
-        await fetch_bundle(at(server), web=old.client())
+        await fetch_bundle(at(server), web_context=old.client())
         old.certificate.write_text("cut off")
-        await fetch_bundle(at(server), web=old.client())
+        await fetch_bundle(at(server), web_context=old.client())
         old.key.write_bytes(new.key.read_bytes())
         old.certificate.write_bytes(new.certificate.read_bytes())
-        await fetch_bundle(at(server), web=new.client())
+        await fetch_bundle(at(server), web_context=new.client())

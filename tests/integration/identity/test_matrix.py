@@ -170,7 +170,7 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
             "xds": {"listen": f"127.0.0.1:{made.manager_port}"},
             "bundle_endpoints": [{"listen": bundles, "identity": {"dir": str(shown)}}],
             "state_dir": str(folder / "manager"),
-            "identity": {"dir": str(made.pki.manager().folder)},
+            "identity": {"dir": str(made.pki.manager().directory)},
         }
         (folder / "manager.yaml").write_text(yaml.safe_dump(settings))
         app = ManagerApp(load_settings(ManagerSettings, folder / "manager.yaml", {}))

@@ -68,7 +68,7 @@ async def test_bundles_go_both_ways_between_spire_and_us(profile: str, tmp_path:
           bundle_endpoint_url = "https://localhost:{port}/{OURS}"
           bundle_endpoint_profile "{profile}" {{ {proves} }}
         }}"""
-        trust = {"SSL_CERT_FILE": str(web.anchor)}
+        trust = {"SSL_CERT_FILE": str(web.ca_certificate)}
         federation = f"federation {{ {shows}\n{partner} }}"
         async with running_spire(tmp_path / "spire", DOMAIN, federation, trust) as spire:
             theirs = parse_bundle((await spire("bundle", "show", "-format", "spiffe"))[1], DOMAIN)
@@ -80,7 +80,7 @@ async def test_bundles_go_both_ways_between_spire_and_us(profile: str, tmp_path:
             # From SPIRE to us.
             endpoint_id = None if by_web else SpiffeId.parse(ENDPOINT_ID)
             endpoint = BundleEndpointConfig(trust_domain=DOMAIN, url=spire.url, spiffe_id=endpoint_id)
-            fetched = await fetch_bundle(endpoint, theirs, web=web.client())
+            fetched = await fetch_bundle(endpoint, theirs, web_context=web.client())
             assert fetched.x509_authorities == theirs.x509_authorities
             assert fetched.refresh_hint_s == 77
             # From us to SPIRE, also after our authority was replaced: old and new first.

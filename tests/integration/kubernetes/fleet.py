@@ -74,7 +74,7 @@ class Site:
 
     async def start_gateway(self) -> None:
         """Start the Envoy."""
-        identity, domain = self._pki.gateway(self.name).folder, cluster_trust_domain(self.name)
+        identity, domain = self._pki.gateway(self.name).directory, cluster_trust_domain(self.name)
         secrets = self._folder / "secrets"
         files = render_file_secrets(cluster=self.name, trust_domain=domain, identity=identity)
         for name, text in files.items():
@@ -187,7 +187,7 @@ async def running_fleet(
             stack.push_async_callback(site.cut_off)
         await _write_documents(etcd, pki, names, more)
         xds, api = (f"127.0.0.1:{free_port()}" for _ in range(2))
-        gtm = Command(folder, GTM_API=api, GTM_IDENTITY=str(pki.operator().folder))
+        gtm = Command(folder, GTM_API=api, GTM_IDENTITY=str(pki.operator().directory))
         fleet = Fleet(sites, etcd, xds, gtm)
         manager = await _start_manager(folder, etcd, pki, xds, api)
         stack.push_async_callback(_kill, manager)
@@ -264,7 +264,7 @@ async def _start_manager(
         "api": {"listen": api},
         "xds": {"listen": xds},
         "state_dir": str(folder / "manager"),
-        "identity": {"dir": str(pki.manager("m1").folder)},
+        "identity": {"dir": str(pki.manager("m1").directory)},
     }
     config = write_file(folder / "manager.yaml", yaml.safe_dump(settings))
     return await _start(folder / "manager.log", "gtm.cli.app", "serve", "--config", str(config))

@@ -52,7 +52,7 @@ class Node:
             f".:53 {{\n bind {self._net}.0.53\n errors\n kubernetes cluster.local clusterset.local {{\n"
             f"  kubeconfig {plane.kubeconfig()}\n  multicluster clusterset.local\n }}\n}}\n"
         )
-        certificates = plane.folder / "certificates"
+        certificates = plane.directory / "certificates"
         pair = (str(certificates / "apiserver.crt"), str(certificates / "apiserver.key"))
         inside = ("unshare", "--mount", "sh", "-c", _WITH_DNS, str(resolver))
         kubelet = ("exec", f"{self._net}.0.2:10250", *pair, *inside)

@@ -16,7 +16,7 @@ from tests.integration.kubernetes.node import PROGRAM, Node
 from tests.integration.kubernetes.world import NEEDS_PLANE
 from tests.support.envoy import write_file
 from tests.support.kubernetes import tool
-from tests.support.network import WHY_NOT, own_network
+from tests.support.network import SKIP_REASON, own_network
 
 SUITE = "mcs-conformance"
 LACKING = [name for name in (SUITE, PROGRAM) if not tool(name)] + [
@@ -32,7 +32,7 @@ pytestmark = [
     pytest.mark.skipif(
         bool(LACKING), reason=f"no {', '.join(LACKING)}: make kubernetes-tools; .ci/setup servers"
     ),
-    pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT),
+    pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON),
     pytest.mark.timeout(900),
 ]
 

@@ -53,7 +53,7 @@ def target(kubeconfig=None, *, name="corp", owner="prod", **part):
 
 
 async def publish(into, inputs, allowed=lambda: True, **options):
-    return await into.publish(inputs, allowed=allowed, **options)
+    return await into.publish(inputs, may_write=allowed, **options)
 
 
 def hosts(count):

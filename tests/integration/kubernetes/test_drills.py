@@ -14,7 +14,7 @@ from gtm.drill.report.result import Outcome, Report
 from tests.integration.kubernetes.fleet import Fleet, Site, calling, running_fleet
 from tests.integration.kubernetes.world import NEEDS_PLANE
 from tests.support.gateway_world import service_document
-from tests.support.network import WHY_NOT, own_network
+from tests.support.network import SKIP_REASON, own_network
 from tests.support.waiting import until, until_answered
 
 pytestmark = [
@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.kubernetes,
     pytest.mark.asyncio(loop_scope="session"),
     NEEDS_PLANE,
-    pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT),
+    pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON),
     pytest.mark.timeout(900),
 ]
 HOST = "web.shop.global"

@@ -224,10 +224,10 @@ async def test_an_import_is_what_the_specification_says(
     cluster: Cluster, section: str, exports: Mapping[str, Export], wanted: Tree
 ) -> None:
     async with consumer(cluster) as eu:
-        eu.importer.take(assignment(1, exports))
+        eu.importer.set_assignment(assignment(1, exports))
         clusters = [{"cluster": name} for name in sorted(exports)]
         await eu.until("serviceimports", "db", wanted | {"status": {"clusters": clusters}})
-        eu.importer.take(assignment(2, {}))
+        eu.importer.set_assignment(assignment(2, {}))
         await eu.until_gone(("serviceimports", "db"), ("services", "gtm-db"))
 
 
@@ -235,7 +235,7 @@ async def test_callers_reach_an_import_by_one_address_that_leads_to_their_gatewa
     """KEP-1645, "ClusterSetIP" and "Using EndpointSlice objects to track endpoints"."""
     async with consumer(cluster) as eu:
         export = Export(since=OLD, ports=(HTTP, SQL, UDP))
-        eu.importer.take(assignment(1, {"us": export}))
+        eu.importer.set_assignment(assignment(1, {"us": export}))
         service = await eu.until("services", "gtm-db", {"spec": {"type": "ClusterIP"}})
         assert isinstance(service["spec"], dict)
         address = service["spec"]["clusterIP"]
@@ -267,7 +267,7 @@ async def test_callers_reach_an_import_by_one_address_that_leads_to_their_gatewa
         eu.doors = (PublicGatewayPort(port=9080, addresses=("10.244.8.3",)),)
         await eu.until("endpointslices", "gtm-db-us-ipv4-0", {"endpoints": [{"addresses": ["10.244.8.3"]}]})
         eu.doors = ()
-        eu.importer.take(assignment(2, {"us": export, "eu": Export(since=NEW, ports=(HTTP,))}))
+        eu.importer.set_assignment(assignment(2, {"us": export, "eu": Export(since=NEW, ports=(HTTP,))}))
         await eu.until(
             "serviceimports", "db", {"status": {"clusters": [{"cluster": "eu"}, {"cluster": "us"}]}}
         )
@@ -284,7 +284,7 @@ async def test_endpoints_of_a_headless_import_are_told_by_source_cluster(cluster
     export = Export(since=OLD, ports=(mongo,), headless=True, ip_families=("IPv4",))
     async with consumer(cluster) as eu:
         exports = {"eu": export, "us": export}
-        eu.importer.take(assignment(1, exports, {"eu": "10.244.1.1", "us": "10.245.1.1"}))
+        eu.importer.set_assignment(assignment(1, exports, {"eu": "10.244.1.1", "us": "10.245.1.1"}))
         await eu.until("services", "gtm-db", {"spec": {"clusterIP": "None"}})
         for name, address in (("eu", "10.244.1.1"), ("us", "10.245.1.1")):
             endpoint = {"addresses": [address], "hostname": "db-0", "conditions": {"ready": True}}
@@ -293,12 +293,12 @@ async def test_endpoints_of_a_headless_import_are_told_by_source_cluster(cluster
         root = await eu.until("serviceimports", "db", {"spec": {"type": "Headless", "ipFamilies": ["IPv4"]}})
         assert isinstance(root["spec"], dict)
         assert "ips" not in root["spec"]
-        eu.importer.take(assignment(2, {"eu": export}, {"eu": "10.244.1.1"}))
+        eu.importer.set_assignment(assignment(2, {"eu": export}, {"eu": "10.244.1.1"}))
         await eu.until_gone(("endpointslices", "gtm-db-us-ipv4-0"))
         assert await eu.get("endpointslices", "gtm-db-eu-ipv4-0")
 
         # "Exporting a non-headless service ... can dynamically change the clusterset service type".
-        eu.importer.take(assignment(3, {"eu": Export(since=OLD, ports=(HTTP,))}))
+        eu.importer.set_assignment(assignment(3, {"eu": Export(since=OLD, ports=(HTTP,))}))
         await eu.until("serviceimports", "db", {"spec": {"type": "ClusterSetIP", "ports": [HTTP_PORT]}})
         service = await eu.until("services", "gtm-db", {"spec": {"ports": [HTTP_PORT]}})
         assert not covers(service, {"spec": {"clusterIP": "None"}})
@@ -306,14 +306,14 @@ async def test_endpoints_of_a_headless_import_are_told_by_source_cluster(cluster
 
 async def test_what_an_earlier_run_wrote_stays_until_a_manager_says_that_it_is_gone(cluster: Cluster) -> None:
     async with consumer(cluster) as eu:
-        eu.importer.take(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
+        eu.importer.set_assignment(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
         await eu.until("endpointslices", "gtm-db-us-ipv4-0", {})
     async with consumer(cluster) as eu:
         nothing = assignment(2, {})
-        eu.importer.take(XdsSnapshot(position=nothing.position))  # as managers of old send it
+        eu.importer.set_assignment(XdsSnapshot(position=nothing.position))  # as managers of old send it
         await until(lambda: eu.metric("gtm_kubernetes_objects", "imported endpointslices") == 1)
         assert await eu.get("serviceimports", "db")
-        eu.importer.take(nothing)
+        eu.importer.set_assignment(nothing)
         await eu.until_gone(
             ("serviceimports", "db"), ("services", "gtm-db"), ("endpointslices", "gtm-db-us-ipv4-0")
         )
@@ -330,10 +330,10 @@ async def test_an_import_that_somebody_else_made_is_left_alone(cluster: Cluster)
     }
     await cluster.post(path, theirs)
     async with consumer(cluster) as eu:
-        eu.importer.take(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
+        eu.importer.set_assignment(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
         await until(lambda: eu.metric("gtm_import_writes_total", "refused") == 1)
         assert covers(await eu.get("serviceimports", "db"), {"spec": theirs["spec"]})
-        eu.importer.take(assignment(2, {}))
+        eu.importer.set_assignment(assignment(2, {}))
         await eu.until_gone(("services", "gtm-db"))
         assert await eu.get("serviceimports", "db")
     await cluster.delete(f"{path}/db")
@@ -346,12 +346,12 @@ async def test_a_cluster_without_gateways_goes_to_others_public_sides(
     async with consumer(cluster) as eu:
         eu.doors = None
         exports = {"us": Export(since=OLD, ports=(HTTP,))}
-        eu.importer.take(assignment(1, exports, None, public))
+        eu.importer.set_assignment(assignment(1, exports, None, public))
         wanted = {"endpoints": [{"addresses": ["192.0.2.7"]}], "ports": [{"name": "http", "port": 8443}]}
         await eu.until("endpointslices", "gtm-db-us-ipv4-0", wanted)
-        eu.importer.take(assignment(2, exports))
+        eu.importer.set_assignment(assignment(2, exports))
         await eu.until_gone(("endpointslices", "gtm-db-us-ipv4-0"))
         unreached = {"endpointSliceObjects": "Absent", **ready("False", "NoGateway")}
         await eu.until("serviceimports", "db", {"status": unreached})
-        eu.importer.take(assignment(3, {}))
+        eu.importer.set_assignment(assignment(3, {}))
         await eu.until_gone(("serviceimports", "db"))

@@ -61,7 +61,7 @@ class Cluster:
         await self.api.send("DELETE", path, dict)
 
     async def patch(self, path: str, tree: Tree) -> None:
-        await self.api.send("PATCH", path, dict, tree, form=MERGE)
+        await self.api.send("PATCH", path, dict, tree, content_type=MERGE)
 
     async def service(self, name: str, port: str = "http", number: int = 80, **labels: str) -> None:
         """A Service over the pods with the label `app: NAME`."""

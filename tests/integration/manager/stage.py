@@ -93,7 +93,7 @@ class Stage:
             "xds": {"listen": f"127.0.0.1:{xds}"},
             "dns": {"listen": [f"127.0.0.1:{port}"], "workers": 2},
             "state_dir": str(self.root / "state" / name),
-            "identity": {"dir": str(self.pki.manager(name).folder)},
+            "identity": {"dir": str(self.pki.manager(name).directory)},
             "witness": {"lease": "300s"},
             "max_state_age": max_state_age,
         } | changes
@@ -106,7 +106,7 @@ class Stage:
 
     def client(self, *nodes: Node, identity: Path | None = None) -> ApiClient:
         """The API's client, as an operator."""
-        return ApiClient([node.api for node in nodes], identity or self.pki.operator().folder)
+        return ApiClient([node.api for node in nodes], identity or self.pki.operator().directory)
 
     async def ask(self, node: Node, path: str = "status") -> Any:
         """One answer of the API."""

@@ -126,7 +126,7 @@ async def test_nobody_comes_in_without_a_certificate_of_this_control_plane(
                 await _ask(session, node, "GET", "/healthz")
     async with _session(own) as session, session.get(f"https://{node.api}/healthz") as response:
         assert response.status == 200
-    async with ApiClient([node.api], foreign.folder) as client:
+    async with ApiClient([node.api], foreign.directory) as client:
         with pytest.raises(ApiUnreachable, match="certificate is not from this control plane"):
             await client.get("status")
 
@@ -397,7 +397,7 @@ async def test_health_and_metrics_need_no_identity_on_their_own_listener(stage: 
 
 async def test_the_client_asks_the_next_manager_and_says_why_none_answers(stage: Stage, node: Node) -> None:
     dead = f"127.0.0.1:{free_port()}"
-    identity = stage.pki.operator().folder
+    identity = stage.pki.operator().directory
     async with ApiClient([dead, node.api], identity) as client:
         assert (await client.get("status"))["name"] == "m1"
         assert (await client.post("whatif", {"drain": ["eu"]}))["shares"]

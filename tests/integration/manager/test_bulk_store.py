@@ -219,7 +219,7 @@ async def test_a_reader_without_bulk_support_keeps_its_last_version_of_a_chunked
     old = fold_listing(World(), await store.list())
     await transactions.apply_documents(store, await world_of.now(), [large, *many], ANN)
     end = (await store.list()).revision
-    async with aclosing(store.follow(after=old.position.revision)) as batches:
+    async with aclosing(store.follow(after_revision=old.position.revision)) as batches:
         while old.position.revision < end:
             batch = await anext(batches)
             old = fold_batch(old, batch.changes, batch.revision)

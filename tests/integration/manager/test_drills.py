@@ -25,9 +25,9 @@ from prometheus_client import CollectorRegistry
 from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiControl
 from gtm.drill.probes import NoLab
-from gtm.drill.records import LASTS_S, STOP
+from gtm.drill.records import DRILL_TTL_S, STOP
 from gtm.drill.report.result import EXIT_CODES, Outcome, Report
-from gtm.drill.runner import STAYS_S, Runner
+from gtm.drill.runner import STABLE_FOR_S, Runner
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.lab.faults.injector import LabFaults
 from gtm.manager.app import ManagerApp
@@ -84,7 +84,7 @@ class Drills:
 
         await until_answered(has_begun)
         (entry,) = (await self.stage.store.list(keys.CLOCK)).entries
-        later = msgspec.json.encode(msgspec.json.decode(entry.value) + LASTS_S + 1)
+        later = msgspec.json.encode(msgspec.json.decode(entry.value) + DRILL_TTL_S + 1)
         await self.stage.store.commit([], [Put(keys.CLOCK, later)])
 
     async def restored(self) -> None:
@@ -169,8 +169,8 @@ async def test_what_only_shows_once_the_fault_is_over_counts_too(drills: Drills)
     await drills.stage.store.commit([], [Delete(keys.override("late"))])
     report = await task
     assert report.times.restored is not None
-    assert asyncio.get_running_loop().time() - ended >= STAYS_S
-    assert report.events[-1].at_s - report.times.restored >= STAYS_S
+    assert asyncio.get_running_loop().time() - ended >= STABLE_FOR_S
+    assert report.events[-1].at_s - report.times.restored >= STABLE_FOR_S
 
 
 async def test_abort_incident_and_a_lever_put_by_hand_end_it(drills: Drills) -> None:
@@ -236,7 +236,7 @@ async def _dead(sleepers: Sleepers) -> bool:
 async def test_interrupted_it_restores_and_killed_it_heals(drills: Drills) -> None:
     path = drills.stage.root / "scenario.yaml"
     path.write_text(f"title: rehearsal\nmethod: [{DRAIN}]\n{LONG}\n")
-    identity = str(drills.stage.pki.operator().folder)
+    identity = str(drills.stage.pki.operator().directory)
     gtm = Command(drills.stage.root, GTM_API=drills.node.api, GTM_IDENTITY=identity)
     words = ("drill", "run", str(path), "--reason", "test", "--yes")
     process = await gtm.start(*words)
@@ -259,7 +259,7 @@ async def test_interrupted_it_restores_and_killed_it_heals(drills: Drills) -> No
 
 
 async def test_ctrl_c_again_or_while_it_comes_back_loses_nothing(drills: Drills) -> None:
-    path, identity = drills.stage.root / "scenario.yaml", str(drills.stage.pki.operator().folder)
+    path, identity = drills.stage.root / "scenario.yaml", str(drills.stage.pki.operator().directory)
     gtm = Command(drills.stage.root, GTM_API=drills.node.api, GTM_IDENTITY=identity)
     words = ("drill", "run", str(path), "--reason", "test", "--yes")
 
@@ -294,7 +294,7 @@ async def asked(
     path.write_text(f"title: rehearsal\nmethod: [{DRAIN}]\n{more}\n")
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(theirs, (30, 40))
-    identity = str(drills.stage.pki.operator().folder)
+    identity = str(drills.stage.pki.operator().directory)
     words = ("drill", "run", str(path), "--reason", "test")
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "gtm.cli.app", *words, "--api", drills.node.api, "--identity", identity),
@@ -368,7 +368,7 @@ async def test_killed_in_any_phase_it_heals_and_lets_the_next_begin(drills: Dril
     url = f"http://127.0.0.1:{deaf.sockets[0].getsockname()[1]}/"
     slow = f"provider: {{type: http, url: '{url}', timeout: 60s}}"
     never = f"steady-state-hypothesis: {{probes: [{{name: p, {slow.replace('60s', '1s')}}}]}}"
-    identity = str(drills.stage.pki.operator().folder)
+    identity = str(drills.stage.pki.operator().directory)
     gtm = Command(drills.stage.root, GTM_API=drills.node.api, GTM_IDENTITY=identity)
     scenarios = {
         "approval": LONG,
@@ -411,7 +411,7 @@ async def test_chaos_toolkit_runs_what_was_exported(drills: Drills) -> None:
     (root / "scenario.yaml").write_text(f"title: t\nmethod: [{DRAIN}, {withdraw}]\n{SHORT}\n{probes}\n")
     environment = {
         "GTM_API": drills.node.api,
-        "GTM_IDENTITY": str(drills.stage.pki.operator().folder),
+        "GTM_IDENTITY": str(drills.stage.pki.operator().directory),
         "PATH": f"{bin_folder}{os.pathsep}{os.environ['PATH']}",
         "HOME": str(root),
     }

@@ -22,7 +22,7 @@ async def test_a_full_etcd_does_not_look_healthy(tmp_path) -> None:
         health = f"127.0.0.1:{free_port()}"
         node = stage.node("m1", dns=None, health={"listen": health})
         gtm = Command(
-            tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder), COLUMNS="200"
+            tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory), COLUMNS="200"
         )
         async with stages.running(node) as app:
             await stage.settled(node)
@@ -41,7 +41,7 @@ async def test_a_full_etcd_does_not_look_healthy(tmp_path) -> None:
                 assert "etcd is full (NOSPACE" in ran.out
                 assert "etcd database: " in ran.out
             async with BreakGlassClient(
-                stage.etcd.endpoints, stage.pki.operator().folder, plain=True
+                stage.etcd.endpoints, stage.pki.operator().directory, plain=True
             ) as direct:
                 assert "NOSPACE" in (await direct.get("status"))["alarms"][0]
             async with aiohttp.ClientSession() as session:

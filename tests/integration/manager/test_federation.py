@@ -80,8 +80,8 @@ async def test_bundles_arrive_by_both_profiles_and_every_command_works(stage: St
         {"listen": f"127.0.0.1:{spiffe_port}", "identity": {"dir": str(endpoint_identity(stage))}},
     ]
     ours, theirs = stage.node("m1", dns=None, bundle_endpoints=endpoints), partner(stage)
-    trust = {"SSL_CERT_FILE": str(web.anchor)}
-    gtm = Command(stage.root, GTM_API=theirs.api, GTM_IDENTITY=str(stage.pki.operator().folder), **trust)
+    trust = {"SSL_CERT_FILE": str(web.ca_certificate)}
+    gtm = Command(stage.root, GTM_API=theirs.api, GTM_IDENTITY=str(stage.pki.operator().directory), **trust)
     async with running(ours), started(theirs, env=trust), stage.client(theirs) as client:
         await stage.settled(ours, theirs)
         handed = (await stage.ask(ours, f"bundles/{EU}"))["bundle"]

@@ -23,7 +23,7 @@ spec: {locality: {region: ap}, trustDomain: ap.test, state: joining}
 @pytest.mark.own_etcd
 async def test_a_manager_that_comes_back_honours_what_was_done_without_one(stage: Stage) -> None:
     etcd = f"http://{stage.etcd.endpoints[0]}"
-    gtm = Command(stage.root, GTM_ETCD=etcd, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_ETCD=etcd, GTM_IDENTITY=str(stage.pki.operator().directory))
     node = stage.node("m1", dns=None)
     assert (await gtm("get", "--api", node.api)).code == 6  # nobody answers
     shown = await gtm("get", "Cluster", "--break-glass", "-o", "json")
@@ -61,7 +61,7 @@ async def test_a_manager_that_comes_back_honours_what_was_done_without_one(stage
 @pytest.mark.own_etcd
 async def test_only_an_operators_identity_breaks_the_glass(stage: Stage) -> None:
     gtm = Command(stage.root, GTM_ETCD=f"http://{stage.etcd.endpoints[0]}")
-    agent = await gtm("get", "--break-glass", "--identity", str(stage.pki.agent("eu").folder))
+    agent = await gtm("get", "--break-glass", "--identity", str(stage.pki.agent("eu").directory))
     assert agent.code == 2
     assert "isn't an operator's identity" in agent.err
     assert (await gtm("get", "--break-glass", environment={"GTM_ETCD": ""})).code == 2

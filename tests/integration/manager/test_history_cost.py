@@ -37,7 +37,7 @@ async def costs(etcd, store):
         "start": start,
         "change": lambda: transactions.record(store, World(), ANN, "note", {}),
         "page": lambda: AuditLog(StoreOwner(store)).audit(make_mocked_request("GET", "/audit?limit=20")),
-        "first check": watch.look,
+        "first check": watch.check,
         "catch up": lambda: catch_up(watch),
         "check": watch.step,
     }
@@ -48,7 +48,7 @@ async def costs(etcd, store):
         await operation()
         found[name] = await bytes_sent(etcd) - before
     del found["catch up"]
-    assert watch.faults == ()
+    assert watch.chain_errors == ()
     return found
 
 
@@ -56,11 +56,11 @@ async def test_no_operation_reads_more_after_five_times_the_history():
     async with EtcdCluster() as etcd:
         store = patient_store(etcd.endpoints)
         try:
-            await add_records(store, 1000, size=2000)
-            await add_drills(store, range(10), size=20_000)
+            await add_records(store, 1000, payload_bytes=2000)
+            await add_drills(store, range(10), payload_bytes=20_000)
             short = await costs(etcd, store)
-            await add_records(store, 4000, size=2000)
-            await add_drills(store, range(10, 50), size=20_000)
+            await add_records(store, 4000, payload_bytes=2000)
+            await add_drills(store, range(10, 50), payload_bytes=20_000)
             long = await costs(etcd, store)
             print(short, long)
             # A check reads at most one slice of keys, and the last slice of a pass is shorter.

@@ -26,7 +26,7 @@ def _served(mode: str, host: str = HOST) -> str:
 
 async def test_nothing_is_published_until_a_service_opts_in(stage: Stage) -> None:
     node = stage.node("m1", mode="observe")
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node), agent(stage, "eu", [node]) as follower:
         (status,) = await stage.settled(node)
         assert any("observed only" in each and "shop/web" in each for each in status["findings"])

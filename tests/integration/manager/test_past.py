@@ -41,7 +41,7 @@ async def node(stage: Stage) -> AsyncIterator[Node]:
 
 
 async def gtm(stage: Stage, node: Node, *words: str, exits: int = 0, stdin: str = "") -> Ran:
-    run = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    run = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     ran = await run(*words, stdin=stdin)
     assert ran.code == exits, (words, ran)
     return ran

@@ -60,7 +60,7 @@ class Fleet:
 
     def __init__(self, stage: Stage, primary: Primary, folder: Path) -> None:
         self._stage, self._primary = stage, primary
-        self._gtm = Command(folder, GTM_IDENTITY=str(stage.pki.operator().folder))
+        self._gtm = Command(folder, GTM_IDENTITY=str(stage.pki.operator().directory))
 
     async def gtm(self, node: Node, *words: str) -> Ran:
         return await self._gtm(*words, environment={"GTM_API": node.api})

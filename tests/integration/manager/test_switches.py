@@ -11,7 +11,7 @@ pytestmark = pytest.mark.integration
 
 async def test_from_one_cluster_to_the_other_in_one_transaction(stage: Stage) -> None:
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         assert (await gtm("drain", "us", "--step", "100%", "--reason", "r")).code == 0
@@ -33,7 +33,7 @@ async def test_from_one_cluster_to_the_other_in_one_transaction(stage: Stage) ->
 
 async def test_locked_overrides_stay_as_they_are(stage: Stage) -> None:
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         assert (await gtm("override", "lock", "--reason", "sale")).code == 0
@@ -49,8 +49,8 @@ async def test_locked_overrides_stay_as_they_are(stage: Stage) -> None:
 
 async def test_a_dry_run_forecasts_says_what_guards_say_and_changes_nothing(stage: Stage) -> None:
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
-    viewer = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.manager("m2").folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
+    viewer = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.manager("m2").directory))
     async with running(node):
         await stage.settled(node)
         drained = await viewer("drain", "us", "--dry-run")
@@ -77,7 +77,7 @@ async def test_a_dry_run_forecasts_says_what_guards_say_and_changes_nothing(stag
 
 async def test_losses_are_planned_for_within_a_time_and_what_is_left_is_told(stage: Stage) -> None:
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         some = await gtm("whatif", "--each", "--pairs", "--within", "1ms", "-o", "json")

@@ -97,7 +97,7 @@ async def test_the_starter_file_runs_and_its_backup_moves_to_a_fleet(tmp_path):
     async with open_stage(tmp_path / "fleet") as stage:
         await stage.store.commit([], [DeletePrefix(each) for each in ("config/", "clusters/", "witnesses/")])
         node = stage.node("m1")
-        fleet = {"GTM_API": node.api, "GTM_IDENTITY": str(stage.pki.operator().folder)}
+        fleet = {"GTM_API": node.api, "GTM_IDENTITY": str(stage.pki.operator().directory)}
         async with running(node):
             await stage.settled(node)
             restored = await up.gtm("restore", backup, "--yes", "--reason", "moving", environment=fleet)

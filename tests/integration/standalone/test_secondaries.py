@@ -21,7 +21,11 @@ from gtm.dns.dnssec.key_dir import KeyDirectory
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.table import compile_table
 from gtm.dns.zone import zone_from_document
-from gtm.lab.faults.clock_skew import clock_environment, missing_for_clocks, sweep_clocks
+from gtm.lab.faults.clock_skew import (
+    clock_environment,
+    clock_skew_unsupported_reason,
+    remove_faketime_leftovers,
+)
 from gtm.model.ids import Position
 from gtm.policy.load import load_documents
 from gtm.store import codec, keys
@@ -114,7 +118,7 @@ async def serve_as_release_0_2(scene, pool, stack):
     document = yaml.safe_load(manifest(scene.secondaries.values(), 80).split("---")[0])
     document["spec"]["records"].append({"name": "www", "type": "A", "values": ["127.0.37.99"]})
     (zone,), _ = load_documents(yaml.safe_dump(document))
-    zone_keys = [pair.key for pair in KeyDirectory(scene.keys).read().pairs]
+    zone_keys = [pair.key for pair in KeyDirectory(scene.keys).read().key_pairs]
     zones = SignedZones().sign([zone_from_document(zone)], zone_keys, time.time())
     await pool.publish(compile_table(zones, serial=Position(1, 513).serial))
     await scene.until_followed("the old release", "127.0.37.99")
@@ -122,11 +126,11 @@ async def serve_as_release_0_2(scene, pool, stack):
 
 @pytest.mark.faults
 async def test_secondaries_always_validate_and_follow(tmp_path):
-    if missing := missing_for_clocks():
+    if missing := clock_skew_unsupported_reason():
         pytest.skip(missing)
     scene = Scene(tmp_path)
     async with AsyncExitStack() as stack:
-        stack.callback(sweep_clocks)
+        stack.callback(remove_faketime_leftovers)
         for address, site in scene.sites.items():
             await stack.enter_async_context(site.running(address, scene.check_port))
         gtm = Standalone(tmp_path).gtm

@@ -107,19 +107,19 @@ async def test_client_certificates_open_etcd_and_their_replacement_is_noticed(tm
     pki, stranger = make_pki(tmp_path / "ours"), make_pki(tmp_path / "theirs")
     mine = tmp_path / "mine"
     mine.mkdir()
-    _replace(mine, stranger.manager().folder)
-    async with EtcdCluster(tls=EtcdTls.of(pki.etcd().folder, pki.operator().folder)) as etcd:
+    _replace(mine, stranger.manager().directory)
+    async with EtcdCluster(tls=EtcdTls.of(pki.etcd().directory, pki.operator().directory)) as etcd:
         options = EtcdOptions(etcd.endpoints, tls=_tls(mine))
         store = EtcdStore(options, CollectorRegistry())
         with pytest.raises(StoreUnavailable):
             await store.list()
         assert not store.reachable()
-        _replace(mine, pki.manager().folder)
+        _replace(mine, pki.manager().directory)
         async with asyncio.timeout(90), aclosing(store.follow()) as items:
             assert isinstance(await anext(items), Listing)
             first = await store.commit([], [Put("a", b"1")])
             assert (await anext(items)).revision == first.revision
-            _replace(mine, pki.manager("m2").folder)  # renewed while in use
+            _replace(mine, pki.manager("m2").directory)  # renewed while in use
             made = [await store.commit([], [Put("a", b"%d" % i)]) for i in range(5)]
             assert [(await anext(items)).revision for _ in made] == [commit.revision for commit in made]
         bare = EtcdStore(

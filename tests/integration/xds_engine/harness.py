@@ -104,13 +104,13 @@ class Harness:
     def _new_server(self) -> XdsServer:
         return XdsServer(
             self.board,
-            identify=self.identify,
+            view_for_peer=self.identify,
             on_status=self.statuses,
             registry=self.registry,
-            serving=self.serving,
+            position_to_serve=self.serving,
             admission=self.admission,
-            patience_s=self.patience_s,
-            name="test",
+            ack_timeout_s=self.patience_s,
+            control_plane_id="test",
             **self._options,
         )
 

@@ -51,7 +51,7 @@ class OnePush:
     async def settled(self) -> None:
         def holds(status: object) -> bool:
             newest = self._harness.board.get(VIEW)
-            held = self._harness.statuses.latest[NODE].versions
+            held = self._harness.statuses.latest[NODE].synced_versions
             return newest is not None and all(held.get(t) == newest.version(t) for t in newest.resources)
 
         await self._harness.statuses.until(NODE, holds)
@@ -65,7 +65,7 @@ class Phased:
         self._desk = GatewaySession(
             NODE, lambda snapshot: harness.board.publish(VIEW, snapshot), self._changed.set
         )
-        harness.statuses.listener = self._desk.take_status
+        harness.statuses.listener = self._desk.record_status
 
     def set_target(self, target: XdsSnapshot) -> None:
         self._desk.set_target(target)

@@ -82,7 +82,7 @@ def new_client(
 ) -> AssignmentClient:
     """A plaintext client, which as node `eu` tries the targets in whatever order."""
     return AssignmentClient(
-        targets, None, "", "eu", CollectorRegistry(), initial=initial, accept_timeout_s=timeout_s
+        targets, None, "", "eu", CollectorRegistry(), initial_assignment=initial, accept_timeout_s=timeout_s
     )
 
 
@@ -135,7 +135,7 @@ async def test_an_unchanged_assignment_is_not_sent_to_a_holder_of_it() -> None:
         manager.board.publish(VIEW, assignment(5, a="1"))
         async with following(client, holder):
             await eventually(lambda: client.status.connected, "the manager serves")
-            await manager.statuses.until("eu", lambda status: len(status.versions) == len(PUSH_ORDER))
+            await manager.statuses.until("eu", lambda status: len(status.synced_versions) == len(PUSH_ORDER))
             # Only types that the holder has nothing of have a first answer, which is empty.
             held_types = [type_url for type_url, named in held.resources.items() if named]
             answered = len(PUSH_ORDER) - len(held_types)
@@ -244,12 +244,12 @@ async def test_resources_sent_with_the_marker_are_acked_or_nacked_with_it(refuse
         holder = Holder()
         manager.board.publish(VIEW, assignment(1, a="1"))
         async with following(new_client(manager.target), holder):
-            await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.versions)
+            await manager.statuses.until("eu", lambda status: ASSIGNMENT in status.synced_versions)
             holder.refuse = refuse
             manager.board.publish(VIEW, assignment(2, a="2"))
             status = await manager.statuses.until("eu", lambda it: it.acknowledged[ENDPOINT] == {"a": "2"})
             assert list(status.nacks) == ([ASSIGNMENT] if refuse else [])
-            assert (ASSIGNMENT in status.versions) is not refuse
+            assert (ASSIGNMENT in status.synced_versions) is not refuse
 
 
 async def test_changes_in_quick_succession_are_taken_whole() -> None:
@@ -295,7 +295,7 @@ async def test_over_mutual_tls_the_manager_knows_the_agent(tmp_path: Path) -> No
     board = SnapshotCache()
     server = XdsServer(
         board,
-        identify=identify,
+        view_for_peer=identify,
         on_status=lambda *_: None,
         registry=CollectorRegistry(),
     )

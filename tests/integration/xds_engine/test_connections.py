@@ -25,10 +25,10 @@ def ending_old_connections() -> Harness:
     harness.registry = CollectorRegistry()
     harness.server = XdsServer(
         harness.board,
-        identify=harness.identify,
+        view_for_peer=harness.identify,
         on_status=harness.statuses,
         registry=harness.registry,
-        serving=harness.serving,
+        position_to_serve=harness.serving,
         max_connection_age_s=AGE_S,
     )
     return harness

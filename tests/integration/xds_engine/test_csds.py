@@ -41,14 +41,14 @@ def with_status(harness: Harness, *, may_ask: bool = True) -> XdsServer:
     def clients() -> Iterable[tuple[str, Iterable[ResourceStatus]]]:
         return harness.server.clients()
 
-    service = ClientStatusService(clients=clients, may_ask=lambda _peer: may_ask)
+    service = ClientStatusService(list_clients=clients, is_authorized=lambda _peer: may_ask)
     return XdsServer(
         harness.board,
-        identify=harness.identify,
+        view_for_peer=harness.identify,
         on_status=harness.statuses,
         registry=CollectorRegistry(),
-        serving=harness.serving,
-        beside=(service.register,),
+        position_to_serve=harness.serving,
+        extra_services=(service.register,),
     )
 
 
@@ -135,7 +135,7 @@ async def test_envoys_config_dump_is_compared_with_the_resources_sent(tmp_path: 
             good = [cluster("c1"), endpoints("c1", one), listener("web", free_port(), "web")]
             harness.board.publish(VIEW, snapshot(1, *good, route("web", "c1")))
             wanted = {CLUSTER, ENDPOINT, LISTENER, ROUTE}
-            await harness.statuses.until("gw", lambda status: status.versions.keys() >= wanted)
+            await harness.statuses.until("gw", lambda status: status.synced_versions.keys() >= wanted)
 
             async def differences() -> dict[str, str]:
                 held = parse_config_dump(await proxy.admin("/config_dump?include_eds"))

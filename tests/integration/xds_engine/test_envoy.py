@@ -34,7 +34,7 @@ def _holds(harness: Harness, *types: str) -> Callable[[ClientStatus], bool]:
     def check(status: ClientStatus) -> bool:
         newest = harness.board.get(VIEW)
         assert newest is not None
-        return status.connected and all(status.versions.get(t) == newest.version(t) for t in types)
+        return status.connected and all(status.synced_versions.get(t) == newest.version(t) for t in types)
 
     return check
 
@@ -139,7 +139,7 @@ async def test_a_refusal_is_shown_and_cleared(tmp_path: Path, delta: bool) -> No
         assert "HealthCheck" in status.nacks[CLUSTER].message
         assert status.nacks[CLUSTER].resources.get("bad") == bad.version
         assert "bad" not in status.acknowledged[CLUSTER]
-        assert CLUSTER not in status.versions
+        assert CLUSTER not in status.synced_versions
         assert await get(http, port) == (200, "one")
 
         harness.board.publish(VIEW, snapshot(3, *good))

@@ -163,7 +163,7 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
                 "caller", lambda status: {t: set(named) for t, named in status.acknowledged.items()} == held
             )
             node = harness.seen[0][1]
-            assert node.dialect is ClientKind.GRPC
+            assert node.client_kind is ClientKind.GRPC
 
             harness.board.publish(VIEW, snapshot(2, *front, *others, cluster("c1"), endpoints("c1", two)))
             assert set(await client.until("two")) <= {"one"}

@@ -32,12 +32,12 @@ async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp
     ):
         port = free_port()
         standing = (endpoints("c1", one), listener("web", port, "web"), route("web", "c1"))
-        mortal = cluster("c1").expiring(1.0)
+        mortal = cluster("c1").with_ttl(1.0)
         harness.board.publish(VIEW, snapshot(1, *standing, mortal))
         await until_answered(http, port, "one")
         await eventually(lambda: harness.metric(BEATS, type="Cluster") >= 5, "more than a lifetime passes")
         assert await get(http, port) == (200, "one")
-        status = await harness.statuses.until("gw", lambda status: CLUSTER in status.versions)
+        status = await harness.statuses.until("gw", lambda status: CLUSTER in status.synced_versions)
         assert status.acknowledged[CLUSTER] == {"c1": mortal.version}
         sent = harness.metric("gtm_xds_server_responses_total", type="Cluster")
         assert sent == 1, "a heartbeat is no change"
@@ -56,7 +56,7 @@ async def test_point_36_renewal_begins_with_a_lifetime() -> None:
         running(patience_s=3600.0) as harness,
         open_stream(harness.target, delta=True, features=FEATURES) as stream,
     ):
-        harness.board.publish(VIEW, snapshot(1, cluster("c1").expiring(0.3)))
+        harness.board.publish(VIEW, snapshot(1, cluster("c1").with_ttl(0.3)))
         await stream.send(CLUSTER, ["c1"])
         await stream.ack(await stream.receive())
         (renewed,) = (await stream.receive()).resources
@@ -74,7 +74,7 @@ async def test_point_36_clients_without_ttl_support_get_no_ttl(tmp_path: Path, d
     ):
         port = free_port()
         standing = (cluster("c1"), endpoints("c1", one), listener("web", port, "web"))
-        harness.board.publish(VIEW, snapshot(1, *standing, route("web", "c1").expiring(0.2)))
+        harness.board.publish(VIEW, snapshot(1, *standing, route("web", "c1").with_ttl(0.2)))
         await until_answered(http, port, "one")
         plain = route("web", "c1")
         harness.board.publish(VIEW, snapshot(2, *standing, plain))

@@ -52,7 +52,7 @@ class Counted:
         assert gateway == "gw-1"
         assert load.interval_s < 20 * INTERVAL_S
         self.reports += 1
-        self.sides = load.sides
+        self.sides = load.listener_traffic
         for service, rate in load.requests_per_second.items():
             # Rates are over Envoy's own measured interval, which differs by microseconds between services.
             self.offered[service.name] += round(rate * load.interval_s)
@@ -70,13 +70,13 @@ def identify(_peer: PeerIdentity, node: NodeInfo) -> str:
 async def agent(counted: Counted) -> AsyncIterator[int]:
     """A discovery server that takes load reports beside; yields its port."""
     registry = CollectorRegistry()
-    loads = LoadReportService(identify=identify, on_load=counted.take, registry=registry)
+    loads = LoadReportService(identify_gateway=identify, on_load=counted.take, registry=registry)
     server = XdsServer(
         SnapshotCache(),
-        identify=identify,
+        view_for_peer=identify,
         on_status=lambda *_: None,
         registry=registry,
-        beside=(loads.register,),
+        extra_services=(loads.register,),
     )
     port = await server.start("127.0.0.1:0", None)
     try:
@@ -195,7 +195,7 @@ def _bootstrap(
     document = {
         "node": {"id": "gw-1", "cluster": "eu"},
         "admin": {"address": _socket(admin)},
-        **render_sink(node_id="gw-1", upstream="agent", interval_s=INTERVAL_S),
+        **render_sink(node_id="gw-1", upstream_cluster="agent", interval_s=INTERVAL_S),
         "static_resources": {"clusters": [*clusters, upstream], "listeners": listeners},
     }
     return json.dumps(document)

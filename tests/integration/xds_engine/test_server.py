@@ -86,7 +86,7 @@ async def test_a_rejected_peer_gets_the_reason() -> None:
         await stream.send(SECRET, ["*"])
         assert await stream.end() is grpc.StatusCode.PERMISSION_DENIED
         assert await stream.call.details() == "no agent of an active cluster"
-        assert harness.board.watching == 0
+        assert harness.board.watch_count == 0
         assert harness.statuses.all == []
 
 
@@ -158,7 +158,7 @@ async def test_point_30_a_whole_push_goes_in_order(delta: bool) -> None:
             await stream.send(type_url, ["x"])
             if delta:
                 await stream.ack(await stream.receive())
-        await harness.statuses.until("test", lambda status: len(status.versions) == 5)
+        await harness.statuses.until("test", lambda status: len(status.synced_versions) == 5)
         resources = [Resource(t, "x", "1", b"") for t in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)]
         harness.board.publish(VIEW, make_snapshot(Position(1, 2), resources))
         order: list[str] = []
@@ -190,7 +190,7 @@ async def test_point_07_two_hundred_reconnects_leave_nothing_behind() -> None:
         before = len(asyncio.all_tasks())
         await _reconnect(harness, 200)
         await eventually(
-            lambda: harness.board.watching == 0 and len(asyncio.all_tasks()) <= before, "no stream is left"
+            lambda: harness.board.watch_count == 0 and len(asyncio.all_tasks()) <= before, "no stream is left"
         )
         gc.collect()
         assert harness.server.status() == {}
@@ -210,7 +210,7 @@ async def test_the_newest_stream_speaks_for_its_client() -> None:
                 await new.ack(await new.receive())
                 await harness.statuses.until("test", lambda s: s.acknowledged.get(SECRET) == {"a": "1"})
                 old.call.cancel()
-                await eventually(lambda: harness.board.watching == 1, "the old stream has ended")
+                await eventually(lambda: harness.board.watch_count == 1, "the old stream has ended")
                 assert harness.statuses.latest["test"].connected
         await harness.statuses.until("test", lambda status: not status.connected)
 
@@ -288,7 +288,7 @@ async def test_point_43_a_client_that_never_acks_still_gets_the_latest_state(del
             newer = await stream.receive()
             assert len(newer.resources) == 1
         await stream.ack(newer, [] if delta else ["a", "b"])
-        await harness.statuses.until("test", lambda status: SECRET in status.versions)
+        await harness.statuses.until("test", lambda status: SECRET in status.synced_versions)
         assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 4
         assert harness.metric("gtm_xds_server_unanswered_total", type="Secret") == 2
 
@@ -316,7 +316,7 @@ async def test_stopping_ends_every_stream_and_frees_the_address() -> None:
             await stream.receive()
             await harness.server.stop()
             assert await stream.end() is grpc.StatusCode.UNAVAILABLE
-        assert harness.board.watching == 0
+        assert harness.board.watch_count == 0
         await harness.restart()
 
 
@@ -324,7 +324,7 @@ async def test_an_address_in_use_is_an_os_error() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         server = XdsServer(
             SnapshotCache(),
-            identify=lambda _peer, _node: VIEW,
+            view_for_peer=lambda _peer, _node: VIEW,
             on_status=lambda *_: None,
             registry=CollectorRegistry(),
         )

@@ -41,7 +41,7 @@ async def _accept(stream: RawStream) -> str:
 
 
 async def test_point_41_five_hundred_streams_at_once_are_taken_on_in_turn_and_all_served() -> None:
-    rate = AdmissionRate(per_s=500, burst=50, longest_wait_s=30)
+    rate = AdmissionRate(streams_per_s=500, burst=50, max_wait_s=30)
     async with running(rate) as harness, AsyncExitStack() as stack:
         harness.board.publish(VIEW, secrets(1, a="1"))
         channels = [
@@ -73,12 +73,12 @@ async def test_point_41_five_hundred_streams_at_once_are_taken_on_in_turn_and_al
         assert taken["refused"] == 0
         assert harness.metric("gtm_xds_server_serialised_total") == 1
         await eventually(
-            lambda: harness.board.watching == 0 and len(asyncio.all_tasks()) <= tasks, "nothing is left"
+            lambda: harness.board.watch_count == 0 and len(asyncio.all_tasks()) <= tasks, "nothing is left"
         )
 
 
 async def test_point_41_a_stream_that_would_wait_too_long_is_rejected() -> None:
-    async with running(AdmissionRate(per_s=0.001, burst=1, longest_wait_s=1)) as harness:
+    async with running(AdmissionRate(streams_per_s=0.001, burst=1, max_wait_s=1)) as harness:
         harness.board.publish(VIEW, secrets(1, a="1"))
         async with (
             open_stream(harness.target, delta=True) as first,
@@ -93,7 +93,7 @@ async def test_point_41_a_stream_that_would_wait_too_long_is_rejected() -> None:
 
 @pytest.mark.faults
 async def test_point_07_a_thousand_reconnects_leave_neither_tasks_nor_memory() -> None:
-    async with running(AdmissionRate(per_s=100_000)) as harness:
+    async with running(AdmissionRate(streams_per_s=100_000)) as harness:
         harness.board.publish(VIEW, secrets(1, a="1"))
 
         async def reconnect(times: int) -> None:
@@ -107,7 +107,7 @@ async def test_point_07_a_thousand_reconnects_leave_neither_tasks_nor_memory() -
                             await stream.ack(response, ["a"])
                         elif number % 3 == 1:
                             await stream.nack(response, f"refused {number}", ["a"])
-            await eventually(lambda: harness.board.watching == 0, "no stream is left")
+            await eventually(lambda: harness.board.watch_count == 0, "no stream is left")
             # The harness itself remembers all it saw.
             harness.statuses.all.clear()
             harness.seen.clear()

@@ -68,7 +68,7 @@ async def manager(store):
     task = asyncio.create_task(backend.run())
     try:
         await until(lambda: backend.ready)
-        application = api_application(backend, CollectorRegistry(), gate=NamedGate(""))
+        application = api_application(backend, CollectorRegistry(), authenticator=NamedGate(""))
         async with TestClient(TestServer(application)) as client:
             yield Api(client, backend)
     finally:

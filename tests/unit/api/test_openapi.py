@@ -23,7 +23,7 @@ OPERATIONS = {
 
 
 def test_every_route_is_there_with_the_body_that_its_handler_reads() -> None:
-    application = api_application(Nobody(), CollectorRegistry(), gate=Authenticator("control.test"))
+    application = api_application(Nobody(), CollectorRegistry(), authenticator=Authenticator("control.test"))
     routes = {
         (route.method, route.resource.canonical): route.handler.func
         for route in application.router.routes()

@@ -79,7 +79,7 @@ def _routes(application: web.Application) -> set[tuple[str, str]]:
 
 def test_the_routes_are_those_of_the_application() -> None:
     written = set(re.findall(r"^\| (GET|POST|DELETE|PUT) \| `(/[^`]*)` \|", PAGE, re.MULTILINE))
-    application = api_application(Nobody(), CollectorRegistry(), gate=Authenticator("control.test"))
+    application = api_application(Nobody(), CollectorRegistry(), authenticator=Authenticator("control.test"))
     assert written == {route for route in _routes(application) if not route[1].startswith(PREFIX)}
     health = _routes(health_application(Nobody(), CollectorRegistry()))
     assert {path for _, path in health} == {"/healthz", "/readyz", "/metrics"}

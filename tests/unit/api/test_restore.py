@@ -32,7 +32,7 @@ async def test_a_bundle_published_during_a_restore_stays_and_the_rest_is_restore
     task = asyncio.create_task(backend.run())
     records = {OWN: "backed up", OTHER: "backed up"}
     backup = {"format": 1, "position": "1.1", "taken_at": 0, "plan_time": 0, "records": records}
-    application = api_application(backend, CollectorRegistry(), gate=NamedGate(""))
+    application = api_application(backend, CollectorRegistry(), authenticator=NamedGate(""))
     try:
         await until(lambda: backend.ready)
         async with TestClient(TestServer(application)) as client:

@@ -83,7 +83,7 @@ class Api:
 async def api():
     backend = BreakGlassBackend(ContendedStore())
     task = asyncio.create_task(backend.run())
-    application = api_application(backend, CollectorRegistry(), gate=NamedGate(""))
+    application = api_application(backend, CollectorRegistry(), authenticator=NamedGate(""))
     async with TestClient(TestServer(application)) as client:
         made = Api(client, backend)
         await made.loaded(*fleet.steady())

@@ -93,4 +93,4 @@ def test_a_large_fleet_has_bounded_series_and_renders_only_what_changed():
     assert metrics.render(world, plan).count(b"\ngtm_") == 22_000
     changed = plan.services | {str(FIRST): replace(plan.services[str(FIRST)], clusters={})}
     metrics.render(world.evolve(clock=5), replace(plan, services=changed))
-    assert metrics.rendered == 1001
+    assert metrics.render_count == 1001

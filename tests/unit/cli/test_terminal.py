@@ -9,7 +9,7 @@ import sys
 import pytest
 from rich.text import Text
 
-from gtm.cli.output import Output, emit, make_grid, make_table, remark, show
+from gtm.cli.output import Output, emit, make_grid, make_table, print_stderr, show
 from gtm.cli.terminal import TextConsole
 
 HOSTILE = "disk\x1b[1A\x1b[2K\x9b2J\x1b]0;title\x07 [bold]full"
@@ -34,7 +34,7 @@ def test_a_table_shows_control_characters_and_markup_as_text(wrap, columns, caps
 def test_lines_and_errors_have_no_control_characters(capsys):
     emit(f"{HOSTILE}\rforged\n")
     show(None, Output.TABLE, lambda console: console.print(HOSTILE))
-    remark(HOSTILE)
+    print_stderr(HOSTILE)
     assert all(stream.replace("\n", "").isprintable() for stream in capsys.readouterr())
 
 

@@ -88,9 +88,11 @@ async def test_the_lab_resolver_moves_on_from_a_refusing_server():
     servers = [f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in endpoints]
     resolver = stub_resolver.StubResolver("127.0.0.9", servers)
     reply = await resolver.query("www.example.test")
-    reply.asked = list(dict.fromkeys(reply.asked))  # On a loaded machine, the resolver asks a server twice.
+    reply.tried_servers = list(
+        dict.fromkeys(reply.tried_servers)
+    )  # On a loaded machine, the resolver asks a server twice.
     for each in endpoints:
         each.close()
     assert reply == stub_resolver.StubReply(
-        ok=True, rcode=0, addresses=["192.0.2.1"], ttl_s=30, asked=servers
+        ok=True, rcode=0, addresses=["192.0.2.1"], ttl_s=30, tried_servers=servers
     )

@@ -26,7 +26,7 @@ NAME = b"\x07example\x03com\x00"
 NOW = 1_700_000_000
 KNOWN = CookieSecrets((bytes.fromhex("e5e973e5a6b2a43f48e7dc849e37bfcf"),))
 SECRETS = Secrets(nsid=b"node-1", cookies=KNOWN)
-STRICT = Secrets(cookies=KNOWN, strict=True)
+STRICT = Secrets(cookies=KNOWN, require_cookie=True)
 CLIENT_COOKIE = bytes(range(8))
 GOOD = CLIENT_COOKIE + make_cookie(CLIENT_COOKIE, CLIENT.packed, NOW, KNOWN)
 
@@ -207,7 +207,7 @@ def test_servers_accept_each_others_cookies_during_rollover_rfc9018_5() -> None:
     for pair in itertools.pairwise([(old,), (old, new), (new, old), (new,)]):
         for maker, checker in (pair, pair[::-1]):
             made = make_cookie(CLIENT_COOKIE, CLIENT.packed, NOW, CookieSecrets(maker))
-            strict = Secrets(cookies=CookieSecrets(checker), strict=True)
+            strict = Secrets(cookies=CookieSecrets(checker), require_cookie=True)
             assert told(with_cookie(CLIENT_COOKIE + made), strict).answer
 
 

@@ -16,7 +16,11 @@ def test_a_failover_encodes_only_the_zone_of_its_service():
     after = compile_table(zones, failed_over, CLIENT_MAP, previous=before)
     assert after.encoded_zones[other.key] is before.encoded_zones[other.key]
     assert after.packed_localities[0] is before.packed_localities[0]
-    assert after.octets == compile_table(zones, failed_over, CLIENT_MAP).octets != before.octets
+    assert (
+        after.encoded_body
+        == compile_table(zones, failed_over, CLIENT_MAP).encoded_body
+        != before.encoded_body
+    )
     assert AnswerTable.from_bytes(after.to_bytes()).localities == after.localities
     node = b"\x03web\x04shop" + steered.key
     assert before.zones[steered.key].nodes[node] != after.zones[steered.key].nodes[node]

@@ -5,7 +5,7 @@ import pytest
 from immutables import Map
 
 from gtm.drill.forecast import forecast
-from gtm.drill.manager_api import ManagerStatus, incidents
+from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
 from gtm.drill.safety_checks import check_drill, check_fresh, check_returned, unknown_names
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.model.document import DrillPlanSpec
@@ -46,7 +46,7 @@ def test_a_drain_moves_its_cluster_s_share_to_the_others(fleet: ScriptedFleet) -
 )
 def test_overload_faults_forecast_an_unchanged_split(fleet, fault):
     spec = scenario(fault.replace("SERVICE", str(next(iter(fleet.world.global_services())))))
-    found = forecast(fleet.world, spec, lab=True)
+    found = forecast(fleet.world, spec, is_lab=True)
     assert found.shares
     assert found.moved.percent == 0
     assert unknown_names(fleet.world, spec) == refusals(fleet.world, spec) == []
@@ -146,7 +146,7 @@ def test_old_data_and_unknown_names_are_refused() -> None:
 
 
 def test_a_cluster_cut_off_is_lost_and_a_cut_link_moves_calls_over_it(fleet: ScriptedFleet) -> None:
-    alone = forecast(fleet.world, scenario("cut, cluster: eu"), lab=True)
+    alone = forecast(fleet.world, scenario("cut, cluster: eu"), is_lab=True)
     assert alone.changes.shares
     assert not [label for label in alone.shares if label.endswith("cluster:eu")]
     assert not [shares for shares in alone.shares.values() if "eu" in shares]
@@ -166,7 +166,8 @@ def test_a_drill_causes_alarms_of_what_it_touches_only() -> None:
     def left(fault: str, *, lab: bool = True) -> list[str]:
         alarms = ("eu: its agent is silent", "us: its agent is silent", "etcd can't be reached: wait")
         return [
-            alarm.split()[0] for alarm in incidents(ManagerStatus(alarms=alarms), scenario(fault), lab=lab)
+            alarm.split()[0]
+            for alarm in unexplained_alerts(ManagerStatus(alarms=alarms), scenario(fault), is_lab=lab)
         ]
 
     assert left("drain, cluster: eu") == ["us:", "etcd"]

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.drill.forecast import forecast
-from gtm.drill.manager_api import ManagerStatus, incidents
+from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
 from gtm.drill.report.build import build_drill_report
 from gtm.drill.report.measurements import Sample
 from gtm.drill.report.result import Outcome, Times
@@ -30,14 +30,14 @@ from tests.unit.drill.test_forecast import scenario
 def test_the_forecast_predicts_a_trickle_only_for_a_fault_that_shifts(action, fields, share):
     routing = Routing.model_validate({"grayFailure": {"action": action}})
     fleet = ScriptedFleet({"eu": "eu", "us": "us", "ap": "ap"}, {"m1": ("eu", "eu")}, routing=routing)
-    shares = forecast(fleet.world, scenario(f"backend, {fields}"), lab=True).shares
+    shares = forecast(fleet.world, scenario(f"backend, {fields}"), is_lab=True).shares
     assert [split["eu"] for label, split in shares.items() if label.endswith("cluster:eu")] == [share]
 
 
 def test_only_a_backend_fault_explains_an_impaired_cluster_that_the_drill_does_not_name():
     status = ManagerStatus(alarms=("shop/web is impaired in us: 35.0 % of 200 requests failed",))
-    assert incidents(status, scenario("backend, path: /a, errorRate: 100%"), lab=True) == []
-    assert incidents(status, scenario("drain, cluster: eu"), lab=True) == list(status.alarms)
+    assert unexplained_alerts(status, scenario("backend, path: /a, errorRate: 100%"), is_lab=True) == []
+    assert unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True) == list(status.alarms)
 
 
 def expectations(*, gateways_at, dns_at):

@@ -63,7 +63,7 @@ async def test_only_a_lab_accepts_overload_faults(manager, fault):
     spec, book = read_scenario(text).spec, DrillRepository(manager)
     with pytest.raises(GuardRefused, match=f"{spec.method[0].provider.fault}: needs a lab"):
         await book.begin(spec, ANN)
-    assert not (await book.judge(spec, lab=True)).refusals
+    assert not (await book.assess(spec, is_lab=True)).refusals
 
 
 async def test_who_doesnt_allow_what_is_told_before_anything_is_done(manager: Manager) -> None:
@@ -73,16 +73,17 @@ async def test_who_doesnt_allow_what_is_told_before_anything_is_done(manager: Ma
     skewed = read_scenario("title: t\nmethod: [{name: c, provider: {fault: clock, process: agent}}]").spec
     assert (
         "clock agent: needs a lab on this machine, and this fleet is not a lab"
-        in (await book.judge(skewed)).refusals
+        in (await book.assess(skewed)).refusals
     )
     await manager.say(DrillReport(allow=("cut",)))
-    assert (await book.judge(CUT)).refusals == (
+    assert (await book.assess(CUT)).refusals == (
         "cut: the agent of us doesn't allow cut; add it to drills.allow in its agent.yaml",
     )
-    assert not (await book.judge(CUT, lab=True)).refusals
+    assert not (await book.assess(CUT, is_lab=True)).refusals
     anywhere = read_scenario("title: t\nmethod: [{name: k, provider: {fault: kill, process: backend}}]").spec
     assert (
-        "kill backend: name the cluster whose agent should inject it" in (await book.judge(anywhere)).refusals
+        "kill backend: name the cluster whose agent should inject it"
+        in (await book.assess(anywhere)).refusals
     )
 
 
@@ -96,14 +97,14 @@ async def test_an_order_lives_with_its_drill(manager: Manager) -> None:
     answers = {order.id: FaultOrderResult(refused="no")}
     await manager.say(DrillReport(allow=("error",), answers=answers))
     with pytest.raises(GuardRefused, match="eu: its agent rejected the fault: no"):
-        await book.answers(state.id)
+        await book.wait_for_agents(state.id)
     await manager.say(DrillReport(allow=("error",), answers={order.id: FaultOrderResult(done="teapots")}))
-    assert await book.answers(state.id) == ("eu: teapots",)
+    assert await book.wait_for_agents(state.id) == ("eu: teapots",)
     await pass_time(manager, 15)
     assert await book.beat(state.id, "1", [], {}) == ""
     (renewed,) = await manager.orders()
     assert renewed.signed_s > order.signed_s
-    await book.tidy()
+    await book.remove_expired()
     assert await manager.orders(), "its drill runs"
     await book.restore(state.id, ANN)
     assert not await manager.orders()
@@ -124,7 +125,7 @@ async def test_both_ends_of_a_link_are_told_whom_to_refuse(manager: Manager) -> 
         assert not [caller for caller in order.callers if caller.endswith(f"/{cluster}")]
         done = {order.id: FaultOrderResult(done=f"refuses {other}")}
         await manager.say(DrillReport(allow=("cut",), answers=done), cluster)
-    assert await book.answers(state.id) == ("eu: refuses us", "us: refuses eu")
+    assert await book.wait_for_agents(state.id) == ("eu: refuses us", "us: refuses eu")
     await book.restore(state.id, ANN)
     assert not [order for cluster in ("eu", "us") for order in await manager.orders(cluster)]
 
@@ -139,5 +140,5 @@ async def test_nobody_needs_to_end_it(manager: Manager, way: str) -> None:
         await book.stop(ANN)
     else:
         await pass_time(manager, 31)
-        await book.tidy()
+        await book.remove_expired()
     assert not await manager.orders()

@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from gtm.api.drill_control.admission import assess_drill
-from gtm.api.drill_control.history import one, overview
+from gtm.api.drill_control.history import overview, read_drill
 from gtm.api.drill_control.kill_switch import start_blockers
 from gtm.api.drill_control.repository import DrillRepository
 from gtm.api.writes.transactions import Actor
 from gtm.drill.records import (
+    DRILL_TTL_S,
     HEAD,
-    LASTS_S,
     LOCK,
     STOP,
     DrillLock,
@@ -73,11 +73,11 @@ async def test_a_drill_sets_its_override_keeps_it_alive_and_takes_it_back(keeper
     (override_id,) = await book.enter(state.id, 1, ANN)
     world = await keeper.look()
     first = world.overrides[override_id].expires_at
-    assert first == world.clock + LASTS_S
+    assert first == world.clock + DRILL_TTL_S
     await pass_time(keeper, 15)
     assert await book.beat(state.id, "1", [Event(1.0, "phase 1")], {"requests": 5}) == ""
     assert ((await keeper.look()).overrides[override_id].expires_at or 0) >= (first or 0) + 15
-    seen = (await one(keeper.store, state.id))["state"]
+    seen = (await read_drill(keeper.store, state.id))["state"]
     assert (seen["phase"], seen["progress"]) == ("1", {"requests": 5})
     assert await book.restore(state.id, ANN) == (override_id,)
     assert await book.restore(state.id, ANN) == ()
@@ -94,9 +94,9 @@ async def test_two_at_once_are_refused_until_the_first_is_silent_for_too_long(ke
     await keeper.look()
     with pytest.raises(GuardRefused, match="by ann is running"):
         await book.begin(DRAIN, BOB)
-    await pass_time(keeper, LASTS_S + 1)
+    await pass_time(keeper, DRILL_TTL_S + 1)
     assert (await overview(keeper.store, keeper.world.clock))["drills"][0]["outcome"] == "lost"
-    assert await book.tidy() == (f"{first.id}-1",)
+    assert await book.remove_expired() == (f"{first.id}-1",)
     await keeper.look()
     second = await book.begin(DRAIN, BOB)
     assert "lock expired" in await book.beat(first.id, "1", [], {})
@@ -110,7 +110,7 @@ async def test_the_lever_ends_overrides_and_drills_and_lets_none_begin(keeper: K
     assert await book.stop(BOB) == (f"{state.id}-1",)
     assert not (await keeper.look()).overrides
     assert "stopped by bob" in await book.beat(state.id, "1", [], {})
-    await pass_time(keeper, LASTS_S + 1)
+    await pass_time(keeper, DRILL_TTL_S + 1)
     with pytest.raises(GuardRefused, match="stopped by bob"):
         await book.begin(DRAIN, ANN)
     await book.allow(BOB)
@@ -127,7 +127,7 @@ async def test_locked_overrides_let_no_drill_begin_nor_go_on_but_end(keeper: Kee
     with pytest.raises(GuardRefused, match="locked \\(by bob: sale"):
         await book.enter(state.id, 1, ANN)
     assert await book.restore(state.id, ANN) == (override_id,)
-    await pass_time(keeper, LASTS_S + 1)
+    await pass_time(keeper, DRILL_TTL_S + 1)
     with pytest.raises(GuardRefused, match="overrides are locked"):
         await book.begin(DRAIN, BOB)
     assert "overrides are locked" in (await start_blockers(keeper.store, keeper.world.clock))[0]
@@ -140,9 +140,9 @@ async def test_a_lever_put_by_hand_is_obeyed(keeper: Keeper) -> None:
     book = DrillRepository(keeper)
     state = await book.begin(DRAIN, ANN)
     await book.enter(state.id, 1, ANN)
-    assert await book.tidy() == ()
+    assert await book.remove_expired() == ()
     await keeper.store.commit([], [Put(STOP, b"stop!")])
-    assert await book.tidy() == (f"{state.id}-1",)
+    assert await book.remove_expired() == (f"{state.id}-1",)
     assert not (await keeper.look()).overrides
 
 
@@ -151,12 +151,12 @@ async def test_what_cannot_be_read_goes_with_the_others(keeper: Keeper) -> None:
     state = await book.begin(DRAIN, ANN)
     await book.enter(state.id, 1, ANN)
     broken = f"{state.id}-2"
-    for end in (book.tidy, lambda: book.stop(BOB), lambda: book.restore(state.id, ANN)):
+    for end in (book.remove_expired, lambda: book.stop(BOB), lambda: book.restore(state.id, ANN)):
         await keeper.store.commit([], [Put(keys.override(broken), b"{"), Put(report_key(state.id), b"{")])
         await keeper.look()
         assert broken in await end()
     assert not (await keeper.look()).overrides
-    assert (await one(keeper.store, state.id))["report"] is None
+    assert (await read_drill(keeper.store, state.id))["report"] is None
 
 
 async def test_an_abort_and_a_missing_override_end_it(keeper: Keeper) -> None:
@@ -171,7 +171,7 @@ async def test_an_abort_and_a_missing_override_end_it(keeper: Keeper) -> None:
 
 async def test_nobody_approves_their_own_drill(keeper: Keeper) -> None:
     book = DrillRepository(keeper)
-    state = await book.begin(DRAIN, ANN, approval=True)
+    state = await book.begin(DRAIN, ANN, needs_approval=True)
     with pytest.raises(GuardRefused, match="somebody else"):
         await book.approve(state.id, ANN)
     await book.beat(state.id, "steady", [], {})
@@ -181,9 +181,9 @@ async def test_nobody_approves_their_own_drill(keeper: Keeper) -> None:
 
 async def test_what_somebody_else_has_approved_begins(keeper: Keeper) -> None:
     book = DrillRepository(keeper)
-    state = await book.begin(DRAIN, ANN, approval=True)
+    state = await book.begin(DRAIN, ANN, needs_approval=True)
     await book.approve(state.id, BOB)
-    assert (await one(keeper.store, state.id))["state"]["approved_by"] == "bob"
+    assert (await read_drill(keeper.store, state.id))["state"]["approved_by"] == "bob"
     assert await book.enter(state.id, 1, ANN)
 
 
@@ -196,7 +196,7 @@ async def test_a_guard_refuses_and_nothing_is_written(keeper: Keeper) -> None:
 
 async def test_a_random_cluster_is_drawn_among_those_that_may_go(keeper: Keeper) -> None:
     text = "title: t\nmethod: [{name: d, provider: {fault: drain, cluster: random}}]"
-    judged = await DrillRepository(keeper).judge(read_scenario(text).spec)
+    judged = await DrillRepository(keeper).assess(read_scenario(text).spec)
     assert judged.clusters in {("eu",), ("us",)}
     assert judged.refusals == ()
 
@@ -224,7 +224,7 @@ async def test_no_other_cluster_is_drawn_where_none_may_go(
 ) -> None:
     text, agents = "title: t\nmethod: [{name: d, provider: {fault: freeze, cluster: random}}]", Agents()
     spec = read_scenario(text).spec
-    judged = assess_drill(keeper.world, keeper.plan, spec, agents, connected=connected, lab=False)
+    judged = assess_drill(keeper.world, keeper.plan, spec, agents, connected=connected, is_lab=False)
     assert judged.refusals
     assert len(agents.asked) == tried
 
@@ -232,7 +232,7 @@ async def test_no_other_cluster_is_drawn_where_none_may_go(
 async def test_however_many_services_there_are_a_drill_s_record_is_short(keeper: Keeper) -> None:
     few = await DrillRepository(keeper).begin(DRAIN, ANN)
     assert few.forecast["shares"]
-    await pass_time(keeper, LASTS_S + 1)
+    await pass_time(keeper, DRILL_TTL_S + 1)
     many = [service(f"s{number}") for number in range(200)]
     puts = [Put(keys.document(each.key), codec.encode(each)) for each in many]
     puts += [
@@ -276,11 +276,11 @@ async def test_the_lock_is_one_record_that_says_who_and_until_when(keeper: Keepe
 async def test_a_report_says_who_let_the_drill_run_whatever_its_runner_says(keeper: Keeper) -> None:
     book = DrillRepository(keeper)
     most = DRAIN.model_copy(update={"guards": DRAIN.guards.model_copy(update={"minimum_clusters": 9})})
-    state = await book.begin(most, Actor(name="ann", reason="audit", forced=True), approval=True)
+    state = await book.begin(most, Actor(name="ann", reason="audit", forced=True), needs_approval=True)
     await book.approve(state.id, BOB)
     report = {"outcome": "passed", "owner": "eve", "approved_by": "eve", "overruled": []}
     await book.finish(state.id, "passed", report, ANN)
-    kept = (await one(keeper.store, state.id))["report"]
+    kept = (await read_drill(keeper.store, state.id))["report"]
     assert isinstance(kept, dict)
     assert (kept["owner"], kept["reason"], kept["approved_by"]) == ("ann", "audit", "bob")
     assert "9" in str(kept["overruled"])

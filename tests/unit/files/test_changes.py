@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from gtm.files.changes import WRITER_S, WatchedFiles
+from gtm.files.changes import MAX_WRITER_WAIT_S, WatchedFiles
 from gtm.files.write_events import WriteEvents
 
 
@@ -30,7 +30,7 @@ def test_an_idle_writer_does_not_block_new_credentials(path):
     files = WatchedFiles(path)
     files.needs_reload()
     with path.open("w"):
-        os.utime(path, (0, time.time() - WRITER_S))
+        os.utime(path, (0, time.time() - MAX_WRITER_WAIT_S))
         assert files.needs_reload()
 
 

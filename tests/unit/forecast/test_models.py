@@ -53,7 +53,7 @@ def test_any_series_gives_finite_ordered_values(seed):
 
 def test_resampling_averages_duplicates_fills_long_steps_and_keeps_gaps():
     hours = [(0, 10), (0, 30), (2, 5), (1, 7), (3, 1), (9, 2)]
-    found = resample([(hour * 3600, rate) for hour, rate in hours], now=9 * HOUR + 1)
+    found = resample([(hour * 3600, rate) for hour, rate in hours], now_step=9 * HOUR + 1)
     expected = [20] * HOUR + [7] * HOUR + [5] * HOUR + [1] * HOUR + [np.nan] * 5 * HOUR + [2, 2]
     np.testing.assert_array_equal(found.values, expected)
-    assert resample([(0, 1), (STEP_S, 1)], now=HISTORY_STEPS + 1) is None
+    assert resample([(0, 1), (STEP_S, 1)], now_step=HISTORY_STEPS + 1) is None

@@ -52,7 +52,7 @@ def reason(found: RotationStatus) -> Reason | None:
 
 
 def test_fresh_and_healthy_is_in_on_every_access() -> None:
-    assert all(standing(access) == RotationStatus(is_in=True, addressable=True) for access in Access)
+    assert all(standing(access) == RotationStatus(is_in_rotation=True, addressable=True) for access in Access)
 
 
 @pytest.mark.parametrize(
@@ -72,14 +72,14 @@ def test_votes_decide_before_the_report(
     assert reason(standing(Access.PUBLIC, ledger=ledger)) is public
     assert reason(standing(Access.INGRESS, ledger=ledger)) is ingress
     local = standing(Access.LOCAL, ledger=ledger)
-    assert local.is_in
+    assert local.is_in_rotation
 
 
 def test_a_cut_link_concerns_its_source_only() -> None:
     ledger = ClusterLedger(links={"b": DEAD})
     assert reason(standing(Access.INGRESS, ledger=ledger, source="b")) is Reason.LINK_DOWN
-    assert standing(Access.INGRESS, ledger=ledger, source="c").is_in
-    assert standing(Access.PUBLIC, ledger=ledger).is_in
+    assert standing(Access.INGRESS, ledger=ledger, source="c").is_in_rotation
+    assert standing(Access.PUBLIC, ledger=ledger).is_in_rotation
 
 
 def test_silence_alone_however_long_moves_nothing() -> None:
@@ -87,7 +87,7 @@ def test_silence_alone_however_long_moves_nothing() -> None:
         standing(Access.PUBLIC, beats=False),
         standing(Access.PUBLIC, ledger=ClusterLedger(silent=SILENT)),
     ):
-        assert found.is_in
+        assert found.is_in_rotation
         assert reason(found) is Reason.STALE
 
 
@@ -95,22 +95,22 @@ def test_silence_alone_however_long_moves_nothing() -> None:
 def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
     ledger = ClusterLedger(silent=silent)
     sick = standing(Access.PUBLIC, found=report("a", total=4, healthy=0), ledger=ledger)
-    assert (sick.is_in, sick.addressable, reason(sick)) == (False, True, Reason.NO_HEALTHY)
+    assert (sick.is_in_rotation, sick.addressable, reason(sick)) == (False, True, Reason.NO_HEALTHY)
     empty = standing(Access.PUBLIC, found=report("a", total=0, healthy=0), ledger=ledger)
-    assert (empty.is_in, empty.addressable, reason(empty)) == (False, False, Reason.NO_ENDPOINTS)
+    assert (empty.is_in_rotation, empty.addressable, reason(empty)) == (False, False, Reason.NO_ENDPOINTS)
 
 
 def test_degraded_endpoints_keep_a_cluster_in() -> None:
     listed = LocalityHealth(total=2, healthy=0, degraded=1)
     found = ServiceReport(localities=(listed,), served=report("a").served)
-    assert standing(Access.PUBLIC, found=found).is_in
+    assert standing(Access.PUBLIC, found=found).is_in_rotation
 
 
 def test_what_cannot_be_addressed_is_out() -> None:
     unserved = ServiceReport(localities=report("a").localities, served=Served(ingress=gateways("a")))
     assert reason(standing(Access.PUBLIC, found=unserved)) is Reason.NOT_SERVED
-    assert standing(Access.INGRESS, found=unserved).is_in
-    assert standing(Access.LOCAL, found=unserved).is_in
+    assert standing(Access.INGRESS, found=unserved).is_in_rotation
+    assert standing(Access.LOCAL, found=unserved).is_in_rotation
     assert reason(standing(Access.PUBLIC, exported=False)) is Reason.NOT_EXPORTED
     assert reason(standing(Access.PUBLIC, state="leaving")) is Reason.NOT_ACTIVE
     assert reason(standing(Access.PUBLIC, gateways_open=False)) is Reason.NO_GATEWAY
@@ -122,33 +122,35 @@ def test_a_service_served_only_by_a_withdrawn_gateway_is_out() -> None:
     )
     ledger = ClusterLedger(gateways={"a-gw-1/public": DEAD})
     assert reason(standing(Access.PUBLIC, found=found, ledger=ledger)) is Reason.NOT_SERVED
-    assert standing(Access.INGRESS, found=found, ledger=ledger).is_in
+    assert standing(Access.INGRESS, found=found, ledger=ledger).is_in_rotation
 
 
 def test_the_last_gateway_of_a_side_is_not_withdrawn_alone() -> None:
     ledger = ClusterLedger(gateways={f"{name}/public": DEAD for name in gateways("a")})
-    assert standing(Access.PUBLIC, ledger=ledger).is_in
+    assert standing(Access.PUBLIC, ledger=ledger).is_in_rotation
 
 
 def test_an_agents_own_probe_of_its_gateways_is_obeyed() -> None:
     found = standing(Access.PUBLIC, own_sight=GatewayReachability(ingress=True, public=False))
-    assert (found.is_in, reason(found)) == (False, Reason.UNREACHABLE)
-    assert standing(Access.INGRESS, own_sight=GatewayReachability(ingress=True, public=False)).is_in
+    assert (found.is_in_rotation, reason(found)) == (False, Reason.UNREACHABLE)
+    assert standing(Access.INGRESS, own_sight=GatewayReachability(ingress=True, public=False)).is_in_rotation
 
 
 def test_force_up_beats_the_report_but_not_the_votes() -> None:
     wanted = ActiveOverrides(force_up=FORCE)
     sick = report("a", total=4, healthy=0)
     assert reason(standing(Access.PUBLIC, found=sick, wanted=wanted)) is Reason.FORCED_UP
-    assert not standing(Access.PUBLIC, ledger=ClusterLedger(lost=DEAD), wanted=wanted).is_in
-    assert not standing(Access.PUBLIC, ledger=ClusterLedger(sides={"public": DEAD}), wanted=wanted).is_in
+    assert not standing(Access.PUBLIC, ledger=ClusterLedger(lost=DEAD), wanted=wanted).is_in_rotation
+    assert not standing(
+        Access.PUBLIC, ledger=ClusterLedger(sides={"public": DEAD}), wanted=wanted
+    ).is_in_rotation
 
 
 def test_force_down_is_out_for_everybody_even_itself() -> None:
     wanted = ActiveOverrides(force_down=FORCE, force_up=FORCE)
     for access in Access:
         found = standing(access, wanted=wanted)
-        assert (found.is_in, found.addressable, reason(found)) == (False, False, Reason.FORCED_DOWN)
+        assert (found.is_in_rotation, found.addressable, reason(found)) == (False, False, Reason.FORCED_DOWN)
 
 
 def test_intent_knows_expiry_scope_and_the_latest() -> None:

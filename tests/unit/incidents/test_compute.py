@@ -13,7 +13,7 @@ from gtm.api.views.fleet import cluster_views
 from gtm.cli.commands.documents import describe_dry_run
 from gtm.cli.commands.status import _print_clusters, _print_incidents
 from gtm.drill.manager_api import ManagerStatus
-from gtm.drill.manager_api import incidents as unexplained_alerts
+from gtm.drill.manager_api import unexplained_alerts as unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.control_plane import RETIRED_AFTER_S
 from gtm.incidents.facts import ProcessFacts
@@ -272,7 +272,7 @@ def test_a_drill_is_aborted_by_another_clusters_failure_although_the_text_names_
             clusters=(cluster,),
         )
         status = ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
-        return bool(unexplained_alerts(status, scenario("drain, cluster: eu"), lab=True))
+        return bool(unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True))
 
     assert aborts("cluster-out", "us")
     assert not aborts("cluster-out", "eu")
@@ -295,12 +295,12 @@ def test_a_service_that_is_scaled_to_zero_blocks_no_drill_but_a_new_failure_abor
         return ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
 
     drain, empty, failing = scenario("drain, cluster: eu"), status(0), status(4)
-    accepted = empty.accepted_incidents(drain, lab=True)
+    accepted = empty.accepted_incidents(drain, is_lab=True)
     assert empty.blocking_alerts(accepted) == []
-    assert unexplained_alerts(empty, drain, lab=True, accepted=accepted) == []
-    assert unexplained_alerts(empty, drain, lab=True)
-    assert unexplained_alerts(failing, drain, lab=True, accepted=accepted)
-    assert failing.accepted_incidents(drain, lab=True) == []
+    assert unexplained_alerts(empty, drain, is_lab=True, accepted=accepted) == []
+    assert unexplained_alerts(empty, drain, is_lab=True)
+    assert unexplained_alerts(failing, drain, is_lab=True, accepted=accepted)
+    assert failing.accepted_incidents(drain, is_lab=True) == []
 
 
 def test_a_witness_that_does_not_run_blocks_only_drills_of_gtms_own_processes():
@@ -309,8 +309,8 @@ def test_a_witness_that_does_not_run_blocks_only_drills_of_gtms_own_processes():
     fleet.run(30)
     (incident,) = of(fleet)
     status = ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
-    assert status.accepted_incidents(scenario("drain, cluster: eu"), lab=True) == [incident]
-    assert status.accepted_incidents(scenario("kill, process: manager"), lab=True) == []
+    assert status.accepted_incidents(scenario("drain, cluster: eu"), is_lab=True) == [incident]
+    assert status.accepted_incidents(scenario("kill, process: manager"), is_lab=True) == []
 
 
 def force_up(cluster, now, **fields):

@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from gtm.kubernetes.client import NOT_FOUND, Answer, ApiRefused, KubernetesApi
+from gtm.kubernetes.client import NOT_FOUND, ApiRefused, Decoded, KubernetesApi
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
 from gtm.kubernetes.objects import Object, ObjectChange
 from tests.support.waiting import until
@@ -28,15 +28,15 @@ class Api(KubernetesApi):
         self.names = ["web"]
 
     async def send(
-        self, method: str, path: str, shape: type[Answer], body: Any = None, **_: object
-    ) -> Answer:
+        self, method: str, path: str, response_type: type[Decoded], body: Any = None, **_: object
+    ) -> Decoded:
         self._find(path)
         items = [{"metadata": {"name": name, "resourceVersion": "1"}} for name in self.names]
         listed = {"metadata": {"resourceVersion": "1"}, "items": items}
-        return msgspec.json.decode(msgspec.json.encode(listed), type=shape)
+        return msgspec.json.decode(msgspec.json.encode(listed), type=response_type)
 
     @asynccontextmanager
-    async def watch(self, path: str, accept: str, longest_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def watch(self, path: str, accept: str, timeout_s: float) -> AsyncIterator[AsyncIterator[bytes]]:
         served = self._find(path)
         await until(lambda: self.served != served)
         yield _nothing()

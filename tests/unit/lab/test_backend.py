@@ -27,9 +27,9 @@ async def status(port, path, method="GET"):
 
 def test_requests_beyond_the_concurrency_queue_in_order():
     queue = WorkQueue(Behavior(service_time_s=1, concurrency=2))
-    assert [queue.book(now) for now in (0, 0, 0, 0, 0.5, 10)] == [1, 1, 2, 2, 3, 11]
+    assert [queue.enqueue(now) for now in (0, 0, 0, 0, 0.5, 10)] == [1, 1, 2, 2, 3, 11]
     unlimited = WorkQueue(Behavior(service_time_s=1))
-    assert [unlimited.book(0) for _ in range(3)] == [1, 1, 1]
+    assert [unlimited.enqueue(0) for _ in range(3)] == [1, 1, 1]
 
 
 async def test_one_path_fails_and_health_checks_are_exempt(backend):

@@ -10,7 +10,7 @@ from dnslib import DNSRecord
 
 from gtm.federation.ca.authority import Authority
 from gtm.lab.backend import Backend, Behavior
-from gtm.lab.load import FIRST_TRY_S, Client, EgressCaller, Load, LoadConfig, Request
+from gtm.lab.load import FIRST_ATTEMPT_TIMEOUT_S, Client, EgressCaller, Load, LoadConfig, Request
 from gtm.waiting import cancel_and_wait
 from tests.support.ports import free_port
 
@@ -48,7 +48,7 @@ async def first_record(tmp_path, **sources):
 
 
 async def test_a_slow_gateway_gets_more_time_if_the_other_is_down(tmp_path):
-    backend = Backend("eu", "a", Behavior(service_time_s=2 * FIRST_TRY_S))
+    backend = Backend("eu", "a", Behavior(service_time_s=2 * FIRST_ATTEMPT_TIMEOUT_S))
     slow, down = f"127.0.0.1:{await backend.start()}", f"127.0.0.1:{free_port()}"
     caller = EgressCaller(source="eu", gateways=(down, slow), authorities=("web",), per_second=20, paused="")
     record = await first_record(tmp_path, callers=(caller,))

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gtm.lab.context import Context, started
+from gtm.lab.context import Context, process_start_time
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.process import ProcessSpec, ProcessTable
@@ -46,7 +46,7 @@ async def test_only_exits_that_the_lab_did_not_cause_are_reported(tmp_path):
 async def test_lab_status_shows_a_process_that_died(tmp_path):
     progress = asyncio.Queue()
     lab = Lab(tmp_path, progress.put_nowait)
-    context = Context((), (), "", owner_pid=os.getpid(), owner_started=started(os.getpid()))
+    context = Context((), (), "", owner_pid=os.getpid(), owner_started=process_start_time(os.getpid()))
     (tmp_path / "context.json").write_bytes(msgspec.json.encode(context))
     await lab.processes.start(shell(tmp_path, "eu-a", "exit 3"))
     summary = await progress.get()
@@ -66,7 +66,7 @@ def read_and_remove(directory):
 
 class LabWithoutEtcd(Lab):
     async def start_etcd(self, name):
-        await self.processes.start(shell(self.folder.root / "logs", name, "echo bad flag; exit 2"))
+        await self.processes.start(shell(self.paths.root / "logs", name, "echo bad flag; exit 2"))
 
     async def start_backend(self, cluster, backend, role="backend"):
         """The start fails before it needs a backend."""

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.api.schemas.fleet import ClusterRow, Digests, Status
-from gtm.lab.lab import unsteady
+from gtm.lab.lab import unsteady_reasons
 
 CLUSTER = ClusterRow(
     name="eu",
@@ -47,7 +47,7 @@ STEADY = Status(
 
 
 def test_a_steady_fleet_lacks_nothing() -> None:
-    assert unsteady(STEADY) == []
+    assert unsteady_reasons(STEADY) == []
 
 
 @pytest.mark.parametrize(
@@ -60,8 +60,8 @@ def test_a_steady_fleet_lacks_nothing() -> None:
 )
 def test_a_cluster_that_was_looked_for_too_early_is_waited_for(cluster: ClusterRow) -> None:
     status = replace(STEADY, clusters=[cluster], next_change_at=2.0)
-    assert unsteady(status) == ["eu is not yet reachable by all witnesses"]
+    assert unsteady_reasons(status) == ["eu is not yet reachable by all witnesses"]
 
 
 def test_shares_that_still_come_back_are_waited_for() -> None:
-    assert unsteady(replace(STEADY, next_change_at=2.0)) == ["traffic is still ramping up"]
+    assert unsteady_reasons(replace(STEADY, next_change_at=2.0)) == ["traffic is still ramping up"]

@@ -28,13 +28,13 @@ def test_no_two_processes_listen_on_one_address(topology: Topology) -> None:
     taken: list[str] = []
     for cluster in topology.clusters:
         for gateway in cluster.gateways:
-            ports = (gateway.egress, gateway.ingress, gateway.public, gateway.admin)
+            ports = (gateway.egress_port, gateway.ingress_port, gateway.public_port, gateway.admin_port)
             taken += [f"{gateway.address}:{port}" for port in ports]
-        for backend in (*cluster.backends, *cluster.replacements):
+        for backend in (*cluster.backends, *cluster.replacement_backends):
             taken += [f"{address}:{backend.port}" for address in backend.addresses]
         taken += [cluster.agent_xds, cluster.agent_api]
     for member in topology.etcd:
-        taken += [f"{member.address}:{member.client}", f"{member.address}:{member.peer}"]
+        taken += [f"{member.address}:{member.client_port}", f"{member.address}:{member.peer_port}"]
     for node in (*topology.managers, *topology.dns_nodes):
         taken += [address for address in (node.api, node.health, node.xds, node.dns) if address]
     assert [address for address, times in Counter(taken).items() if times > 1] == []
@@ -61,7 +61,7 @@ def test_clusters_are_found_by_name(topology: Topology) -> None:
 
 @pytest.mark.parametrize("capacity", [False, True])
 def test_the_documents_are_free_of_errors(topology: Topology, capacity: bool) -> None:
-    documents, findings = load_documents(render_documents(topology, capacity=capacity))
+    documents, findings = load_documents(render_documents(topology, with_capacity=capacity))
     assert findings == []
     worst = [finding for finding in analyze(documents) if finding.severity is not Severity.INFO]
     assert worst == []
@@ -83,9 +83,9 @@ def test_every_host_lies_in_the_zone(topology: Topology) -> None:
 @pytest.mark.parametrize("replaced", [False, True])
 def test_services_are_what_the_agent_reads(topology: Topology, replaced: bool) -> None:
     for cluster in topology.clusters:
-        content = yaml.safe_load(render_services(cluster, replaced=replaced))
+        content = yaml.safe_load(render_services(cluster, use_replacements=replaced))
         services = StaticServices.model_validate(content).services
         assert [service.name for service in services] == ["web", "checkout"]
-        chosen = cluster.replacements if replaced else cluster.backends
+        chosen = cluster.replacement_backends if replaced else cluster.backends
         expected = {(address, backend.port) for backend in chosen for address in backend.addresses}
         assert {(str(one.address), one.port) for one in services[0].endpoints} == expected

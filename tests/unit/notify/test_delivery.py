@@ -206,7 +206,7 @@ async def test_rejected_messages_are_set_aside_once_a_later_one_is_accepted(tmp_
     assert receiver.ids() == ["msg_1"] * 3 + ["msg_2"] * 3 + ["msg_3", "msg_4"]
     assert registry.get_sample_value("outcomes_total", {"destination": "ops", "result": "set_aside"}) == 2
     settings = NotificationSettings(destinations=[destination(tmp_path, receiver.url)])
-    notifier = Notifier(store, settings, LOOPBACK, CollectorRegistry(), elect=str, connected=bool)
+    notifier = Notifier(store, settings, LOOPBACK, CollectorRegistry(), make_election=str, is_connected=bool)
     await notifier._check_cursors()
     (alert,) = notifier.faults
     assert "ops kept rejecting a notification of type test.1 (status 422). Set aside: 2." in alert

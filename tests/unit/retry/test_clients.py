@@ -46,7 +46,7 @@ async def server():
 
 @pytest.fixture
 async def client(server, tmp_path):
-    made = ApiClient([server.address], make_pki(tmp_path).operator().folder)
+    made = ApiClient([server.address], make_pki(tmp_path).operator().directory)
     made.scheme = "http"
     async with made:
         yield made
@@ -107,7 +107,9 @@ async def test_federation_polling_honours_a_bounded_retry_after(header, delay_s,
     async with bundle_server(pki.server(), busy):
         with pytest.raises(FetchFailed, match="HTTP 503") as caught:
             await fetch_bundle(
-                BundleEndpointConfig(trust_domain="eu.test", url=busy.url), web=pki.client(), timeout_s=60
+                BundleEndpointConfig(trust_domain="eu.test", url=busy.url),
+                web_context=pki.client(),
+                timeout_s=60,
             )
 
     def fetch_again(*_arguments):

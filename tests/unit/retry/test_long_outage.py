@@ -144,7 +144,7 @@ async def audit_watch(outage):
     await AuditWatch(store, SimpleNamespace(world=World(), connected=True)).run()
 
 
-@scenario(cap_s=handover.LONGEST_S)
+@scenario(cap_s=handover.MAX_DISCONNECT_INTERVAL_S)
 async def agent_handover(outage):
     """The loop looks every 10 s instead of every second, which saves 27 turns for each failure."""
     every_s, handover.POLL_INTERVAL_S = handover.POLL_INTERVAL_S, 10.0
@@ -206,10 +206,12 @@ async def kubernetes_lease(outage):
     await leader_election.LeaseElection(api, ServiceKey("gtm", "agent"), "a", "", CollectorRegistry()).wait()
 
 
-@scenario(cap_s=leader_election.RENEW_EVERY_S)
+@scenario(cap_s=leader_election.RENEW_INTERVAL_S)
 async def kubernetes_lease_renewal(outage):
     api = SimpleNamespace(patch=outage.raising(ConnectionRefusedError))
-    await leader_election.LeaseElection(api, ServiceKey("gtm", "agent"), "a", "", CollectorRegistry()).keep()
+    await leader_election.LeaseElection(
+        api, ServiceKey("gtm", "agent"), "a", "", CollectorRegistry()
+    ).keep_renewing()
 
 
 @scenario(cap_s=5)
@@ -220,7 +222,7 @@ async def kubernetes_pod_label(outage):
     )._label("true")
 
 
-@scenario(cap_s=importer.AGAIN_S)
+@scenario(cap_s=importer.RETRY_DELAY_S)
 async def kubernetes_import_controller(outage):
     registry, fail = CollectorRegistry(), outage.raising(ConnectionRefusedError)
 
@@ -246,7 +248,7 @@ async def kubernetes_credential_plugin(outage):
 async def kubernetes_status_writer(outage):
     writer = ExportStatusWriter(None, SimpleNamespace(faults={}, faults_by_object=dict), str)
     writer._write = outage.raising(ConnectionRefusedError)
-    writer.look()
+    writer.collect_errors()
     await writer.run()
 
 
@@ -275,7 +277,7 @@ async def search_for_a_better_manager(outage):
 
 @scenario(cap_s=30)
 async def supervised_task(outage):
-    await TaskSupervisor(CollectorRegistry()).keep("part", outage.raising(RuntimeError))
+    await TaskSupervisor(CollectorRegistry()).keep_running("part", outage.raising(RuntimeError))
 
 
 @scenario(cap_s=60)
@@ -297,7 +299,7 @@ async def dns_publication(outage):
         document, election, external_dns._Metrics(CollectorRegistry()), lambda: None
     )
     runner._publish = outage.raising(OSError)
-    runner.take(Cycle())
+    runner.set_cycle(Cycle())
     await runner.run()
 
 
@@ -359,7 +361,7 @@ async def dns_worker_supervision(outage):
 @scenario(cap_s=0.03)
 async def dns_table_delivery(outage):
     await WorkerPool._sync_worker(
-        None, SimpleNamespace(order=outage.raising(WorkerUnresponsive)), None, load=True
+        None, SimpleNamespace(order=outage.raising(WorkerUnresponsive)), None, should_load=True
     )
 
 
@@ -367,7 +369,7 @@ async def dns_table_delivery(outage):
 async def alias_lookup(outage):
     resolver = AliasResolver([("127.0.0.1", 1)])
     resolver._query = outage.raising(QueryFailed, "silent")
-    resolver.want([b"\1a\0"])
+    resolver.set_targets([b"\1a\0"])
     await resolver.run(print)
 
 

@@ -83,7 +83,7 @@ class RolloutFleet:
         self.signals(**{name: {"v1": signal(), "v2": signal()} for name in CLUSTERS})
 
     def start(self):
-        record = commands.start(self.world, self.world.documents[RESOURCE], run_id="1", by="ann")
+        record = commands.start(self.world, self.world.documents[RESOURCE], run_id="1", actor="ann")
         self.put(keys.rollout(WEB), record)
 
     def command(self, command, **options):
@@ -95,7 +95,7 @@ class RolloutFleet:
             self.world = self.world.evolve(clock=self.world.clock + 1)
             if WEB not in self.world.rollouts:
                 continue
-            after = advance(self.world, WEB, self.plan.services.get(str(WEB)), locked=locked)
+            after = advance(self.world, WEB, self.plan.services.get(str(WEB)), overrides_locked=locked)
             if after is None:
                 self.world = self.world.evolve(rollouts=Map())
             elif after is not self.record:

@@ -80,5 +80,5 @@ async def test_a_rollout_that_raises_does_not_block_the_rollback_of_another(flee
     supervisor = TaskSupervisor(CollectorRegistry())
     await advance_rollouts(manager, supervisor)
     assert (await stored(manager)).phase is RolloutPhase.ROLLED_BACK
-    (alert,) = supervisor.faults
+    (alert,) = supervisor.alerts
     assert alert.startswith("the rollout of shop/broken failed: AttributeError")

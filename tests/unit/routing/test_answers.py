@@ -193,13 +193,13 @@ def test_demand_may_be_supposed_where_none_is_reported() -> None:
 
 
 def test_losses_are_singles_and_pairs() -> None:
-    assert failure_combinations(["a", "b", "c"], each=True, pairs=False) == [("a",), ("b",), ("c",)]
-    assert failure_combinations(["a", "b", "c"], each=False, pairs=True) == [
+    assert failure_combinations(["a", "b", "c"], singles=True, pairs=False) == [("a",), ("b",), ("c",)]
+    assert failure_combinations(["a", "b", "c"], singles=False, pairs=True) == [
         ("a", "b"),
         ("a", "c"),
         ("b", "c"),
     ]
-    assert failure_combinations(["a"], each=True, pairs=True) == [("a",)]
+    assert failure_combinations(["a"], singles=True, pairs=True) == [("a",)]
 
 
 # What binds, what comes next, what gateways do alone

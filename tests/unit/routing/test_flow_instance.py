@@ -37,33 +37,33 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
     return FlowInstance(
         supply=np.array(supply),
         cost=cost,
-        easy=easy if rng.random() < 0.5 else None,
-        beyond=OVER // 4,
-        kept=kept if rng.random() < 0.3 else None,
-        sticks=10,
-        widths=np.array(widths),
-        units=(0, dear, 2 * dear, 3 * dear),
-        unserved=10 * dear,
+        soft_caps=easy if rng.random() < 0.5 else None,
+        over_cap_cost=OVER // 4,
+        settled_flows=kept if rng.random() < 0.3 else None,
+        settled_discount=10,
+        step_widths=np.array(widths),
+        step_costs=(0, dear, 2 * dear, 3 * dear),
+        unserved_cost=10 * dear,
     )
 
 
 def optimum(found: FlowInstance) -> float:
     """The least cost there is, by linear programming."""
-    sources, clusters = found.cost.shape
+    sources, clusters = found.cost.object_type
     total = int(found.supply.sum())
-    easy = found.easy if found.easy is not None else np.full(found.cost.shape, total)
-    kept = found.kept if found.kept is not None else np.zeros(found.cost.shape)
-    extra = (-found.sticks, 0, found.beyond)
+    easy = found.soft_caps if found.soft_caps is not None else np.full(found.cost.object_type, total)
+    kept = found.settled_flows if found.settled_flows is not None else np.zeros(found.cost.object_type)
+    extra = (-found.settled_discount, 0, found.over_cap_cost)
     pairs = [
         (i, j, b) for i in range(sources) for j in range(clusters) if found.cost[i, j] >= 0 for b in (0, 1, 2)
     ]
     outs = [
         (j, width, unit)
-        for j, widths in enumerate(found.widths.tolist())
-        for width, unit in zip(widths, found.units, strict=True)
+        for j, widths in enumerate(found.step_widths.tolist())
+        for width, unit in zip(widths, found.step_costs, strict=True)
     ]
     unit_costs = [found.cost[i, j] + extra[b] for i, j, b in pairs]
-    unit_costs += [unit for _, _, unit in outs] + [found.unserved] * sources
+    unit_costs += [unit for _, _, unit in outs] + [found.unserved_cost] * sources
     bounds = (
         [(0, _width(min(total, easy[i, j]), kept[i, j], total)[b]) for i, j, b in pairs]
         + [(0, min(total, width)) for _, width, _ in outs]
@@ -93,9 +93,9 @@ def of(supply: list[int], cost: list[list[int]], limits: list[int], *, more: int
     return FlowInstance(
         supply=np.array(supply),
         cost=np.array(cost),
-        widths=np.array([[limit, more] for limit in limits]),
-        units=(0, OVER),
-        unserved=10 * OVER,
+        step_widths=np.array([[limit, more] for limit in limits]),
+        step_costs=(0, OVER),
+        unserved_cost=10 * OVER,
     )
 
 
@@ -144,7 +144,7 @@ def test_what_nobody_may_take_is_unserved() -> None:
 def test_between_equals_flows_stay_where_they_were() -> None:
     found = of([100], [[5, 5, 5]], [200] * 3)
     kept = np.array([[30, 60, 10]])
-    assert solve_flow(replace(found, kept=kept, sticks=1)).tolist() == kept.tolist()
-    assert solve_flow(replace(found, cost=np.array([[5, 5, 2]]), kept=kept, sticks=1)).tolist() == [
-        [0, 0, 100]
-    ]
+    assert solve_flow(replace(found, settled_flows=kept, settled_discount=1)).tolist() == kept.tolist()
+    assert solve_flow(
+        replace(found, cost=np.array([[5, 5, 2]]), settled_flows=kept, settled_discount=1)
+    ).tolist() == [[0, 0, 100]]

@@ -227,8 +227,8 @@ def test_a_drained_target_does_not_drain_its_clusters_gateways():
 
 def test_a_nodes_own_checks_do_not_bring_a_drained_address_back():
     world = drained(fleet(), FRA1)
-    scene = replan(None, world).memory.scene
-    plan = plan_with_local_results(scene, WEB, LocalResults(votes=results(FRA2), connected=False))
+    scene = replan(None, world).memory.fleet
+    plan = plan_with_local_results(scene, WEB, LocalResults(votes=results(FRA2), is_connected=False))
     assert answers_of(plan) == {"nyc": (100, NYC)}
 
 

@@ -291,7 +291,7 @@ def test_a_vote_replans_only_its_service():
     planned = replan(None, world)
     changed = restore_world(world, {keys.target_votes(f"w-{site}", WEB): results(FRA1) for site in "ab"})
     again = replan(planned.memory, changed)
-    assert again.changed == {WEB}
+    assert again.changed_services == {WEB}
     assert again.plan == compute_plan(changed)[0]
     quiet = changed.evolve(heartbeats=changed.heartbeats.delete("w-a"))
     assert replan(again.memory, quiet).plan == compute_plan(quiet)[0] != again.plan
@@ -299,7 +299,7 @@ def test_a_vote_replans_only_its_service():
 
 def local(world, votes=None, **more):
     found = LocalResults(votes=votes or TargetVotes(), **{"connected": False} | more)
-    plan = plan_with_local_results(replan(None, world).memory.scene, WEB, found)
+    plan = plan_with_local_results(replan(None, world).memory.fleet, WEB, found)
     return plan and answers_of(plan)
 
 

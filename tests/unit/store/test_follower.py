@@ -31,7 +31,7 @@ async def _following(
     store: MemoryStore, initial: World | None = None
 ) -> AsyncIterator[tuple[Follower, Seen, CollectorRegistry]]:
     registry, seen = CollectorRegistry(), Seen()
-    follower = Follower(store, initial=initial, registry=registry)
+    follower = Follower(store, initial_world=initial, registry=registry)
     task = asyncio.create_task(follower.run(seen))
     try:
         yield follower, seen, registry

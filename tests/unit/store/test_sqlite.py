@@ -42,7 +42,7 @@ async def reopened(path) -> Listing:
 
 
 async def test_a_reopened_store_has_the_same_entries_revisions_and_leases(path):
-    store = SqliteStore(path, deferred=["beat"])
+    store = SqliteStore(path, deferred_prefixes=["beat"])
     await store.commit([], [Put("a", b"1"), Put("b/1", b""), Put("c", b"\0\xff"), Put("ü", b"2")])
     await store.commit([], [Put("a", b"3"), DeletePrefix("b/"), Delete("ü")])
     lease = await store.grant(600)
@@ -110,24 +110,24 @@ async def test_an_unusable_file_is_reported_and_left_alone(path, damage, message
 
 
 async def test_a_full_disk_is_reported_stops_no_vote_and_loses_nothing_once_there_is_space(path):
-    store = SqliteStore(path, deferred=["votes/"])
+    store = SqliteStore(path, deferred_prefixes=["votes/"])
     store._file._db.execute("PRAGMA max_page_count = 10").fetchall()
     with pytest.raises(NotSaved, match=r"the disk is full.*is in effect"):
         await store.commit([], [Put("override", bytes(100_000))])
     await store.commit([], [Put("votes/a", b"down")])
     assert store.reachable()
-    assert "the disk is full" in store.fault
+    assert "the disk is full" in store.save_error
 
     await asyncio.wrap_future(
         store._thread.submit(store._file._db.executescript, "PRAGMA max_page_count=999")
     )
-    await until(lambda: not store.fault)
+    await until(lambda: not store.save_error)
     await store.close()
     assert [entry.key for entry in (await reopened(path)).entries] == ["override", "votes/a"]
 
 
 async def test_a_hung_disk_delays_only_the_commits_that_wait_for_it(path):
-    store, disk = SqliteStore(path, deferred=["votes/"]), threading.Event()
+    store, disk = SqliteStore(path, deferred_prefixes=["votes/"]), threading.Event()
     store._thread.submit(disk.wait, 60)
     async with aclosing(store.follow()) as items:
         await anext(items)
@@ -142,12 +142,12 @@ async def test_a_hung_disk_delays_only_the_commits_that_wait_for_it(path):
 
 
 async def test_history_and_file_stay_bounded(path):
-    store = SqliteStore(path, deferred=[""])
+    store = SqliteStore(path, deferred_prefixes=[""])
     await store.commit([], [Put("large", bytes(3_000_000))])
     for number in range(3 * MAX_HISTORY_REVISIONS):
         last = await store.commit([], [Put("clock", b"%d" % number)])
     for after, kind in ((last.revision - MAX_HISTORY_REVISIONS - 1, Listing), (last.revision - 100, Batch)):
-        async with aclosing(store.follow(after=after)) as items:
+        async with aclosing(store.follow(after_revision=after)) as items:
             assert isinstance(await anext(items), kind)
     await store.commit([], [Delete("large")])
     await store.close()

@@ -34,7 +34,7 @@ def service(name: str = "web", port: int = 80, **annotations: str) -> Tree:
 
 def stored(*trees: Tree, source: str = "eu") -> list[Tree]:
     """What the fleet has once it follows these objects of a cluster."""
-    return list(compare(trees, [], source, KINDS).write.values())
+    return list(compare(trees, [], source, KINDS).to_write.values())
 
 
 def by_hand(tree: Tree) -> Tree:
@@ -46,20 +46,20 @@ def by_hand(tree: Tree) -> Tree:
 
 def test_an_object_becomes_a_document_of_its_cluster_and_stays_one() -> None:
     found = compare([service()], [], "eu", KINDS)
-    (document,) = found.write.values()
+    (document,) = found.to_write.values()
     assert document["metadata"]["annotations"] == {SOURCE: "eu"}
     again = compare([service()], [document], "eu", KINDS)
-    assert (again.write, again.delete, again.verdicts) == ({}, (), {WEB: IN_EFFECT})
+    assert (again.to_write, again.to_delete, again.results) == ({}, (), {WEB: IN_EFFECT})
     changed = compare([service(port=81)], [document], "eu", KINDS)
-    assert changed.write[WEB]["spec"]["ports"][0]["port"] == 81
+    assert changed.to_write[WEB]["spec"]["ports"][0]["port"] == 81
 
 
 def test_two_sources_report_a_conflict_and_neither_wins() -> None:
     others = [by_hand(service(port=81)), *stored(service("cart"), source="us")]
     found = compare([service(), service("cart")], others, "eu", KINDS)
-    assert (found.write, found.delete) == ({}, ())
-    assert {verdict.reason for verdict in found.verdicts.values()} == {"Conflict"}
-    messages = [verdict.message for verdict in found.verdicts.values()]
+    assert (found.to_write, found.to_delete) == ({}, ())
+    assert {verdict.reason for verdict in found.results.values()} == {"Conflict"}
+    messages = [verdict.message for verdict in found.results.values()]
     assert "applied directly" in messages[0]
     assert "synced from cluster us" in messages[1]
 
@@ -67,14 +67,14 @@ def test_two_sources_report_a_conflict_and_neither_wins() -> None:
 @pytest.mark.parametrize("tree", [service(), service(port=81, **{ADOPT: "true"})], ids=["equal", "claimed"])
 def test_a_document_may_move_into_the_cluster(tree: Tree) -> None:
     found = compare([tree], [by_hand(service())], "eu", KINDS)
-    assert found.write[WEB]["metadata"]["annotations"] == {SOURCE: "eu"}
+    assert found.to_write[WEB]["metadata"]["annotations"] == {SOURCE: "eu"}
 
 
 def test_a_faulty_object_leaves_its_document_as_it_was() -> None:
     found = compare([service(port=70000)], stored(service()), "eu", KINDS)
-    assert (found.write, found.delete) == ({}, ())
-    assert found.verdicts[WEB].reason == "Invalid"
-    assert "70000" in found.verdicts[WEB].message or "65535" in found.verdicts[WEB].message
+    assert (found.to_write, found.to_delete) == ({}, ())
+    assert found.results[WEB].reason == "Invalid"
+    assert "70000" in found.results[WEB].message or "65535" in found.results[WEB].message
 
 
 def test_only_resources_of_kinds_that_the_cluster_serves_are_deleted() -> None:
@@ -84,10 +84,10 @@ def test_only_resources_of_kinds_that_the_cluster_serves_are_deleted() -> None:
         by_hand(service("old")),
     ]
     gone = compare([service()], present, "eu", KINDS)
-    assert gone.delete == (DocumentKey("GlobalService", "shop", "cart"),)
+    assert gone.to_delete == (DocumentKey("GlobalService", "shop", "cart"),)
     # Its definition is gone, or the whole cluster is new: that says nothing about any document.
-    assert compare([service()], present, "eu", {"Cluster"}).delete == ()
-    assert compare([], present, "eu", KINDS).delete == ()
+    assert compare([service()], present, "eu", {"Cluster"}).to_delete == ()
+    assert compare([], present, "eu", KINDS).to_delete == ()
 
 
 def gateway(version: str, made: str, server: Tree) -> Tree:
@@ -104,11 +104,11 @@ def test_the_older_of_two_objects_for_one_resource_wins_and_is_reported() -> Non
     spec = {"gatewayClassName": "gtm", "listeners": [listener]}
     api = gateway("gateway.networking.k8s.io/v1", "2026-01-01T00:00:00Z", spec)
     for objects in ([istio, api], [api, istio]):
-        (document,) = compare(objects, [], "eu", KINDS).write.values()
+        (document,) = compare(objects, [], "eu", KINDS).to_write.values()
         assert document["apiVersion"] == api["apiVersion"]
         again = compare(objects, [document], "eu", KINDS)
-        assert not again.write
-        (verdict,) = again.verdicts.values()
+        assert not again.to_write
+        (verdict,) = again.results.values()
         assert verdict.accepted
         assert "the newer networking.istio.io/v1 object" in verdict.message
 

@@ -19,7 +19,7 @@ def run(phase, trigger):
 
 
 def status_of(tree, row, refusal="", now="then"):
-    return render_rollout_status(tree, IN_EFFECT, row, refusal=refusal, findings=(), now=now)
+    return render_rollout_status(tree, IN_EFFECT, row, start_error=refusal, findings=(), now=now)
 
 
 @pytest.mark.parametrize(

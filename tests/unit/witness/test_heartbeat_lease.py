@@ -67,7 +67,7 @@ async def test_a_lost_lease_is_replaced() -> None:
     found = await heartbeat(store)
     assert found is not None
     assert found.instance == eu.instance
-    assert eu.claims == 2
+    assert eu.claim_count == 2
     await store.close()
 
 

@@ -160,7 +160,7 @@ async def test_a_witness_without_file_descriptors_keeps_its_vote_and_says_why(si
     async with running(store, site.agent()) as (loop, _):
         await until(store, SIGHT, sees(None, True))
         with no_file_descriptors():
-            last_round = loop.tenure.round + QUICK.fall + 1
+            last_round = loop.heartbeat_lease.round + QUICK.fall + 1
             await until(store, BEAT, lambda beat: beat.round > last_round)
             assert loop.vantages()["us"].gateways["us-1"].public
             assert loop.check_error == "gateway us-1 of us: out of file descriptors"

@@ -72,7 +72,7 @@ async def store_with(port, targets=({"cluster": "fra", "address": HERE},), gatew
 async def witness(store, settings=QUICK, checks=None):
     registry = CollectorRegistry()
     view = WitnessView("eu", store, registry)
-    loop = WitnessLoop("eu", "eu", store, None, lambda: view.world, settings, registry, checks=checks)
+    loop = WitnessLoop("eu", "eu", store, None, lambda: view.world, settings, registry, check_settings=checks)
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(view.run()), group.create_task(loop.run())]
         yield registry

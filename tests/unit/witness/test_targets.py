@@ -12,12 +12,12 @@ def test_both_sides_of_every_gateway_at_other_sites() -> None:
     )
     targets = find_targets(seen, "eu", "eu")
     assert targets.clusters == ("us",)
-    assert [(t.gateway, t.side) for t in targets.sides] == [
+    assert [(t.gateway, t.side) for t in targets.listeners] == [
         ("us-1", Side.INGRESS),
         ("us-1", Side.PUBLIC),
         ("us-2", Side.INGRESS),
     ]
-    first = targets.sides[0]
+    first = targets.listeners[0]
     assert (first.spiffe_id, first.server_name, first.bundle) == (
         "spiffe://us.test/gtm/gateway/us",
         "us.gateway.gtm.internal",
@@ -44,4 +44,4 @@ def test_declared_witnesses_elsewhere_that_answer() -> None:
 
 def test_only_the_chosen_clusters() -> None:
     seen = world([cluster("eu"), cluster("us"), cluster("ap")], {"us": [gateway("g")], "ap": [gateway("g")]})
-    assert find_targets(seen, "eu", "eu", chosen=["ap"]).clusters == ("ap",)
+    assert find_targets(seen, "eu", "eu", only_clusters=["ap"]).clusters == ("ap",)

@@ -60,15 +60,15 @@ class ExportOptions:
 
 
 def read_export_options(
-    service: Service, before: ExportOptions | None
+    service: Service, previous: ExportOptions | None
 ) -> tuple[ExportOptions | None, tuple[str, ...]]:
     """Return the export options and their errors. The options are None if the Service cannot be exported."""
     reason = _unexportable_reason(service)
     if reason:
         return None, (reason,)
-    port, port_error = _port(service, before)
-    probe, probe_error = read_probe(service, before.probe if before else None)
-    signals, signals_error = read_signals(service, before.signals if before else None)
+    port, port_error = _port(service, previous)
+    probe, probe_error = read_probe(service, previous.probe if previous else None)
+    signals, signals_error = read_signals(service, previous.signals if previous else None)
     return ExportOptions(port, probe, signals), tuple(filter(None, (port_error, probe_error, signals_error)))
 
 
@@ -114,29 +114,31 @@ def _port(service: Service, previous: ExportOptions | None) -> tuple[PortSpec, s
     return fallback, f"{error}; {fallback.name or fallback.port} is used"
 
 
-def read_probe(thing: Object, before: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
+def read_probe(kube_object: Object, previous: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
     """Return an object's probe and its error. An invalid annotation keeps the last valid probe."""
-    name = HEALTH_CHECK if _annotation(thing, HEALTH_CHECK) else PROBE
-    if not _annotation(thing, name):
+    name = HEALTH_CHECK if _annotation(kube_object, HEALTH_CHECK) else PROBE
+    if not _annotation(kube_object, name):
         return None, ""
     try:
         if name == PROBE:
-            return probe_spec(_parse(thing, name, ProbeSettings)), ""
-        if _annotation(thing, PROBE):
+            return probe_spec(_parse(kube_object, name, ProbeSettings)), ""
+        if _annotation(kube_object, PROBE):
             raise ValueError(f"conflicts with {PROBE}; remove one of them")
-        return probe_spec(_parse(thing, name, HealthCheck)), ""
+        return probe_spec(_parse(kube_object, name, HealthCheck)), ""
     except ValueError as error:
-        effect = "the last good version stays in effect" if before else "pod readiness is used instead"
-        return before, f"annotation {name}: {error}; {effect}"
+        effect = "the last good version stays in effect" if previous else "pod readiness is used instead"
+        return previous, f"annotation {name}: {error}; {effect}"
 
 
-def read_signals(thing: Object, before: SignalQueries | None) -> tuple[SignalQueries | None, str]:
+def read_signals(kube_object: Object, previous: SignalQueries | None) -> tuple[SignalQueries | None, str]:
     """Return an object's signal queries and their error. An invalid annotation keeps the last valid ones."""
     try:
-        return (_parse(thing, SIGNALS, SignalQueries) if _annotation(thing, SIGNALS) else None), ""
+        return (
+            _parse(kube_object, SIGNALS, SignalQueries) if _annotation(kube_object, SIGNALS) else None
+        ), ""
     except ValueError as error:
-        effect = "the last good version stays in effect" if before else "the annotation is ignored"
-        return before, f"annotation {SIGNALS}: {error}; {effect}"
+        effect = "the last good version stays in effect" if previous else "the annotation is ignored"
+        return previous, f"annotation {SIGNALS}: {error}; {effect}"
 
 
 def _parse(kube_object: Object, name: str, model: type[_Model]) -> _Model:
@@ -156,26 +158,26 @@ def _parse(kube_object: Object, name: str, model: type[_Model]) -> _Model:
         raise ValueError("; ".join(messages)) from error
 
 
-def published_addresses(thing: Object, status: Iterable[str]) -> tuple[str, ...]:
+def published_addresses(kube_object: Object, status_addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the addresses of an object's annotation, or else those of its status.
 
     An invalid annotation gives none, which means unknown: the status of such an object may be unreachable.
     """
-    words = _address_words(thing)
+    words = _address_words(kube_object)
     if not words:
-        return tuple(filter(None, status))
-    return () if address_faults(thing) else tuple(map(_canonical_address, words))
+        return tuple(filter(None, status_addresses))
+    return () if address_errors(kube_object) else tuple(map(_canonical_address, words))
 
 
-def has_address_annotation(thing: Object) -> bool:
-    return bool(_address_words(thing))
+def has_address_annotation(kube_object: Object) -> bool:
+    return bool(_address_words(kube_object))
 
 
-def address_faults(thing: Object) -> tuple[str, ...]:
+def address_errors(kube_object: Object) -> tuple[str, ...]:
     """Return the validation error of an object's address annotation, if it has one."""
-    errors = map(_address_error, _address_words(thing))
+    errors = map(_address_error, _address_words(kube_object))
     error = next(filter(None, errors), "")
-    if len(_annotation(thing, ADDRESS)) > _MAX_TEXT[ADDRESS]:
+    if len(_annotation(kube_object, ADDRESS)) > _MAX_TEXT[ADDRESS]:
         error = f"is longer than {_MAX_TEXT[ADDRESS]} characters"
     return (f"annotation {ADDRESS}: {error}; any addresses published before stay in effect",) if error else ()
 

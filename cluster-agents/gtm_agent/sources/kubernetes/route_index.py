@@ -22,7 +22,7 @@ from gtm_agent.services import Balancer, ProbeSpec
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
-    address_faults,
+    address_errors,
     has_address_annotation,
     read_probe,
     read_signals,
@@ -43,7 +43,7 @@ SERVICE = "gtm.internal/service"
 
 RouteObjectKey = tuple[str, ServiceKey]
 """Kind and name of an object."""
-ObjectFault = tuple[EventSubject, str]
+ObjectError = tuple[EventSubject, str]
 """A validation error and the object that has it."""
 
 
@@ -59,7 +59,7 @@ class _RouteEntry:
     export_label: bool | None
     labelled: bool
     errors: tuple[str, ...]
-    address_errors: tuple[ObjectFault, ...] = ()
+    address_errors: tuple[ObjectError, ...] = ()
     signals: SignalQueries | None = None
 
     def is_exported(self, by_service_export: bool) -> bool:
@@ -73,7 +73,7 @@ class ExportedHosts:
 
     exposure: Exposure
     balancers: tuple[Balancer, ...]
-    behind: tuple[BackendServiceRef, ...]
+    backends: tuple[BackendServiceRef, ...]
     port: ServicePort
     probe: ProbeSpec | None
     signals: SignalQueries | None = None
@@ -84,20 +84,20 @@ class RouteIndex:
 
     def __init__(self) -> None:
         self._gateways: dict[ServiceKey, KubeGateway] = {}
-        self._gateway_errors: dict[ServiceKey, tuple[ObjectFault, ...]] = {}
+        self._gateway_errors: dict[ServiceKey, tuple[ObjectError, ...]] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
         self._entries: dict[RouteObjectKey, _RouteEntry] = {}
         self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteEntry]] = {}
         self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
         self._touched: set[ServiceKey] = set()
 
-    def take_ingresses(self, changes: Iterable[ObjectChange[Ingress]]) -> None:
+    def update_ingresses(self, changes: Iterable[ObjectChange[Ingress]]) -> None:
         for change in changes:
             parsed = read_ingress(change.object) if change.object else None
             errors = _address_errors("Ingress", change.object) if change.object else ()
             self._put(("Ingress", change.key), change.object, parsed, None, errors)
 
-    def take_gateways(self, changes: Iterable[ObjectChange[KubeGateway]]) -> None:
+    def update_gateways(self, changes: Iterable[ObjectChange[KubeGateway]]) -> None:
         """Apply Gateway changes and parse the attached routes again."""
         changed = set()
         for change in changes:
@@ -114,7 +114,7 @@ class RouteIndex:
             if not changed.isdisjoint(parents_of(route)):
                 self._read_route(object_key, route)
 
-    def take_routes(self, kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
+    def update_routes(self, kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
         for change in changes:
             object_key = (kind, change.key)
             if change.object is None:
@@ -124,51 +124,51 @@ class RouteIndex:
                 self._routes[object_key] = change.object
                 self._read_route(object_key, change.object)
 
-    def touched(self) -> set[ServiceKey]:
+    def pop_changed_services(self) -> set[ServiceKey]:
         """Return the GlobalServices affected by changes since the last call."""
         touched, self._touched = self._touched, set()
         return touched
 
-    def users(self, service: ServiceKey) -> Iterable[ServiceKey]:
+    def services_using(self, backend: ServiceKey) -> Iterable[ServiceKey]:
         """Return the GlobalServices that use a Service as a backend."""
-        return self._services_by_backend.get(service, {}).values()
+        return self._services_by_backend.get(backend, {}).values()
 
-    def of(self, key: ServiceKey, *, exported: bool) -> ExportedHosts | None:
-        """Combine a GlobalService's objects. `exported` means that a ServiceExport has its name."""
+    def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedHosts | None:
+        """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
         entries = [
             entry
             for entry in self._entries_by_service.get(key, {}).values()
-            if entry.is_exported(exported) and entry.parsed.hosts and entry.parsed.behind
+            if entry.is_exported(has_service_export) and entry.parsed.hosts and entry.parsed.backends
         ]
         if not entries:
             return None
         entries.sort(key=lambda entry: (entry.since, entry.parsed.hosts))
-        has_tls = any(entry.parsed.secure for entry in entries)
+        has_tls = any(entry.parsed.has_tls for entry in entries)
         return ExportedHosts(
             exposure=Exposure(
                 since=entries[0].since,
                 hosts=tuple(sorted({host for entry in entries for host in entry.parsed.hosts})),
             ),
             balancers=tuple(sorted({balancer for entry in entries for balancer in entry.parsed.balancers})),
-            behind=tuple(dict.fromkeys(backend for entry in entries for backend in entry.parsed.behind)),
+            backends=tuple(dict.fromkeys(backend for entry in entries for backend in entry.parsed.backends)),
             port=ServicePort(name="https" if has_tls else "http", port=HTTPS if has_tls else HTTP),
             probe=next((entry.probe for entry in entries if entry.probe), None),
             signals=next((entry.signals for entry in entries if entry.signals), None),
         )
 
-    def faults(self, key: ServiceKey, *, exported: bool = False) -> tuple[str, ...]:
+    def error_messages(self, key: ServiceKey, *, has_service_export: bool = False) -> tuple[str, ...]:
         """Return the messages of `object_errors`."""
-        return tuple(message for _, message in self.object_faults(key, exported=exported))
+        return tuple(message for _, message in self.object_errors(key, has_service_export=has_service_export))
 
-    def object_faults(self, key: ServiceKey, *, exported: bool) -> list[ObjectFault]:
+    def object_errors(self, key: ServiceKey, *, has_service_export: bool) -> list[ObjectError]:
         """Return the validation errors of the objects that have the export label themselves, and the address
         errors of all exported objects and their Gateways.
         """
-        errors: list[ObjectFault] = []
+        errors: list[ObjectError] = []
         for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
             if entry.labelled:
                 errors += [(EventSubject(kind, name, entry.uid), message) for message in entry.errors]
-            if entry.is_exported(exported):
+            if entry.is_exported(has_service_export):
                 errors += entry.address_errors
         return [
             (subject, f"{subject.kind} {subject.key}: {message}")
@@ -200,13 +200,13 @@ class RouteIndex:
         kube_object: Object | None,
         parsed: ParsedRoute | None,
         gateway_label: bool | None,
-        address_errors: tuple[ObjectFault, ...] = (),
+        address_errors: tuple[ObjectError, ...] = (),
     ) -> None:
         before = self._entries.pop(object_key, None)
         if before is not None:
             self._touched.add(before.service)
             self._entries_by_service[before.service].pop(object_key)
-            for backend in before.parsed.behind:
+            for backend in before.parsed.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
         if kube_object is None or parsed is None:
             return
@@ -216,13 +216,13 @@ class RouteIndex:
         self._entries[object_key] = after = replace(after, address_errors=address_errors)
         self._entries_by_service.setdefault(after.service, {})[object_key] = after
         self._touched.add(after.service)
-        for backend in parsed.behind:
+        for backend in parsed.backends:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.service
 
 
-def _address_errors(kind: str, kube_object: Object) -> tuple[ObjectFault, ...]:
+def _address_errors(kind: str, kube_object: Object) -> tuple[ObjectError, ...]:
     subject = EventSubject(kind, kube_object.metadata.key, kube_object.metadata.uid)
-    return tuple((subject, message) for message in address_faults(kube_object))
+    return tuple((subject, message) for message in address_errors(kube_object))
 
 
 def _with_address_annotation_of(before: KubeGateway, gateway: KubeGateway) -> KubeGateway:
@@ -239,7 +239,7 @@ def _export_label(kube_object: Object | None) -> bool | None:
 
 def _missing_host_or_backend(parsed: ParsedRoute) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
-    if not (parsed.hosts and parsed.behind):
+    if not (parsed.hosts and parsed.backends):
         yield f"has no {'Service behind it' if parsed.hosts else 'host'}, so it isn't exported"
 
 
@@ -252,7 +252,7 @@ def _build_entry(
 ) -> _RouteEntry:
     """Build an object's entry. Previous values replace an empty status or an invalid annotation."""
     key = object_key[1]
-    errors = [*parsed.faults, *_missing_host_or_backend(parsed)]
+    errors = [*parsed.errors, *_missing_host_or_backend(parsed)]
     name = (kube_object.metadata.annotations or {}).get(SERVICE, key.name)
     if not re.match(LABEL, name):
         error = f"{name[:70]!r} isn't a DNS label (RFC 1123); name the GlobalService"

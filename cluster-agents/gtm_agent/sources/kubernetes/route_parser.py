@@ -48,9 +48,9 @@ class ParsedRoute:
 
     hosts: tuple[str, ...]
     balancers: tuple[Balancer, ...]
-    behind: tuple[BackendServiceRef, ...]
-    secure: bool
-    faults: tuple[str, ...] = ()
+    backends: tuple[BackendServiceRef, ...]
+    has_tls: bool
+    errors: tuple[str, ...] = ()
 
 
 def read_ingress(ingress: Ingress) -> ParsedRoute:
@@ -71,7 +71,7 @@ def read_ingress(ingress: Ingress) -> ParsedRoute:
         for address in published_addresses(ingress, [load_balancer.ip or load_balancer.hostname])
     }
     return ParsedRoute(
-        hosts=hosts, balancers=tuple(sorted(balancers)), behind=backends, secure=has_tls, faults=errors
+        hosts=hosts, balancers=tuple(sorted(balancers)), backends=backends, has_tls=has_tls, errors=errors
     )
 
 
@@ -127,9 +127,9 @@ def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
     return ParsedRoute(
         hosts=valid_hosts,
         balancers=tuple(sorted(balancers)),
-        behind=tuple(backends),
-        secure=has_tls,
-        faults=errors,
+        backends=tuple(backends),
+        has_tls=has_tls,
+        errors=errors,
     )
 
 

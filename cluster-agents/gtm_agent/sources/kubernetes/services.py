@@ -34,7 +34,7 @@ from gtm_agent.services import Balancer, DesiredEndpoint, DesiredService, Servic
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     ExportOptions,
-    address_faults,
+    address_errors,
     has_address_annotation,
     protocol_of,
     published_addresses,
@@ -60,9 +60,9 @@ class Inventory:
     With `publish_service_addresses`, clients are sent to the load balancers of exported Services.
     """
 
-    def __init__(self, *, service_addresses: bool = False) -> None:
-        self._service_addresses = service_addresses
-        self.faults: dict[ServiceKey, tuple[str, ...]] = {}
+    def __init__(self, *, publish_service_addresses: bool = False) -> None:
+        self._service_addresses = publish_service_addresses
+        self.errors: dict[ServiceKey, tuple[str, ...]] = {}
         """The errors that prevent each service from being exported as requested."""
         self._services: dict[ServiceKey, Service] = {}
         self._owners: dict[ServiceKey, ServiceKey] = {}
@@ -74,7 +74,7 @@ class Inventory:
         self._conflicts: Mapping[ServiceKey, Sequence[Conflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DesiredService] = {}
-        self.hosts = RouteIndex()
+        self.route_index = RouteIndex()
         self._touched: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()
         self._changed_pods: set[ServiceKey] = set()
@@ -86,13 +86,15 @@ class Inventory:
     def subject(self, key: ServiceKey) -> EventSubject | None:
         """Return the object that configures a service's export."""
         service = self._services.get(key)
-        return EventSubject("Service", key, service.metadata.uid) if service else self.hosts.subject(key)
+        return (
+            EventSubject("Service", key, service.metadata.uid) if service else self.route_index.subject(key)
+        )
 
-    def faults_by_object(self) -> dict[EventSubject, tuple[str, ...]]:
+    def errors_by_object(self) -> dict[EventSubject, tuple[str, ...]]:
         """Return `errors`, grouped by the object that has them."""
         by_subject: dict[EventSubject, dict[str, None]] = {}
-        for key, messages in self.faults.items():
-            route_errors = self.hosts.object_faults(key, exported=key in self._exports)
+        for key, messages in self.errors.items():
+            route_errors = self.route_index.object_errors(key, has_service_export=key in self._exports)
             subjects = {message: subject for subject, message in route_errors}
             for message in messages:
                 if subject := subjects.get(message) or self.subject(key):
@@ -109,33 +111,33 @@ class Inventory:
         }
         return tuple(sorted(addresses))
 
-    def take_services(self, changes: Iterable[ObjectChange[Service]]) -> None:
+    def update_services(self, changes: Iterable[ObjectChange[Service]]) -> None:
         for change in changes:
             _set_or_remove(self._services, change.key, change.object)
             self._touched.add(change.key)
 
-    def take_exports(self, changes: Iterable[ObjectChange[ServiceExport]]) -> None:
+    def update_exports(self, changes: Iterable[ObjectChange[ServiceExport]]) -> None:
         for change in changes:
             _set_or_remove(self._exports, change.key, change.object)
             self._touched.add(change.key)
 
-    def take_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
+    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts by service. Services that no manager has evaluated are absent."""
         before, self._conflicts = self._conflicts, conflicts
         self._outdated_exports.update(
             key for key in {*before, *conflicts} if before.get(key) != conflicts.get(key)
         )
 
-    def news_for_exports(self, now: str) -> dict[ServiceKey, tuple[Condition, ...]]:
+    def pending_export_conditions(self, now: str) -> dict[ServiceKey, tuple[Condition, ...]]:
         """Return the new conditions of each outdated ServiceExport, as of the last `services` call."""
         pending = {}
         for key in self._outdated_exports & self._exports.keys():
             exported = key in self._desired
             conditions = export_conditions(
                 self._exports[key],
-                exists=exported or key in self._services,
-                exported=exported,
-                faults=self.faults.get(key, ()),
+                service_exists=exported or key in self._services,
+                is_exported=exported,
+                errors=self.errors.get(key, ()),
                 conflicts=self._conflicts.get(key),
                 now=now,
             )
@@ -144,7 +146,7 @@ class Inventory:
         self._outdated_exports = set(pending)  # until the API server shows them
         return pending
 
-    def take_slices(self, changes: Iterable[ObjectChange[EndpointSlice]]) -> None:
+    def update_slices(self, changes: Iterable[ObjectChange[EndpointSlice]]) -> None:
         """Apply EndpointSlice changes, ignoring slices imported from other clusters."""
         for change in changes:
             before = self._owners.pop(change.key, None)
@@ -160,7 +162,7 @@ class Inventory:
             if before is not None and not self._slices[before]:
                 del self._slices[before]
 
-    def take_nodes(self, changes: Iterable[ObjectChange[Object]]) -> None:
+    def update_nodes(self, changes: Iterable[ObjectChange[Object]]) -> None:
         """Record node localities. A deleted node keeps its locality, because its pods are removed later."""
         for change in changes:
             if change.object is not None:
@@ -170,7 +172,7 @@ class Inventory:
                     self._nodes[change.key.name] = locality
                     self._changed_nodes.add(change.key.name)
 
-    def take_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
+    def update_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
         """Record pod labels, which subsets select by."""
         for change in changes:
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
@@ -188,8 +190,8 @@ class Inventory:
             self._touched.update(key for key in self._desired if self._has_changed_node_or_pod(key))
             self._changed_nodes, self._changed_pods = set(), set()
         touched = self._touched  # cleared last, so that an error loses no change
-        touched |= self.hosts.touched()
-        touched.update([user for key in touched for user in self.hosts.users(key)])
+        touched |= self.route_index.pop_changed_services()
+        touched.update([user for key in touched for user in self.route_index.services_using(key)])
         changed = False
         for key in touched:
             before = self._desired.get(key)
@@ -202,7 +204,7 @@ class Inventory:
 
     def _has_changed_node_or_pod(self, key: ServiceKey) -> bool:
         """Return whether a changed node or pod backs an endpoint of the service."""
-        backing_services = [ServiceKey.parse(name) for name in self._desired[key].behind]
+        backing_services = [ServiceKey.parse(name) for name in self._desired[key].backing_services]
         return any(
             endpoint.node_name in self._changed_nodes
             or _pod(backing.namespace, endpoint) in self._changed_pods
@@ -216,9 +218,12 @@ class Inventory:
         endpoints decide its health, and clients are sent to the load balancers of the hosts.
         """
         service = self._read_service(key)
-        hosted = self.hosts.of(key, exported=key in self._exports)
-        errors = (*self.faults.get(key, ()), *self.hosts.faults(key, exported=key in self._exports))
-        _set_or_remove(self.faults, key, errors or None)
+        hosted = self.route_index.exported_hosts(key, has_service_export=key in self._exports)
+        errors = (
+            *self.errors.get(key, ()),
+            *self.route_index.error_messages(key, has_service_export=key in self._exports),
+        )
+        _set_or_remove(self.errors, key, errors or None)
         if hosted is None:
             return service
         if service is not None:
@@ -230,18 +235,18 @@ class Inventory:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
             str(backend.service): backend
-            for backend in hosted.behind
+            for backend in hosted.backends
             if not self._is_external(backend.service)
         }
         if not backends:
             error = "its hosts route only to ExternalName Services, whose health is unknown"
-            self.faults[key] = (*self.faults.get(key, ()), error)
+            self.errors[key] = (*self.errors.get(key, ()), error)
             return None
         return DesiredService(
             key=key,
             ports=(hosted.port,),
             endpoints=tuple(
-                replace(endpoint, behind=name)
+                replace(endpoint, backing_service=name)
                 for name, backend in backends.items()
                 for endpoint in self._endpoints(backend)
             ),
@@ -249,7 +254,7 @@ class Inventory:
             signals=hosted.signals,
             balancers=hosted.balancers,
             exposure=hosted.exposure,
-            behind=tuple(backends),
+            backing_services=tuple(backends),
         )
 
     def _is_external(self, key: ServiceKey) -> bool:
@@ -271,14 +276,14 @@ class Inventory:
         service = self._services.get(key)
         labelled = service is not None and (service.metadata.labels or _NO_LABELS).get(EXPORT) == "true"
         if service is None or not (labelled or key in self._exports):
-            self.faults.pop(key, None)
+            self.errors.pop(key, None)
             self._export_options.pop(key, None)
             return None
         options, errors = read_export_options(service, self._export_options.get(key))
         export = self._exports.get(key)
         metadata = exported_metadata(export)
         _set_or_remove(self._export_options, key, options)
-        _set_or_remove(self.faults, key, (*errors, *metadata.faults, *self._address_errors(service)) or None)
+        _set_or_remove(self.errors, key, (*errors, *metadata.faults, *self._address_errors(service)) or None)
         if options is None:
             return None
         headless = service.spec.cluster_ip == _HEADLESS
@@ -306,7 +311,7 @@ class Inventory:
     def _address_errors(self, service: Service) -> tuple[str, ...]:
         if has_address_annotation(service) and not self._service_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
-        return address_faults(service)
+        return address_errors(service)
 
 
 def _load_balancers(service: Service, port: int) -> tuple[Balancer, ...] | None:
@@ -402,7 +407,7 @@ def _endpoints(
             desired = DesiredEndpoint(
                 address=endpoint.addresses[0],
                 port=port,
-                further=additional_ports,
+                additional_ports=additional_ports,
                 locality=_locality(endpoint, nodes),
                 labels=pods.get(_pod(namespace, endpoint), _NO_LABELS),
                 draining=terminating,

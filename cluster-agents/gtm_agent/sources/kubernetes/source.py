@@ -26,13 +26,15 @@ from gtm_agent.sources.kubernetes.status_writer import ExportStatusWriter
 BATCH_WINDOW_S = 0.01
 """Changes within this time are batched, because deleting a pod changes several slices."""
 
-SERVICES = WatchedResource("services", ("/api/v1/services",), Service, guarded=True, always_some=True)
+SERVICES = WatchedResource(
+    "services", ("/api/v1/services",), Service, keep_on_mass_deletion=True, never_empty=True
+)
 SLICES = WatchedResource(
     "endpointslices",
     ("/apis/discovery.k8s.io/v1/endpointslices",),
     EndpointSlice,
-    guarded=True,
-    always_some=True,
+    keep_on_mass_deletion=True,
+    never_empty=True,
 )
 NODES = WatchedResource("nodes", ("/api/v1/nodes",), Object, metadata_only=True)
 PODS = WatchedResource("pods", ("/api/v1/pods",), Object, metadata_only=True)
@@ -40,18 +42,20 @@ EXPORTS = WatchedResource(
     "serviceexports",
     tuple(f"/apis/multicluster.x-k8s.io/{version}/serviceexports" for version in ("v1beta1", "v1alpha1")),
     ServiceExport,
-    guarded=True,
+    keep_on_mass_deletion=True,
     may_be_absent=True,
 )
 
 
 _GATEWAY_API = "/apis/gateway.networking.k8s.io"
-INGRESSES = WatchedResource("ingresses", ("/apis/networking.k8s.io/v1/ingresses",), Ingress, guarded=True)
+INGRESSES = WatchedResource(
+    "ingresses", ("/apis/networking.k8s.io/v1/ingresses",), Ingress, keep_on_mass_deletion=True
+)
 GATEWAYS = WatchedResource(
     "gateways",
     tuple(f"{_GATEWAY_API}/{version}/gateways" for version in ("v1", "v1beta1")),
     KubeGateway,
-    guarded=True,
+    keep_on_mass_deletion=True,
     may_be_absent=True,
 )
 ROUTES = {
@@ -59,7 +63,7 @@ ROUTES = {
         f"{kind.lower()}s",
         tuple(f"{_GATEWAY_API}/{version}/{kind.lower()}s" for version in versions),
         KubeRoute,
-        guarded=True,
+        keep_on_mass_deletion=True,
         may_be_absent=True,
     )
     for kind, versions in {
@@ -76,24 +80,26 @@ class KubernetesSource:
     `host_kinds` lists the kinds whose hosts and addresses are exported, as in the settings.
     """
 
-    def __init__(self, api: KubernetesApi, registry: CollectorRegistry, hosts: Collection[str] = ()) -> None:
+    def __init__(
+        self, api: KubernetesApi, registry: CollectorRegistry, host_kinds: Collection[str] = ()
+    ) -> None:
         self._api = api
-        self._inventory = inventory = Inventory(service_addresses="service" in hosts)
+        self._inventory = inventory = Inventory(publish_service_addresses="service" in host_kinds)
         self.metrics = InformerMetrics(registry)
-        self._exports = self._informer(EXPORTS, inventory.take_exports)
+        self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (
-            self._informer(SERVICES, inventory.take_services),
-            self._informer(SLICES, inventory.take_slices),
-            self._informer(NODES, inventory.take_nodes),
+            self._informer(SERVICES, inventory.update_services),
+            self._informer(SLICES, inventory.update_slices),
+            self._informer(NODES, inventory.update_nodes),
             self._exports,
-            *self._host_informers(hosts),
+            *self._host_informers(host_kinds),
         )
         self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
         self._labels_wanted = asyncio.Event()
         Gauge(
             "gtm_source_faults", "Services that cannot be exported as configured", registry=registry
-        ).set_function(lambda: len(inventory.faults))
+        ).set_function(lambda: len(inventory.errors))
 
     def service(self, key: ServiceKey) -> Service | None:
         """Return the last known state of a Service, whether or not it is exported."""
@@ -103,10 +109,10 @@ class KubernetesSource:
         """Return the addresses of a Service's ready endpoints, whether or not it is exported."""
         return self._inventory.addresses(key)
 
-    def take_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
+    def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[Conflict]]) -> None:
         """Set the export conflicts to show in each ServiceExport's status."""
-        self._inventory.take_conflicts(conflicts)
-        self._status_writer.look()
+        self._inventory.set_conflicts(conflicts)
+        self._status_writer.collect_errors()
 
     def want_labels(self) -> None:
         """Start watching pod metadata, to add the pod labels that subsets select by."""
@@ -115,13 +121,13 @@ class KubernetesSource:
     def _host_informers(
         self, host_kinds: Collection[str]
     ) -> Iterator[Informer[Ingress] | Informer[KubeGateway] | Informer[KubeRoute]]:
-        route_index = self._inventory.hosts
+        route_index = self._inventory.route_index
         if "ingress" in host_kinds:
-            yield self._informer(INGRESSES, route_index.take_ingresses)
+            yield self._informer(INGRESSES, route_index.update_ingresses)
         if "gateway" in host_kinds:
-            yield self._informer(GATEWAYS, route_index.take_gateways)
+            yield self._informer(GATEWAYS, route_index.update_gateways)
             for kind, resource in ROUTES.items():
-                yield self._informer(resource, partial(route_index.take_routes, kind))
+                yield self._informer(resource, partial(route_index.update_routes, kind))
 
     async def run(self, on_services: Callable[[Services], None]) -> None:
         """Report the services once they are known and after every change; never returns."""
@@ -134,7 +140,7 @@ class KubernetesSource:
             on_services(self._inventory.all_services())
             group.create_task(self._status_writer.run())
             while True:
-                self._status_writer.look()
+                self._status_writer.collect_errors()
                 await self._changed.wait()
                 await asyncio.sleep(BATCH_WINDOW_S)
                 self._changed.clear()
@@ -144,7 +150,7 @@ class KubernetesSource:
 
     async def _follow_pods(self) -> None:
         await self._labels_wanted.wait()
-        await self._informer(PODS, self._inventory.take_pods).run()
+        await self._informer(PODS, self._inventory.update_pods).run()
 
     def _informer(
         self, resource: WatchedResource[Kind], apply_changes: Callable[[Iterable[ObjectChange[Kind]]], None]

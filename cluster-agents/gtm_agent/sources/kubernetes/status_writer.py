@@ -25,16 +25,16 @@ from gtm.kubernetes.objects import Object
 from gtm.model.ids import ServiceKey
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
-from gtm_agent.kubernetes.events import EventSubject, fault_event
+from gtm_agent.kubernetes.events import EventSubject, warning_event
 from gtm_agent.sources.kubernetes.services import Inventory
 
 _log = structlog.get_logger()
 
-TELL_EVERY_S, AGAIN_S = 1.0, 20.0
+WRITE_INTERVAL_S, RETRY_DELAY_S = 1.0, 20.0
 """The minimum interval between writes, and the delay before rejected writes are retried."""
-MOST_REFUSED = 10
+MAX_REJECTED_WRITES = 10
 """A round stops after this many rejections, because the remaining writes would probably fail too."""
-Faults = tuple[str, ...]
+ErrorMessages = tuple[str, ...]
 Write = tuple[str, str, object, str]
 """Method, path, body and content type."""
 
@@ -44,25 +44,25 @@ class ExportStatusWriter:
     `exports_path` returns the API path of ServiceExports.
     """
 
-    def __init__(self, api: KubernetesApi, inventory: Inventory, exports: Callable[[], str]) -> None:
+    def __init__(self, api: KubernetesApi, inventory: Inventory, exports_path: Callable[[], str]) -> None:
         self._api = api
         self._inventory = inventory
-        self._exports_path = exports
+        self._exports_path = exports_path
         self._changed = asyncio.Event()
-        self._errors: dict[ServiceKey, Faults] = {}
-        self._by_object: dict[EventSubject, Faults] = {}
-        self._pending_events: dict[EventSubject, Faults] = {}
+        self._errors: dict[ServiceKey, ErrorMessages] = {}
+        self._by_object: dict[EventSubject, ErrorMessages] = {}
+        self._pending_events: dict[EventSubject, ErrorMessages] = {}
         self._last_error = ""
 
-    def look(self) -> None:
+    def collect_errors(self) -> None:
         """Check for changes and log each new error once."""
-        errors = dict(self._inventory.faults)
+        errors = dict(self._inventory.errors)
         for key, messages in errors.items():
             if messages != self._errors.get(key):
                 _log.warning("service_not_exported_as_asked", service=str(key), faults=messages)
         self._errors = errors
         before = self._by_object
-        self._by_object = self._inventory.faults_by_object()
+        self._by_object = self._inventory.errors_by_object()
         self._pending_events = {
             subject: messages
             for subject, messages in self._pending_events.items()
@@ -77,19 +77,19 @@ class ExportStatusWriter:
 
     async def run(self) -> None:
         retry_s: float | None = None
-        backoff = Backoff(2 * TELL_EVERY_S, 5.0)
+        backoff = Backoff(2 * WRITE_INTERVAL_S, 5.0)
         while True:
             await wait_for_event(self._changed, retry_s)
             self._changed.clear()
             try:
-                retry_s = AGAIN_S if await self._write() else None
+                retry_s = RETRY_DELAY_S if await self._write() else None
             except (ApiRefused, *UNREACHABLE) as error:
                 self._log_error(str(error) or type(error).__name__)
                 self._changed.set()
                 await backoff.wait(retry_after(error))
                 continue
             backoff.reset()
-            await asyncio.sleep(TELL_EVERY_S)
+            await asyncio.sleep(WRITE_INTERVAL_S)
 
     async def _write(self) -> int:
         """Write the pending conditions and Events, and return the number of rejected writes."""
@@ -99,7 +99,7 @@ class ExportStatusWriter:
             self._conditions(now), self._events(now)
         ):
             try:
-                await self._api.send(method, path, Object, body, form=content_type)
+                await self._api.send(method, path, Object, body, content_type=content_type)
             except ApiRefused as error:
                 if error.retry_after_s:
                     raise
@@ -108,24 +108,24 @@ class ExportStatusWriter:
                     self._log_error(f"{path}: {error}")
                     if subject and subject in self._pending_events:  # retry it after the others
                         self._pending_events[subject] = self._pending_events.pop(subject)
-                    if rejected == MOST_REFUSED:
+                    if rejected == MAX_REJECTED_WRITES:
                         break
                     continue
             if subject and self._pending_events.get(subject) == messages:
                 del self._pending_events[subject]
         return rejected
 
-    def _conditions(self, now: str) -> Iterator[tuple[EventSubject | None, Faults, Write]]:
+    def _conditions(self, now: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
         base = self._exports_path().removesuffix("serviceexports")
-        for key, conditions in self._inventory.news_for_exports(now).items():
+        for key, conditions in self._inventory.pending_export_conditions(now).items():
             status = {"status": {"conditions": msgspec.to_builtins(conditions)}}
             path = f"{base}namespaces/{key.namespace}/serviceexports/{key.name}/status"
             yield None, (), ("PATCH", path, status, MERGE)
 
-    def _events(self, now: str) -> Iterator[tuple[EventSubject | None, Faults, Write]]:
+    def _events(self, now: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
         for subject, messages in list(self._pending_events.items()):
             path = f"/api/v1/namespaces/{subject.key.namespace}/events"
-            yield subject, messages, ("POST", path, fault_event(subject, messages, now), "application/json")
+            yield subject, messages, ("POST", path, warning_event(subject, messages, now), "application/json")
 
     def _log_error(self, reason: str) -> None:
         """Log an error unless it repeats the previous one."""

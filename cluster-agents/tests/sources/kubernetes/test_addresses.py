@@ -28,25 +28,27 @@ def change(kind, name="web", address=None, *, labelled=True, annotations=None, *
 
 def put_service(inventory, address=None, *, kind="LoadBalancer", status=STATUS, **options):
     spec = {"type": kind, "ports": [{"name": "sql", "port": 80}, {"name": "admin", "port": 9000}]}
-    inventory.take_services(change(Service, address=address, spec=spec, status=status, **options))
+    inventory.update_services(change(Service, address=address, spec=spec, status=status, **options))
 
 
 def put_ingress(inventory, address=None, *, status=STATUS, **options):
     path = {"backend": {"service": {"name": "web", "port": {"number": 80}}}}
     spec = {"rules": [{"host": "web.example.com", "http": {"paths": [path]}}]}
-    inventory.hosts.take_ingresses(change(Ingress, address=address, spec=spec, status=status, **options))
+    inventory.hosts.update_ingresses(change(Ingress, address=address, spec=spec, status=status, **options))
 
 
 def put_gateway(inventory, address=None, *, name="edge", on_route=None):
     spec = {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]}
     status = {"addresses": [{"value": "10.0.0.1"}]}
-    inventory.hosts.take_gateways(change(KubeGateway, name, address, spec=spec, status=status))
+    inventory.hosts.update_gateways(change(KubeGateway, name, address, spec=spec, status=status))
     route = {
         "parentRefs": [{"name": "edge"}, {"name": "second"}],
         "hostnames": ["web.example.com"],
         "rules": [{"backendRefs": [{"name": "web", "port": 80}]}],
     }
-    inventory.hosts.take_routes("HTTPRoute", change(KubeRoute, address=on_route, labelled=False, spec=route))
+    inventory.hosts.update_routes(
+        "HTTPRoute", change(KubeRoute, address=on_route, labelled=False, spec=route)
+    )
 
 
 def published(inventory):
@@ -56,12 +58,12 @@ def published(inventory):
 
 
 def kinds_with_errors(inventory):
-    return [subject.kind for subject in inventory.faults_by_object()]
+    return [subject.kind for subject in inventory.errors_by_object()]
 
 
 @pytest.fixture
 def inventory():
-    return Inventory(service_addresses=True)
+    return Inventory(publish_service_addresses=True)
 
 
 KINDS = {"Service": put_service, "Ingress": put_ingress, "Gateway": put_gateway}
@@ -121,7 +123,7 @@ def test_address_error_is_reported_once_a_service_export_exports_the_ingress(inv
     put_ingress(inventory, "oops", labelled=False)
     inventory.services()
     assert not inventory.faults
-    inventory.take_exports(change(ServiceExport))
+    inventory.update_exports(change(ServiceExport))
     inventory.services()
     assert kinds_with_errors(inventory) == ["Ingress"]
 
@@ -156,7 +158,7 @@ def test_services_are_not_published_by_default():
     inventory = Inventory()
     put_service(inventory)
     assert published(inventory) is None
-    assert not inventory.faults
+    assert not inventory.errors
 
 
 def test_a_restarted_source_reports_the_unchanged_services(inventory):

@@ -40,7 +40,7 @@ def turn(made: Inventory, name: str, *ready: bool) -> None:
         "ports": [{"name": "http", "port": 8080}],
         "endpoints": endpoints,
     }
-    made.take_slices([change(part, EndpointSlice)])
+    made.update_slices([change(part, EndpointSlice)])
 
 
 def cluster(**pods: tuple[bool, ...]) -> Inventory:
@@ -48,7 +48,7 @@ def cluster(**pods: tuple[bool, ...]) -> Inventory:
     made = Inventory()
     for name, ready in pods.items():
         spec = {"ports": [{"name": "http", "port": 80}], "clusterIP": "10.96.0.1"}
-        made.take_services([change({"metadata": meta(name), "spec": spec}, Service)])
+        made.update_services([change({"metadata": meta(name), "spec": spec}, Service)])
         turn(made, name, *ready)
     return made
 
@@ -84,7 +84,7 @@ def told(made: Inventory, key: ServiceKey = SHOP) -> DesiredService | None:
 
 def found(made: Inventory, key: ServiceKey = SHOP) -> DesiredService:
     service = told(made, key)
-    assert service is not None, made.faults
+    assert service is not None, made.errors
     return service
 
 
@@ -95,31 +95,31 @@ def counts(service: DesiredService) -> tuple[int, int]:
 
 def test_an_ingress_that_asks_for_it_is_sent_clients() -> None:
     made = cluster(web=(True, False))
-    made.hosts.take_ingresses([ingress("web", labels=None)])
+    made.route_index.update_ingresses([ingress("web", labels=None)])
     assert told(made) is None, "never by its name alone"
-    made.hosts.take_ingresses([ingress("web")])
+    made.route_index.update_ingresses([ingress("web")])
     service = found(made)
     assert service.exposure == Exposure(since=MADE, hosts=("shop.example.com",))
     assert service.balancers == (Balancer("192.0.2.1", 80),)
     assert counts(service) == (1, 2)
-    made.hosts.take_ingresses([ObjectChange(SHOP, None)])
+    made.route_index.update_ingresses([ObjectChange(SHOP, None)])
     assert told(made) is None
 
 
 def test_a_service_export_asks_too_unless_the_label_says_no() -> None:
     made = cluster(web=(True,))
-    made.take_exports([change({"metadata": meta("shop")}, ServiceExport)])
-    made.hosts.take_ingresses([ingress("web", labels=None)])
+    made.update_exports([change({"metadata": meta("shop")}, ServiceExport)])
+    made.route_index.update_ingresses([ingress("web", labels=None)])
     assert found(made).balancers
-    ((_, conditions),) = made.news_for_exports("now").items()
+    ((_, conditions),) = made.pending_export_conditions("now").items()
     assert {one.type: one.status for one in conditions} == {"Valid": "True", "Ready": "True"}
-    made.hosts.take_ingresses([ingress("web", labels={"gtm.internal/export": "false"})])
+    made.route_index.update_ingresses([ingress("web", labels={"gtm.internal/export": "false"})])
     assert told(made) is None
 
 
 def test_a_host_is_as_well_as_the_service_behind_it_that_is_worst_off() -> None:
     made = cluster(web=(True, True, True), api=(True, True))
-    made.hosts.take_ingresses([ingress("web", "api")])
+    made.route_index.update_ingresses([ingress("web", "api")])
     assert counts(found(made)) == (2, 2)
     turn(made, "api", True, False)
     assert counts(found(made)) == (1, 2)
@@ -127,15 +127,15 @@ def test_a_host_is_as_well_as_the_service_behind_it_that_is_worst_off() -> None:
     assert counts(found(made)) == (0, 2)
     turn(made, "api")
     assert counts(found(made)) == (0, 1), "a Service without a pod is one that isn't well"
-    made.hosts.take_ingresses([ingress("web", "nobody")])
+    made.route_index.update_ingresses([ingress("web", "nobody")])
     assert counts(found(made)) == (0, 1), "nor is one that isn't there"
 
 
 def test_an_exported_service_of_the_name_goes_by_its_own_endpoints() -> None:
     made = cluster(shop=(True, True), api=(False,))
     spec = {"ports": [{"name": "http", "port": 80}]}
-    made.take_services([change({"metadata": meta("shop", ASKED), "spec": spec}, Service)])
-    made.hosts.take_ingresses([ingress("shop", "api")])
+    made.update_services([change({"metadata": meta("shop", ASKED), "spec": spec}, Service)])
+    made.route_index.update_ingresses([ingress("shop", "api")])
     service = found(made)
     assert service.export
     assert service.balancers == (Balancer("192.0.2.1", 80),)
@@ -156,24 +156,24 @@ def test_an_exported_service_of_the_name_goes_by_its_own_endpoints() -> None:
 )
 def test_load_balancers_of_an_ingress(places: list[Tree], spec: Tree, wanted: list[tuple[str, int]]) -> None:
     made = cluster(web=(True,))
-    made.hosts.take_ingresses([ingress("web", places=places, **spec)])
+    made.route_index.update_ingresses([ingress("web", places=places, **spec)])
     assert list(found(made).balancers or ()) == [Balancer(*one) for one in wanted]
 
 
 def test_a_status_that_is_empty_for_a_while_takes_nothing_away() -> None:
     made = cluster(web=(True,))
-    made.hosts.take_ingresses([ingress("web")])
+    made.route_index.update_ingresses([ingress("web")])
     before = found(made)
-    made.hosts.take_ingresses([ingress("web", places=[])])
+    made.route_index.update_ingresses([ingress("web", places=[])])
     assert found(made) == before
-    made.hosts.take_ingresses([ingress("web", places=[{"ip": "192.0.2.9"}])])
+    made.route_index.update_ingresses([ingress("web", places=[{"ip": "192.0.2.9"}])])
     assert found(made).balancers == (Balancer("192.0.2.9", 80),)
 
 
 def test_several_ingresses_of_one_name_make_one_service() -> None:
     named: Tree = {"gtm.internal/service": "shop", "gtm.internal/probe": "{http: /healthz}"}
     made = cluster(web=(True,), api=(True, False))
-    made.hosts.take_ingresses(
+    made.route_index.update_ingresses(
         [
             ingress("web"),
             ingress(
@@ -184,11 +184,11 @@ def test_several_ingresses_of_one_name_make_one_service() -> None:
     service = found(made)
     assert service.exposure == Exposure(since=MADE, hosts=("api.example.com", "shop.example.com"))
     assert service.balancers == (Balancer("192.0.2.1", 80), Balancer("192.0.2.2", 80))
-    assert service.behind == ("shop/api", "shop/web")
+    assert service.backing_services == ("shop/api", "shop/web")
     assert service.probe
     assert service.probe.kind is ProbeKind.HTTP
-    made.hosts.take_ingresses([ObjectChange(SHOP, None)])
-    assert found(made).behind == ("shop/api",)
+    made.route_index.update_ingresses([ObjectChange(SHOP, None)])
+    assert found(made).backing_services == ("shop/api",)
     turn(made, "api", True, True)
     assert counts(found(made)) == (2, 2)
 
@@ -196,7 +196,7 @@ def test_several_ingresses_of_one_name_make_one_service() -> None:
 def test_a_query_of_prometheus_decides_for_all_that_is_behind() -> None:
     query = "{prometheus: {query: 'queue_length', at_most: 100}}"
     made = cluster(web=(True,), api=(True,))
-    made.hosts.take_ingresses([ingress("web", "api", annotations={"gtm.internal/probe": query})])
+    made.route_index.update_ingresses([ingress("web", "api", annotations={"gtm.internal/probe": query})])
     service = found(made)
     assert service.probe
     assert (service.probe.kind, service.probe.target) == (ProbeKind.PROMETHEUS, "queue_length")
@@ -209,7 +209,7 @@ def test_a_query_of_prometheus_decides_for_all_that_is_behind() -> None:
 def test_hosts_that_only_tls_names_are_the_default_backend_s() -> None:
     made = cluster(web=(True,))
     tls = [{"hosts": ["secure.example.com"]}]
-    made.hosts.take_ingresses(
+    made.route_index.update_ingresses(
         [
             ingress(
                 "web",
@@ -226,21 +226,23 @@ def test_hosts_that_only_tls_names_are_the_default_backend_s() -> None:
 
 def test_what_can_t_be_exported_is_told() -> None:
     made = cluster(web=(True,))
-    made.hosts.take_ingresses([ingress("web", host="")])
+    made.route_index.update_ingresses([ingress("web", host="")])
     assert told(made) is None
-    assert made.faults[SHOP] == ("Ingress shop/shop: has no host, so it isn't exported",)
-    made.hosts.take_ingresses([ingress("web", rules=[{"host": "x.example.com"}, {"host": "no_host"}])])
+    assert made.errors[SHOP] == ("Ingress shop/shop: has no host, so it isn't exported",)
+    made.route_index.update_ingresses(
+        [ingress("web", rules=[{"host": "x.example.com"}, {"host": "no_host"}])]
+    )
     assert told(made) is None
-    assert "has no Service behind it" in made.faults[SHOP][-1]
+    assert "has no Service behind it" in made.errors[SHOP][-1]
     outside = {"type": "ExternalName", "externalName": "example.net"}
-    made.take_services([change({"metadata": meta("web"), "spec": outside}, Service)])
-    made.hosts.take_ingresses([ingress("web")])
+    made.update_services([change({"metadata": meta("web"), "spec": outside}, Service)])
+    made.route_index.update_ingresses([ingress("web")])
     assert told(made) is None
-    assert "only to ExternalName" in made.faults[SHOP][-1]
+    assert "only to ExternalName" in made.errors[SHOP][-1]
     dotted = ServiceKey("shop", "shop.v2")
-    made.hosts.take_ingresses([ingress("web", name="shop.v2")])
+    made.route_index.update_ingresses([ingress("web", name="shop.v2")])
     assert told(made, dotted) is None
-    assert any("isn't a DNS label" in fault for faults in made.faults.values() for fault in faults)
+    assert any("isn't a DNS label" in fault for faults in made.errors.values() for fault in faults)
 
 
 LISTENERS = [
@@ -285,16 +287,18 @@ def route(
 
 def test_a_gateway_that_asks_for_it_stands_for_all_its_routes() -> None:
     made = cluster(web=(True,), api=(True,))
-    made.hosts.take_routes("HTTPRoute", [route("shop.example.com")])
+    made.route_index.update_routes("HTTPRoute", [route("shop.example.com")])
     assert told(made) is None
-    made.hosts.take_gateways([gateway()])
+    made.route_index.update_gateways([gateway()])
     assert told(made) is None
-    made.hosts.take_gateways([gateway(ASKED)])
+    made.route_index.update_gateways([gateway(ASKED)])
     service = found(made)
     assert service.exposure == Exposure(since=MADE, hosts=("shop.example.com",))
     assert service.balancers == (Balancer("192.0.2.7", 8443),)
-    assert service.behind == ("shop/web", "shop/api")
-    made.hosts.take_routes("HTTPRoute", [route("shop.example.com", labels={"gtm.internal/export": "false"})])
+    assert service.backing_services == ("shop/web", "shop/api")
+    made.route_index.update_routes(
+        "HTTPRoute", [route("shop.example.com", labels={"gtm.internal/export": "false"})]
+    )
     assert told(made) is None
 
 
@@ -313,8 +317,8 @@ def test_hosts_are_those_that_route_and_listener_share(
     hosts: tuple[str, ...], section: str | None, wanted: tuple[str, ...], port: int
 ) -> None:
     made = cluster(web=(True,), api=(True,))
-    made.hosts.take_gateways([gateway()])
-    made.hosts.take_routes("HTTPRoute", [route(*hosts, labels=ASKED, section=section)])
+    made.route_index.update_gateways([gateway()])
+    made.route_index.update_routes("HTTPRoute", [route(*hosts, labels=ASKED, section=section)])
     service = found(made)
     assert service.exposure == Exposure(since=MADE, hosts=wanted)
     assert service.balancers == (Balancer("192.0.2.7", port),)
@@ -322,8 +326,8 @@ def test_hosts_are_those_that_route_and_listener_share(
 
 def test_a_refused_route_and_a_backend_without_weight_count_nothing() -> None:
     made = cluster(web=(True,), api=(False,))
-    made.hosts.take_gateways([gateway()])
-    made.hosts.take_routes("HTTPRoute", [route("shop.example.com", labels=ASKED, weight=0)])
+    made.route_index.update_gateways([gateway()])
+    made.route_index.update_routes("HTTPRoute", [route("shop.example.com", labels=ASKED, weight=0)])
     assert counts(found(made)) == (1, 1)
-    made.hosts.take_routes("HTTPRoute", [route("shop.example.com", labels=ASKED, accepted="False")])
+    made.route_index.update_routes("HTTPRoute", [route("shop.example.com", labels=ASKED, accepted="False")])
     assert told(made) is None

@@ -11,7 +11,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Conflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, Service
-from gtm_agent.kubernetes.service_export import MOST_BYTES, Condition, ExportStatus, ServiceExport
+from gtm_agent.kubernetes.service_export import MAX_METADATA_BYTES, Condition, ExportStatus, ServiceExport
 from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind
 from gtm_agent.sources.kubernetes.services import Inventory
 
@@ -55,10 +55,10 @@ def export(name: str, **spec: Tree) -> ObjectChange[ServiceExport]:
 
 def inventory(service: Service, *slices: EndpointSlice, exported: bool = True) -> Inventory:
     made = Inventory()
-    made.take_services([ObjectChange(service.metadata.key, service)])
-    made.take_slices([ObjectChange(one.metadata.key, one) for one in slices])
+    made.update_services([ObjectChange(service.metadata.key, service)])
+    made.update_slices([ObjectChange(one.metadata.key, one) for one in slices])
     if exported:
-        made.take_exports([export("web")])
+        made.update_exports([export("web")])
     return made
 
 
@@ -75,13 +75,13 @@ def addresses(made: Inventory) -> list[str]:
 def test_only_what_was_asked_for_is_exported() -> None:
     made = inventory(service(), part(endpoint("10.1.0.1")), exported=False)
     assert made.services() is None
-    made.take_exports([export("web")])
+    made.update_exports([export("web")])
     assert addresses(made) == ["10.1.0.1"]
-    made.take_exports([ObjectChange(WEB, None)])
+    made.update_exports([ObjectChange(WEB, None)])
     assert made.services() == {}
-    made.take_services([ObjectChange(WEB, service(labels={"gtm.internal/export": "true"}))])
+    made.update_services([ObjectChange(WEB, service(labels={"gtm.internal/export": "true"}))])
     assert addresses(made) == ["10.1.0.1"]
-    made.take_services([ObjectChange(WEB, service(labels={"gtm.internal/export": "false"}))])
+    made.update_services([ObjectChange(WEB, service(labels={"gtm.internal/export": "false"}))])
     assert made.services() == {}
 
 
@@ -106,10 +106,10 @@ def test_conditions(conditions: Tree | None, told: tuple[bool, bool] | None) -> 
 def test_the_port_of_the_slice_is_the_one_of_the_services_port() -> None:
     made = inventory(service(), part(endpoint("10.1.0.1")))
     told = web(made)
-    assert [(one.port, one.further) for one in told.endpoints] == [(8080, {"metrics": 9100})]
+    assert [(one.port, one.additional_ports) for one in told.endpoints] == [(8080, {"metrics": 9100})]
     ports = [(port.name, port.port, port.protocol) for port in told.ports]
     assert ports == [("http", 80, "HTTP"), ("metrics", 9090, "TCP")]
-    made.take_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "metrics"}))])
+    made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "metrics"}))])
     told = web(made)
     assert [one.port for one in told.endpoints] == [9100]
     assert [port.name for port in told.ports] == ["metrics", "http"]
@@ -147,16 +147,16 @@ def test_places_come_from_the_slice_and_else_from_the_node() -> None:
     made = inventory(service(), part(zoned, bare))
     assert [one.locality for one in web(made).endpoints] == [Locality(zone="a"), Locality()]
     labels = {"topology.kubernetes.io/zone": "b", "topology.istio.io/subzone": "rack-1"}
-    made.take_nodes([thing("n2", "", **labels)])
+    made.update_nodes([thing("n2", "", **labels)])
     assert web(made).endpoints[1].locality == Locality(zone="b", sub_zone="rack-1")
-    made.take_nodes([ObjectChange(ServiceKey("", "n2"), None)])
+    made.update_nodes([ObjectChange(ServiceKey("", "n2"), None)])
     assert made.services() is None, "the node went; its endpoints follow by their own slices"
 
 
 def test_labels_are_those_of_the_pod() -> None:
     made = inventory(service(), part(endpoint("10.1.0.1", targetRef={"kind": "Pod", "name": "web-0"})))
     assert web(made).endpoints[0].labels == {}
-    made.take_pods([thing("web-0", version="v2"), thing("other", version="v1")])
+    made.update_pods([thing("web-0", version="v2"), thing("other", version="v1")])
     assert web(made).endpoints[0].labels == {"version": "v2"}
 
 
@@ -175,19 +175,19 @@ def test_other_clusters_endpoints_are_never_reported_as_own() -> None:
 def test_what_cannot_be_exported_is_a_fault(bad: Service, word: str) -> None:
     made = inventory(bad)
     assert made.services() is None
-    assert word in made.faults[WEB][0]
-    made.take_services([ObjectChange(WEB, service())])
+    assert word in made.errors[WEB][0]
+    made.update_services([ObjectChange(WEB, service())])
     assert WEB in (made.services() or {})
-    assert not made.faults
+    assert not made.errors
 
 
 def test_a_name_that_is_no_dns_label_is_a_fault() -> None:
     tree = {"metadata": {"namespace": "shop", "name": "we.b"}, "spec": {"ports": [{"port": 80}]}}
     key = ServiceKey("shop", "we.b")
     made = inventory(msgspec.convert(tree, Service))
-    made.take_exports([export("we.b")])
+    made.update_exports([export("we.b")])
     assert made.services() is None
-    assert "isn't a DNS label" in made.faults[key][0]
+    assert "isn't a DNS label" in made.errors[key][0]
 
 
 def test_probes_are_read_and_a_slip_changes_nothing() -> None:
@@ -197,13 +197,15 @@ def test_probes_are_read_and_a_slip_changes_nothing() -> None:
     assert probe
     assert (probe.kind, probe.target, probe.interval_s) == (ProbeKind.HTTP, "/healthz", 2.0)
     for text in ("{http: /healthz", "{htp: /}", "3", "{http: /, grpc: x}", "x" * 5000, "&a [*a, *a]"):
-        made.take_services([ObjectChange(WEB, service(annotations={"gtm.internal/probe": text}))])
+        made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/probe": text}))])
         assert made.services() is None, text
-        assert "gtm.internal/probe" in made.faults[WEB][0]
-        assert "the last good version stays" in made.faults[WEB][0]
-    made.take_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "htpp"}))])
-    assert web(made).endpoints == (DesiredEndpoint(address="10.1.0.1", port=8080, further={"metrics": 9100}),)
-    assert "known: http, metrics" in made.faults[WEB][0]
+        assert "gtm.internal/probe" in made.errors[WEB][0]
+        assert "the last good version stays" in made.errors[WEB][0]
+    made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "htpp"}))])
+    assert web(made).endpoints == (
+        DesiredEndpoint(address="10.1.0.1", port=8080, additional_ports={"metrics": 9100}),
+    )
+    assert "known: http, metrics" in made.errors[WEB][0]
 
 
 @pytest.mark.parametrize(
@@ -220,7 +222,7 @@ def test_probes_are_read_and_a_slip_changes_nothing() -> None:
         ("a/b/c", "c", False, False),
         ("x" * 64, "c", False, False),
         ("team\n", "c", False, False),
-        ("team", "c" * MOST_BYTES, False, False),
+        ("team", "c" * MAX_METADATA_BYTES, False, False),
     ],
 )
 def test_an_import_is_given_only_what_kubernetes_takes(
@@ -228,20 +230,20 @@ def test_an_import_is_given_only_what_kubernetes_takes(
 ) -> None:
     for field, good in (("exportedLabels", as_label), ("exportedAnnotations", as_annotation)):
         made = inventory(service(), exported=False)
-        made.take_exports([export("web", **{field: {name: value}})])
+        made.update_exports([export("web", **{field: {name: value}})])
         told = web(made).export
         assert told
         assert {**told.labels, **told.annotations} == ({name: value} if good else {})
-        assert (field in "".join(made.faults.get(WEB, ()))) is not good
+        assert (field in "".join(made.errors.get(WEB, ()))) is not good
 
 
 def test_an_export_is_told_what_becomes_of_it() -> None:
     made = inventory(service(type="ExternalName"))
-    made.take_exports([export("ghost")])
+    made.update_exports([export("ghost")])
     made.services()
 
     def told(name: str) -> dict[str, tuple[str, str, str]]:
-        found = made.news_for_exports("now")[ServiceKey("shop", name)]
+        found = made.pending_export_conditions("now")[ServiceKey("shop", name)]
         return {one.type: (one.status, one.reason, one.last_transition_time) for one in found}
 
     assert told("web") == {
@@ -252,33 +254,37 @@ def test_an_export_is_told_what_becomes_of_it() -> None:
     foreign = Condition("Programmed", "True", "Other", "", "then")
     status = ExportStatus((Condition("Valid", "True", "Valid", "", "then"), foreign))
     known = msgspec.structs.replace(export("web").object, status=status)
-    made.take_exports([ObjectChange(WEB, known), ObjectChange(ServiceKey("shop", "ghost"), None)])
-    made.take_services([ObjectChange(WEB, service())])
+    made.update_exports([ObjectChange(WEB, known), ObjectChange(ServiceKey("shop", "ghost"), None)])
+    made.update_services([ObjectChange(WEB, service())])
     made.services()
-    after = made.news_for_exports("now")[WEB]
+    after = made.pending_export_conditions("now")[WEB]
     assert [(one.type, one.status, one.last_transition_time) for one in after] == [
         ("Valid", "True", "then"),
         ("Ready", "True", "now"),
         ("Programmed", "True", "then"),
     ]
-    made.take_exports([ObjectChange(WEB, msgspec.structs.replace(known, status=ExportStatus(after)))])
-    assert not made.news_for_exports("later")
+    made.update_exports([ObjectChange(WEB, msgspec.structs.replace(known, status=ExportStatus(after)))])
+    assert not made.pending_export_conditions("later")
 
     def conflict() -> Condition | None:
-        found = made.news_for_exports("later").get(WEB, ())
+        found = made.pending_export_conditions("later").get(WEB, ())
         return next((one for one in found if one.type == "Conflict"), None)
 
-    made.take_conflicts({WEB: (Conflict("PortConflict", "ports: 80"), Conflict("TypeConflict", "type: a"))})
+    made.set_conflicts({WEB: (Conflict("PortConflict", "ports: 80"), Conflict("TypeConflict", "type: a"))})
     wanted = Condition("Conflict", "True", "PortConflict,TypeConflict", "ports: 80; type: a", "later")
     assert conflict() == wanted
-    made.take_conflicts({WEB: ()})
+    made.set_conflicts({WEB: ()})
     assert conflict() == Condition("Conflict", "False", "NoConflicts", "", "later")
-    made.take_exports(
+    made.update_exports(
         [ObjectChange(WEB, msgspec.structs.replace(known, status=ExportStatus((*after, wanted))))]
     )
-    made.take_services([ObjectChange(WEB, None)])
+    made.update_services([ObjectChange(WEB, None)])
     made.services()
-    assert [one.type for one in made.news_for_exports("later")[WEB]] == ["Valid", "Ready", "Programmed"]
+    assert [one.type for one in made.pending_export_conditions("later")[WEB]] == [
+        "Valid",
+        "Ready",
+        "Programmed",
+    ]
 
 
 OBJECTS = st.lists(
@@ -304,9 +310,9 @@ def test_the_way_there_does_not_matter(steps: list[tuple[str, list[tuple[str, bo
             last[name] = one
         else:
             last.pop(name, None)
-        lived.take_slices([ObjectChange(one.metadata.key, one if endpoints else None)])
+        lived.update_slices([ObjectChange(one.metadata.key, one if endpoints else None)])
         lived.services()
-    lived.take_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "metrics"}))])
+    lived.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "metrics"}))])
     lived.services()
-    lived.take_services([ObjectChange(WEB, service())])
+    lived.update_services([ObjectChange(WEB, service())])
     assert web(lived) == web(inventory(service(), *last.values()))

@@ -104,10 +104,10 @@ async def bench(
             questions=questions,
             transport="tcp" if tcp else "udp",
             duration_s=seconds,
-            clients=clients,
-            outstanding=max(outstanding, clients),
-            rate=rate,
-            subnets=subnets,
+            client_count=clients,
+            max_outstanding=max(outstanding, clients),
+            max_rate_per_s=rate,
+            subnet_count=subnets,
         )
         result = await asyncio.to_thread(run_bench, plan)
     summary = {"server": f"{address[0]}:{address[1]}", **msgspec.to_builtins(result)}

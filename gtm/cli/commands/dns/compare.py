@@ -96,7 +96,7 @@ async def _resolve_addresses(servers: Sequence[tuple[str, int]], host: str) -> s
     for rtype in ("A", "AAAA"):
         for server in servers:
             try:
-                reply = await query(server, host, rtype, recursion=True)
+                reply = await query(server, host, rtype, recursion_desired=True)
                 break
             except QueryFailed:
                 if server == servers[-1]:

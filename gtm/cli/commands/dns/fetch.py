@@ -30,16 +30,16 @@ class FleetDns:
 
     table: AnswerTable
     zones: tuple[Zone, ...]
-    background: TraceInputs
-    faults: tuple[ZoneFinding, ...]
+    trace_inputs: TraceInputs
+    errors: tuple[ZoneFinding, ...]
 
 
 async def fetch_fleet(
-    manager: ApiClient, pairs: Sequence[KeyPair] = (), place: Place | None = None
+    manager: ApiClient, key_pairs: Sequence[KeyPair] = (), client_location: Place | None = None
 ) -> FleetDns:
-    """Compile the answer table from a manager's current plan and resources, and sign it with `pairs`.
+    """Compile the answer table from a manager's current plan and resources, and sign it with `key_pairs`.
 
-    `place` replaces the GeoIP database: every client that matches no prefix is located there.
+    `client_location` replaces the GeoIP database: every client that matches no prefix is located there.
     """
     plan = msgspec.convert(await manager.get("plan"), RoutingPlan)
     zones = list[Zone]()
@@ -60,11 +60,13 @@ async def fetch_fleet(
     spec = client_maps[0].spec if client_maps else None
     valid_origins = {zone.key for zone in zones}
     table = compile_table(
-        SignedZones().sign(zones, [pair.key for pair in pairs], time.time()),
+        SignedZones().sign(zones, [pair.key for pair in key_pairs], time.time()),
         plan,
         spec,
         services=service_dns(services),
-        geography=geography_of_place(spec, place) if spec and spec.maxmind and place else None,
+        geography=geography_of_place(spec, client_location)
+        if spec and spec.maxmind and client_location
+        else None,
         missing=[
             origin for origin in invalid_origins if name_from_text(origin + ".").lower() not in valid_origins
         ],
@@ -73,8 +75,8 @@ async def fetch_fleet(
     return FleetDns(
         table=table,
         zones=tuple(zones),
-        background=TraceInputs(plan=plan, client_map=spec, ttls=ttls, place=place),
-        faults=tuple(errors),
+        trace_inputs=TraceInputs(plan=plan, client_map=spec, ttls=ttls, place=client_location),
+        errors=tuple(errors),
     )
 
 

@@ -44,14 +44,14 @@ from gtm.dns.tools.parent_ds import ParentView, fetch_parent_ds
 from gtm.model.errors import ConfigError
 
 ZoneArgument = Annotated[str, typer.Argument(metavar="ZONE", help="The zone's origin.")]
-FolderOption = Annotated[
+KeyDirectoryOption = Annotated[
     Path, typer.Option("--keys", metavar="DIR", help="The key directory, as in `dns.dnssec.keys`.")
 ]
 AlgorithmOption = Annotated[str, typer.Option("--algorithm", help="ecdsap256sha256 or ed25519.")]
 LeadOption = Annotated[
     str, typer.Option("--lead", metavar="TIME", help="How long changed key files take to reach every node.")
 ]
-LongestOption = Annotated[
+LongestTtlOption = Annotated[
     str, typer.Option("--longest-ttl", metavar="TIME", help="The longest TTL in the zone.")
 ]
 ParentOption = Annotated[
@@ -67,12 +67,12 @@ ResolverOption = Annotated[
 @sync_command
 def generate(
     zone: ZoneArgument,
-    keys: FolderOption,
+    keys: KeyDirectoryOption,
     algorithm: AlgorithmOption = "ecdsap256sha256",
     split: Annotated[
         bool, typer.Option("--split", help="Create separate key-signing and zone-signing keys.")
     ] = False,
-    longest_ttl: LongestOption = "1d",
+    longest_ttl: LongestTtlOption = "1d",
 ) -> None:
     """Generate a zone's first keys. Nodes sign the zone once they see them; then give the parent its DS.
 
@@ -91,14 +91,14 @@ def generate(
     key_signing_flags = (True, False) if split else (True,)
     new_pairs = [
         generate_key_pair(
-            zone, key_algorithm, initial_key_times(now, delays, entry=is_key_signing), entry=is_key_signing
+            zone, key_algorithm, initial_key_times(now, delays, is_ksk=is_key_signing), is_ksk=is_key_signing
         )
         for is_key_signing in key_signing_flags
     ]
-    write_keys(keys, new_pairs, delays.key_ttl)
+    write_keys(keys, new_pairs, delays.dnskey_ttl)
     for pair in new_pairs:
         emit(f"created {pair.stem}\n")
-    submit_ds_at = new_pairs[0].key.times.offer or now
+    submit_ds_at = new_pairs[0].key.times.sync_publish or now
     emit(
         f"give the parent the DS after {_format_time(submit_ds_at)}, when no unsigned answer is cached: "
         f"{_command_hint('ds', zone, keys)}\n"
@@ -107,7 +107,7 @@ def generate(
 
 @sync_command
 def list_keys(
-    keys: FolderOption,
+    keys: KeyDirectoryOption,
     zone: Annotated[str | None, typer.Argument(metavar="[ZONE]", help="Show only this zone.")] = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -117,9 +117,9 @@ def list_keys(
     """
     contents = KeyDirectory(keys).read()
     now = time.time()
-    if contents.faults:
-        raise ConfigError(contents.faults)
-    pairs = [pair for pair in contents.pairs if zone is None or pair.key.zone == parse_origin(zone)]
+    if contents.errors:
+        raise ConfigError(contents.errors)
+    pairs = [pair for pair in contents.key_pairs if zone is None or pair.key.zone == parse_origin(zone)]
     rows = [
         _key_row(pair, now)
         for pair in sorted(pairs, key=lambda pair: (pair.key.zone, pair.key.times.created))
@@ -146,7 +146,7 @@ def list_keys(
 @sync_command
 def roll(
     zone: ZoneArgument,
-    keys: FolderOption,
+    keys: KeyDirectoryOption,
     zone_key: Annotated[
         bool, typer.Option("--zone-key", help="Replace the zone-signing key instead of the key-signing key.")
     ] = False,
@@ -154,7 +154,7 @@ def roll(
         str | None, typer.Option("--algorithm", help="Change the algorithm. Requires a single combined key.")
     ] = None,
     lead: LeadOption = "1h",
-    longest_ttl: LongestOption = "1d",
+    longest_ttl: LongestTtlOption = "1d",
 ) -> None:
     """Start a key rollover.
 
@@ -170,20 +170,21 @@ def roll(
     pairs = _read_key_pairs(keys, zone)
     now = int(time.time())
     delays = RolloverDelays(
-        lead=int(duration_s("--lead", lead)), longest_ttl=int(duration_s("--longest-ttl", longest_ttl))
+        distribution_s=int(duration_s("--lead", lead)),
+        longest_ttl=int(duration_s("--longest-ttl", longest_ttl)),
     )
-    times, changes = start_rollover([pair.key for pair in pairs], now, delays, entry=not zone_key)
+    times, changes = start_rollover([pair.key for pair in pairs], now, delays, is_ksk=not zone_key)
     replaced = list(changes) or [pair.key for pair in pairs]
     current_algorithm = Algorithm(max(replaced, key=lambda key: key.times.created).algorithm)
     key_algorithm = _parse_algorithm(algorithm) if algorithm else current_algorithm
-    if key_algorithm is not current_algorithm and any(not pair.key.entry for pair in pairs):
+    if key_algorithm is not current_algorithm and any(not pair.key.is_ksk for pair in pairs):
         raise ConfigError([f"--algorithm: {zone} has separate keys, whose algorithm must change together"])
-    new_pair = generate_key_pair(zone, key_algorithm, times, entry=not zone_key)
+    new_pair = generate_key_pair(zone, key_algorithm, times, is_ksk=not zone_key)
     changed = [with_times(pair, changes[pair.key]) for pair in pairs if pair.key in changes]
-    write_keys(keys, [new_pair, *changed], delays.key_ttl)
+    write_keys(keys, [new_pair, *changed], delays.dnskey_ttl)
     emit(f"created {new_pair.stem}, in use from {_format_time(times.publish or now)}\n")
     next_step = _describe_rollover(
-        rollover_state([new_pair.key, *(pair.key for pair in changed)], now, entry=not zone_key)
+        rollover_state([new_pair.key, *(pair.key for pair in changed)], now, is_ksk=not zone_key)
     )
     emit(f"{zone} {next_step or f'is signed by it from {_format_time(times.activate or now)} on'}\n")
 
@@ -191,10 +192,10 @@ def roll(
 @command
 async def advance(
     zone: ZoneArgument,
-    keys: FolderOption,
+    keys: KeyDirectoryOption,
     parent: ParentOption = None,
     resolver: ResolverOption = None,
-    longest_ttl: LongestOption = "1d",
+    longest_ttl: LongestTtlOption = "1d",
 ) -> None:
     """Advance a key rollover if a step is due. Exits with 1 while it waits for the parent's DS record.
 
@@ -209,34 +210,34 @@ async def advance(
     pairs = _read_key_pairs(keys, zone)
     now = int(time.time())
     zone_keys = [pair.key for pair in pairs]
-    if rollover_state(zone_keys, now, entry=True).stage is RolloverStage.OFFERED:
+    if rollover_state(zone_keys, now, is_ksk=True).stage is RolloverStage.OFFERED:
         view = await parent_view(zone, parent, resolver)
         delays = RolloverDelays(ds_ttl=view.ttl_s, longest_ttl=int(duration_s("--longest-ttl", longest_ttl)))
-        changes = confirm_parent_ds(zone_keys, now, delays, list(view.records.values()))
+        changes = confirm_parent_ds(zone_keys, now, delays, list(view.ds_by_server.values()))
         pairs = [with_times(pair, changes.get(pair.key, pair.key.times)) for pair in pairs]
-        write_keys(keys, [pair for pair in pairs if pair.key not in zone_keys], delays.key_ttl)
+        write_keys(keys, [pair for pair in pairs if pair.key not in zone_keys], delays.dnskey_ttl)
     zone_keys = [pair.key for pair in pairs]
     emit(
         "".join(f"{zone} {text}\n" for text in _describe_rollovers(zone_keys, now))
         or f"{zone}: no rollover is in progress\n"
     )
-    if rollover_state(zone_keys, now, entry=True).stage is RolloverStage.OFFERED:
+    if rollover_state(zone_keys, now, is_ksk=True).stage is RolloverStage.OFFERED:
         raise typer.Exit(EXIT_FAILED)
 
 
 @sync_command
-def ds(zone: ZoneArgument, keys: FolderOption, output: OutputOption = Output.TABLE) -> None:
+def ds(zone: ZoneArgument, keys: KeyDirectoryOption, output: OutputOption = Output.TABLE) -> None:
     """Print the DS records that the parent zone should have now, in zone file format.
 
     Example: gtm dns ds shop.example.com --keys /etc/gtm/dnssec
     """
     now = time.time()
-    key_signing_keys = [pair.key for pair in _read_key_pairs(keys, zone) if pair.key.entry]
+    key_signing_keys = [pair.key for pair in _read_key_pairs(keys, zone) if pair.key.is_ksk]
     published = [
         key for key in key_signing_keys if phase_of(key, now) in (KeyPhase.PUBLISHED, KeyPhase.ACTIVE)
     ]
     offered = [
-        key for key in published if key.times.offer is not None and key.times.offer <= now
+        key for key in published if key.times.sync_publish is not None and key.times.sync_publish <= now
     ] or published
     rows = [
         {"name": name_to_text(key.zone), "key": key.tag, "algorithm": key.algorithm, "digest_type": key.ds[3],
@@ -247,8 +248,8 @@ def ds(zone: ZoneArgument, keys: FolderOption, output: OutputOption = Output.TAB
         show(rows, output, lambda console: None)
         return
     for key in offered:
-        if key.times.offer is not None and key.times.offer > now:
-            not_before = _format_time(key.times.offer)
+        if key.times.sync_publish is not None and key.times.sync_publish > now:
+            not_before = _format_time(key.times.sync_publish)
             emit(f"; not before {not_before}: unsigned answers may be in caches until then\n")
     for row in rows:
         emit("{name} IN DS {key} {algorithm} {digest_type} {digest}\n".format(**row))
@@ -268,9 +269,9 @@ def _read_key_pairs(directory: Path, zone: str, *, needed: bool = True) -> list[
     if not needed and not directory.exists():
         return []
     contents = KeyDirectory(directory).read()
-    if contents.faults:
-        raise ConfigError(contents.faults)
-    pairs = [pair for pair in contents.pairs if pair.key.zone == parse_origin(zone)]
+    if contents.errors:
+        raise ConfigError(contents.errors)
+    pairs = [pair for pair in contents.key_pairs if pair.key.zone == parse_origin(zone)]
     if needed and not pairs:
         hint = _command_hint("keys generate", zone, directory)
         raise ConfigError([f"{zone}: has no key in {directory}; create one with: {hint}"])
@@ -304,16 +305,16 @@ def _describe_rollovers(keys: Sequence[ZoneKey], now: float) -> list[str]:
     return [
         text
         for is_key_signing in (True, False)
-        if (text := _describe_rollover(rollover_state(keys, now, entry=is_key_signing)))
+        if (text := _describe_rollover(rollover_state(keys, now, is_ksk=is_key_signing)))
     ]
 
 
 def _describe_rollover(state: RolloverState) -> str:
     """Describe what a rollover is waiting for, or return '' if none is in progress."""
-    if state.row is None:
+    if state.transition is None:
         return ""
-    until = f" until {_format_time(state.until)}" if state.until is not None else ""
-    return f"waits{until} for {state.row.waits_for}; then {state.row.then}"
+    until = f" until {_format_time(state.ends_at)}" if state.ends_at is not None else ""
+    return f"waits{until} for {state.transition.waits_for}; then {state.transition.effect}"
 
 
 def _key_row(pair: KeyPair, now: float) -> dict[str, str]:
@@ -322,7 +323,7 @@ def _key_row(pair: KeyPair, now: float) -> dict[str, str]:
     return {
         "zone": name_to_text(key.zone),
         "key": str(key.tag),
-        "role": "entry" if key.entry else "zone",
+        "role": "entry" if key.is_ksk else "zone",
         "algorithm": Algorithm(key.algorithm).name,
         "now": phase_of(key, now).value,
         "made": _format_time(key.times.created),

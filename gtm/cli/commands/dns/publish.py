@@ -85,7 +85,7 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
     """Print the zone's hosts as DNSEndpoint objects, as separate YAML documents or as one list."""
     async with client as manager:
         fleet = await fetch_fleet(manager)
-    if fleet.background.plan is None:
+    if fleet.trace_inputs.plan is None:
         raise ConfigError(["the manager has no plan yet; see `gtm status`"])
     target = DnsEndpointPart(folder="/")
     try:
@@ -95,9 +95,9 @@ async def export_endpoints(zone: str, locality: str | None, output: Output, clie
     except ValueError as error:
         raise ConfigError([f"ZONE: {zone} or --locality: {locality} is not a valid name"]) from error
     inputs = PublicationInputs(
-        plan=fleet.background.plan,
+        plan=fleet.trace_inputs.plan,
         zones={fleet_zone.key: fleet_zone for fleet_zone in fleet.zones},
-        client_map=fleet.background.client_map,
+        client_map=fleet.trace_inputs.client_map,
     )
     endpoints, findings = endpoint_objects("export", spec, target, inputs)
     if findings:

@@ -24,7 +24,7 @@ from gtm.cli.output import (
     local_dns_servers,
     make_grid,
     make_table,
-    remark,
+    print_stderr,
     show,
     split_addresses,
 )
@@ -96,7 +96,7 @@ async def query(
         except GtmError as error:
             if explain:
                 raise
-            remark(f"no trace: {error}")
+            print_stderr(f"no trace: {error}")
     result = {"server": str(responder), **msgspec.to_builtins(reply)}
     if answer_trace:
         result["trace"] = msgspec.to_builtins(answer_trace)
@@ -161,7 +161,7 @@ async def _first_reply(
                 server.pair,
                 name,
                 rtype,
-                client=client,
+                client_subnet=client,
                 transport=transport,
                 dnssec_ok=dnssec,
                 timeout_s=timeout_s,
@@ -187,13 +187,15 @@ async def _trace(
     try:
         client = subnet or source
         fleet, geoip_error = await _fleet_for(manager, client)
-        if client != source and not fleet.table.hears(name_from_text(name.removesuffix(".") + ".").lower()):
+        if client != source and not fleet.table.uses_ecs(
+            name_from_text(name.removesuffix(".") + ".").lower()
+        ):
             client = source
             fleet, geoip_error = await _fleet_for(manager, client)
-        answer_trace = trace(fleet.table, name, rtype, client, fleet.background)
+        answer_trace = trace(fleet.table, name, rtype, client, fleet.trace_inputs)
     except (InvalidNameError, RdataError) as error:
         raise ConfigError([f"{name} {rtype}: {error}"]) from error
-    client_map = fleet.background.client_map
+    client_map = fleet.trace_inputs.client_map
     if client_map is None or client_map.maxmind is None:
         return answer_trace
     warning = (
@@ -217,7 +219,7 @@ async def _fleet_for(manager: ApiClient, client: IPAddress) -> tuple["FleetDns",
     except GtmError as error:
         return await fetch_fleet(manager), str(error)
     place = Place(location["continent"], location["country"], tuple(location["subdivisions"]))
-    return await fetch_fleet(manager, place=place), ""
+    return await fetch_fleet(manager, client_location=place), ""
 
 
 def _print_reply(server: DialAddress, reply: Reply, console: Console) -> None:

@@ -124,11 +124,11 @@ async def serve(
         on_ready=on_ready,
         options=options,
         resolvers=[address.pair for address in settings.resolvers],
-        transfer=transfer_part(allow_transfer or (), notify or ()),
+        transfer=parse_transfer_flags(allow_transfer or (), notify or ()),
     )
 
 
-def transfer_part(allow: Sequence[str], notify: Sequence[str]) -> TransferPart | None:
+def parse_transfer_flags(allow: Sequence[str], notify: Sequence[str]) -> TransferPart | None:
     """Build the zone transfer rules from the flags. Raises ConfigError with every error."""
     if not allow and not notify:
         return None

@@ -122,7 +122,7 @@ async def check(
         async with access.connect() as manager:
             fleet = await fetch_fleet(manager)
         zones += fleet.zones
-        findings += [*fleet.faults, *check_table(fleet.table)]
+        findings += [*fleet.errors, *check_table(fleet.table)]
     findings += [finding for parsed_zone in zones for finding in check_zone(parsed_zone)]
     _report_findings(findings, output)
 
@@ -201,14 +201,14 @@ async def export(
         await export_endpoints(name, locality, output, access.connect())
         return
     default_locality = ""
-    pairs = KeyDirectory(dnssec_keys).read().pairs if dnssec_keys else ()
+    pairs = KeyDirectory(dnssec_keys).read().key_pairs if dnssec_keys else ()
     if zone:
         table = _compile_zone_files(zone, pairs)
     else:
         async with access.connect() as manager:
             fleet = await fetch_fleet(manager, pairs)
         table = fleet.table
-        default_locality = fleet.background.client_map.default if fleet.background.client_map else ""
+        default_locality = fleet.trace_inputs.client_map.default if fleet.trace_inputs.client_map else ""
     origin = _served_origin(table, name)
     localities = table.localities.names
     selected_locality = locality or default_locality
@@ -221,7 +221,7 @@ async def export(
     signer = Signer(signing_functions(pairs), time.time()) if pairs else None
     exported = zone_text(table, table.zones[origin], localities.index(selected_locality), signer)
     if output is Output.TABLE:
-        emit(exported.text())
+        emit(exported.to_text())
     else:
         show(exported, output, lambda console: None)
 

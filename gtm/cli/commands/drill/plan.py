@@ -17,12 +17,12 @@ from gtm.cli.output import (
     OutputOption,
     api_command,
     emit,
-    identity_folder,
-    remark,
+    print_stderr,
+    resolve_identity_dir,
     show,
     sync_command,
 )
-from gtm.cli.render.forecasts import faults_of, show_faults, show_impact, show_loads, show_shares
+from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
 from gtm.cli.watch import Row
 from gtm.lab.context import Context, read_context
 from gtm.model.errors import ConfigError
@@ -52,7 +52,7 @@ def read_file(path: Path) -> tuple[str, "ParsedScenario"]:
     return text, parsed
 
 
-def wanted(scenario: str) -> Row:
+def scenario_fields(scenario: str) -> Row:
     """Return the request fields for a scenario: a file's text or a DrillPlan's name."""
     path = Path(scenario)
     if scenario == "-" or path.exists() or "/" in scenario or path.suffix in {".yaml", ".yml", ".json"}:
@@ -60,9 +60,9 @@ def wanted(scenario: str) -> Row:
     return {"plan": scenario}
 
 
-def lab_of(identity: Path | None) -> Context | None:
+def lab_of(identity_dir: Path | None) -> Context | None:
     """Return the running lab that an identity directory belongs to, or None."""
-    context = read_context(identity.parent.parent) if identity is not None else None
+    context = read_context(identity_dir.parent.parent) if identity_dir is not None else None
     return context if context is not None and context.faults else None
 
 
@@ -87,7 +87,7 @@ def validate(
         except ConfigError as error:
             errors += error.faults
             continue
-        rows.append({"file": str(path), "title": parsed.spec.title, "left_out": list(parsed.left_out)})
+        rows.append({"file": str(path), "title": parsed.spec.title, "left_out": list(parsed.ignored_parts)})
     if errors:
         raise ConfigError(errors)
 
@@ -109,24 +109,24 @@ async def plan(access: ApiAccess, scenario: ScenarioArgument, output: OutputOpti
     Example: gtm drill plan multicluster-kind/scenarios/drain-a-cluster.yaml
     """
     async with access.connect() as client:
-        is_lab = lab_of(identity_folder(access.identity)) is not None
-        response = await client.post("drills/forecast", {**wanted(scenario), "lab": is_lab})
+        is_lab = lab_of(resolve_identity_dir(access.identity)) is not None
+        response = await client.post("drills/forecast", {**scenario_fields(scenario), "lab": is_lab})
     show(response, output, lambda console: show_forecast(response, console))
     if response["refusals"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
-def show_forecast(value: Row, console: Console) -> None:
+def show_forecast(response: Row, console: Console) -> None:
     """Print a drill's forecast in 80 columns."""
-    forecast = value["forecast"]
-    console.print(Text(value["scenario"]["title"], style="bold"))
+    forecast = response["forecast"]
+    console.print(Text(response["scenario"]["title"], style="bold"))
     show_impact(forecast, console)
     show_loads(forecast["changes"], console)
     show_shares(forecast["changes"], console)
-    warnings = faults_of(forecast["changes"], forecast)
-    warnings += [("ignored", ignored) for ignored in value["left_out"]]
-    warnings += [("rejected", rejection) for rejection in value["refusals"]]
-    show_faults(warnings, console)
+    warnings = problems_of(forecast["changes"], forecast)
+    warnings += [("ignored", ignored) for ignored in response["left_out"]]
+    warnings += [("rejected", rejection) for rejection in response["refusals"]]
+    show_problems(warnings, console)
     if not warnings:
         console.print(Text("All safety checks passed.", style="green"))
 
@@ -141,8 +141,8 @@ def import_file(file: FileArgument) -> None:
 
     _, parsed = read_file(file)
     scenario = parsed.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
-    for ignored in parsed.left_out:
-        remark(f"ignored: {ignored}")
+    for ignored in parsed.ignored_parts:
+        print_stderr(f"ignored: {ignored}")
     emit(yaml.safe_dump(scenario, sort_keys=False, allow_unicode=True))
 
 

@@ -22,7 +22,7 @@ from rich.text import Text
 from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiControl
 from gtm.cli.commands.drill.history import WRITERS, write_report
-from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, show_forecast, wanted
+from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_forecast
 from gtm.cli.output import (
     EXIT_INTERRUPTED,
     EXIT_REFUSED,
@@ -32,8 +32,8 @@ from gtm.cli.output import (
     api_command,
     emit,
     fail,
-    identity_folder,
     may_write,
+    resolve_identity_dir,
     show,
 )
 from gtm.cli.terminal import TextConsole
@@ -82,8 +82,8 @@ async def run(
     gtm drill run drain-us --reason nightly --yes --report drill.xml --report drill.html
     """
     _check_reports(report or ())
-    identity_dir = identity_folder(access.identity)
-    body = {**wanted(scenario), "lab": lab_of(identity_dir) is not None}
+    identity_dir = resolve_identity_dir(access.identity)
+    body = {**scenario_fields(scenario), "lab": lab_of(identity_dir) is not None}
     async with access.connect() as client:
         forecast = await client.post("drills/forecast", body)
         if output is Output.TABLE:
@@ -94,7 +94,7 @@ async def run(
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
         control = ApiControl(client, {**body, "reason": reason, "force": force, "approval": require_approval})
         with _display(quiet=output is not Output.TABLE) as (on_event, on_progress):
-            runner = Runner(control, faults, traffic, on_event, on_progress, approval=require_approval)
+            runner = Runner(control, faults, traffic, on_event, on_progress, needs_approval=require_approval)
             with _until_terminated():
                 drill_report = await runner.run(DrillPlanSpec.model_validate(forecast["scenario"]))
     for path in report or ():

@@ -175,7 +175,7 @@ class DnsPublicationSpec(Part):
         return self
 
     @property
-    def hosted(self) -> HostedPart | None:
+    def hosted_provider(self) -> HostedPart | None:
         """The hosted DNS provider, if the publication has one."""
         return self.route53 or self.cloudflare
 

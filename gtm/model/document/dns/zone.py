@@ -105,15 +105,15 @@ class NotifyPart(Part):
     @model_validator(mode="after")
     def _check_server(self) -> Self:
         try:
-            ip_address(self.pair[0])
+            ip_address(self.host_and_port[0])
         except ValueError as error:
             raise_validation_errors([f"server: {error}"])
-        if not 1 <= self.pair[1] <= 65535:
+        if not 1 <= self.host_and_port[1] <= 65535:
             raise_validation_errors(["server: the port is not in 1..65535"])
         return self
 
     @property
-    def pair(self) -> tuple[str, int]:
+    def host_and_port(self) -> tuple[str, int]:
         """The host, without brackets, and the port."""
         host, colon, port = self.server.rpartition(":")
         if not colon or self.server.endswith("]"):

@@ -18,10 +18,10 @@ GrantVersion = Literal[
 class Grant(NamedTuple):
     """Lets routes of one kind and namespace reference a service in another namespace ('' means any)."""
 
-    kind: str
-    source: str
-    target: str
-    name: str = ""
+    route_kind: str
+    from_namespace: str
+    to_namespace: str
+    service_name: str = ""
 
 
 class GrantFromPart(Part):

@@ -93,7 +93,7 @@ class DestinationRule(NetworkingDocument):
     spec: DestinationRuleSpec
 
     @property
-    def setting(self) -> LocalityLbSettingPart | None:
+    def locality_setting(self) -> LocalityLbSettingPart | None:
         """Its locality setting, if it has any."""
         return self.spec.traffic_policy.load_balancer.locality_lb_setting
 
@@ -102,7 +102,7 @@ def apply_locality_rules(
     services: Mapping[ServiceKey, GlobalService], rules: Iterable[DestinationRule]
 ) -> dict[ServiceKey, GlobalService]:
     """Return the services, with DestinationRule locality settings merged into `istioLocality` services."""
-    index = index_rules_by_host(rule for rule in rules if rule.setting is not None)
+    index = index_rules_by_host(rule for rule in rules if rule.locality_setting is not None)
     return {key: _with_locality_settings(document, index) for key, document in services.items()}
 
 
@@ -170,7 +170,7 @@ def merge_traffic_policies(document: GlobalService, rules: Iterable[DestinationR
 def has_endpoint_policy(rule: DestinationRule) -> bool:
     """Return whether a rule has a service-wide traffic policy other than locality settings."""
     policy = rule.spec.traffic_policy
-    return policy.acts or bool(policy.port_level_settings)
+    return policy.has_endpoint_settings or bool(policy.port_level_settings)
 
 
 def uses_destination_rule_locality(routing: Routing) -> bool:
@@ -185,7 +185,7 @@ def _with_locality_settings(
     if not uses_destination_rule_locality(document.spec.routing):
         return document
     rule = rule_for(document, rules.of(document))
-    setting = rule.setting if rule is not None else None
+    setting = rule.locality_setting if rule is not None else None
     if setting is None:
         return document
     routing = document.spec.routing.model_copy(update=_routing_updates(setting))
@@ -219,17 +219,27 @@ def host_match_rank(document: GlobalService, rule: DestinationRule) -> int | Non
 
 def index_rules_by_host(
     rules: Ranked[DestinationRule],
-    asked: Mapping[Rank, list[IndexKeys]] | None = None,
+    keys_by_rank: Mapping[Rank, list[IndexKeys]] | None = None,
     *,
-    anywhere: bool = False,
+    include_caller_scoped: bool = False,
 ) -> Index[GlobalService, DestinationRule]:
     """Index rules by the services that they name. `keys_by_rank` holds precomputed `rule_index_keys` results.
 
     `include_caller_scoped` adds the rules that apply only to some callers.
     """
-    if anywhere:
-        return Index(rules, asks=lambda rule: [[rule.spec.host]], marks=_service_index_keys, fits=_is_named)
-    return Index(rules, asks=asked or rule_index_keys, marks=_service_index_keys, fits=_rule_applies)
+    if include_caller_scoped:
+        return Index(
+            rules,
+            required_keys=lambda rule: [[rule.spec.host]],
+            subject_keys=_service_index_keys,
+            matches=_is_named,
+        )
+    return Index(
+        rules,
+        required_keys=keys_by_rank or rule_index_keys,
+        subject_keys=_service_index_keys,
+        matches=_rule_applies,
+    )
 
 
 def rule_index_keys(rule: DestinationRule) -> list[IndexKeys]:

@@ -211,7 +211,7 @@ class MixerDocument(NamespacedBase):
     api_version: Literal["config.istio.io/v1alpha2"] = "config.istio.io/v1alpha2"
 
     @property
-    def place(self) -> tuple[str, str]:
+    def name_and_namespace(self) -> tuple[str, str]:
         """Name and namespace."""
         return self.metadata.name, self.metadata.namespace or ""
 

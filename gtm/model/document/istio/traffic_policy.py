@@ -137,7 +137,7 @@ class LoadBalancerPart(Part):
         return self
 
     @property
-    def warming(self) -> WarmupPart | None:
+    def effective_warmup(self) -> WarmupPart | None:
         """The warm-up settings from `warmup` or `warmupDurationSecs`."""
         if self.warmup is None and self.warmup_duration_secs is not None:
             return WarmupPart(duration=f"{self.warmup_duration_secs * 1000:.3f}ms")
@@ -314,7 +314,7 @@ class EndpointPolicyPart(Part):
     """Limit on concurrent retries."""
 
     @property
-    def acts(self) -> bool:
+    def has_endpoint_settings(self) -> bool:
         """Whether the policy sets anything other than locality settings."""
         if self.connection_pool or self.outlier_detection or self.tls or self.retry_budget:
             return True
@@ -354,14 +354,14 @@ def policy_for_port(policy: TrafficPolicyPart, port: int) -> EndpointPolicyPart:
     return next(matching, policy)
 
 
-def policy_for_subset(general: TrafficPolicyPart, subset: SubsetPart, port: int) -> EndpointPolicyPart:
+def policy_for_subset(service_policy: TrafficPolicyPart, subset: SubsetPart, port: int) -> EndpointPolicyPart:
     """Return a subset's policy: its port-level policy, or else its own parts over the general policy."""
     subset_policy = subset.traffic_policy
     if subset_policy is None:
-        return policy_for_port(general, port)
+        return policy_for_port(service_policy, port)
     if any(port_policy.port.number == port for port_policy in subset_policy.port_level_settings or ()):
         return policy_for_port(subset_policy, port)
-    base = policy_for_port(general, port)
+    base = policy_for_port(service_policy, port)
     overrides = {
         name: value
         for name in ("connection_pool", "outlier_detection", "tls", "retry_budget")

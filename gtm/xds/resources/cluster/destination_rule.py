@@ -98,7 +98,7 @@ def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart)
         _set_consistent_hash(cluster, balancer.consistent_hash)
         return
     cluster.lb_policy = _SIMPLE.get(balancer.simple or "", _Cluster.ROUND_ROBIN)
-    warming = balancer.warming
+    warming = balancer.effective_warmup
     if warming is None or cluster.lb_policy == _Cluster.RANDOM:
         return
     config = (

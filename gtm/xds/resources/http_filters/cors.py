@@ -25,14 +25,14 @@ def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
         allow_origin_string_match=[string_match(origin) for origin in cors.origins],
         allow_methods=",".join(cors.methods),
         allow_headers=",".join(cors.headers),
-        expose_headers=",".join(cors.exposed),
+        expose_headers=",".join(cors.exposed_headers),
     )
     if cors.max_age_s is not None:
         config.max_age = str(int(cors.max_age_s))
-    if cors.credentials is not None:
-        config.allow_credentials.CopyFrom(boolean(cors.credentials))
-    if cors.forward_others is not None:
-        config.forward_not_matching_preflights.CopyFrom(boolean(cors.forward_others))
+    if cors.allow_credentials is not None:
+        config.allow_credentials.CopyFrom(boolean(cors.allow_credentials))
+    if cors.forward_unmatched_preflights is not None:
+        config.forward_not_matching_preflights.CopyFrom(boolean(cors.forward_unmatched_preflights))
     route.typed_per_filter_config[CORS_FILTER].CopyFrom(pack(config))
 
 

@@ -30,13 +30,13 @@ def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
     if fault is None:
         return
     config = fault_pb2.HTTPFault()
-    if fault.delay_parts:
+    if fault.delay_per_million:
         config.delay.fixed_delay.CopyFrom(seconds(fault.delay_s))
-        config.delay.percentage.CopyFrom(parts_per_million(fault.delay_parts))
-    if fault.abort_parts:
-        config.abort.percentage.CopyFrom(parts_per_million(fault.abort_parts))
-        if fault.abort_grpc is not None:
-            config.abort.grpc_status = fault.abort_grpc
+        config.delay.percentage.CopyFrom(parts_per_million(fault.delay_per_million))
+    if fault.abort_per_million:
+        config.abort.percentage.CopyFrom(parts_per_million(fault.abort_per_million))
+        if fault.abort_grpc_status is not None:
+            config.abort.grpc_status = fault.abort_grpc_status
         else:
             config.abort.http_status = fault.abort_status or 503
     route.typed_per_filter_config[FAULT_FILTER].CopyFrom(pack(config))

@@ -90,12 +90,12 @@ def build_plaintext_auth_filters(services: Iterable[ServiceSecurity]) -> list[hc
 
 
 def _jwt_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm_pb2.HttpFilter]:
-    found = sorted({each.tokens for each in services if each.tokens}, key=_jwt_filter_name)
+    found = sorted({each.jwt_issuers for each in services if each.jwt_issuers}, key=_jwt_filter_name)
     parts = []
     for sources in found:
         config = jwt_pb2.JwtAuthentication(bypass_cors_preflight=True)
         for source in sources:
-            kept = source if last or source.at_entrance else replace(source, forward=True)
+            kept = source if last or source.public_listener_only else replace(source, forward_token=True)
             config.providers[source.name].CopyFrom(_provider(kept))
             # Routes can match on claims, so Envoy must select the route again after this filter.
             config.providers[source.name].clear_route_cache = not last
@@ -111,13 +111,13 @@ def _jwt_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm
 
 def _writes_headers(sources: Iterable[JwtIssuer]) -> bool:
     """Return whether the filter writes headers. Envoy strips those from every request, so it is opt-in."""
-    return any(source.payload_header or source.claims for source in sources)
+    return any(source.payload_header or source.claim_to_headers for source in sources)
 
 
 def enable_jwt_filter(host: route_components_pb2.VirtualHost, security: ServiceSecurity) -> None:
     """Enable the JWT filter that a route needs. Claims can select the route after filters are chosen."""
-    name = _jwt_filter_name(security.tokens)
-    if _writes_headers(security.tokens) and name not in host.typed_per_filter_config:
+    name = _jwt_filter_name(security.jwt_issuers)
+    if _writes_headers(security.jwt_issuers) and name not in host.typed_per_filter_config:
         host.typed_per_filter_config[name].CopyFrom(pack(jwt_pb2.PerRouteConfig(disabled=True)))
 
 
@@ -149,11 +149,11 @@ def _route_security_configs(host: route_components_pb2.VirtualHost) -> set[tuple
 
 def apply_security(part: route_components_pb2.VirtualHost | RouteTarget, security: ServiceSecurity) -> None:
     """Set the JWT requirement and RBAC rules on a virtual host, route or weighted cluster."""
-    if security.tokens:
+    if security.jwt_issuers:
         # The requirement name never changes, so connections with an older filter config still find it.
         chosen = jwt_pb2.PerRouteConfig(requirement_name=_REQUIREMENT)
-        part.typed_per_filter_config[_jwt_filter_name(security.tokens)].CopyFrom(pack(chosen))
-    if security.restricts:
+        part.typed_per_filter_config[_jwt_filter_name(security.jwt_issuers)].CopyFrom(pack(chosen))
+    if security.has_access_policies:
         part.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_per_route_rbac(security))
 
 
@@ -178,11 +178,11 @@ def override_route_security(
 ) -> None:
     """Override the virtual host's policy `around` on a route that changes the request or its service."""
     rbac_rewrites.precompute_rewrite(way, change)
-    if security.tokens != around.tokens and around.tokens:
+    if security.jwt_issuers != around.jwt_issuers and around.jwt_issuers:
         # The virtual host's JWT filter would reject tokens from the other service's issuers.
         off = jwt_pb2.PerRouteConfig(disabled=True)
-        way.typed_per_filter_config[_jwt_filter_name(around.tokens)].CopyFrom(pack(off))
-    if around.restricts and not security.restricts:
+        way.typed_per_filter_config[_jwt_filter_name(around.jwt_issuers)].CopyFrom(pack(off))
+    if around.has_access_policies and not security.has_access_policies:
         way.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
     apply_security(way, security)
 
@@ -199,7 +199,7 @@ def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
 
 def build_jwks_clusters(services: Iterable[ServiceSecurity]) -> list[Resource]:
     """Build the Envoy clusters that fetch JWKS over HTTPS, verified against the gateway's system CAs."""
-    urls = {source.keys_url for each in services for source in each.tokens if source.keys_url}
+    urls = {source.jwks_url for each in services for source in each.jwt_issuers if source.jwks_url}
     return [
         _jwks_cluster(name, url)
         for name, url in sorted({_jwks_cluster_name(url): url for url in urls}.items())
@@ -214,7 +214,7 @@ def _jwt_filter_name(sources: Sequence[JwtIssuer]) -> str:
 def _jwt_requirement(sources: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
     """Build a requirement for all required tokens. Others may be missing, but invalid ones are rejected."""
     every = [jwt_pb2.JwtRequirement(provider_name=source.name) for source in sources]
-    wanted = [part for part, source in zip(every, sources, strict=True) if source.required]
+    wanted = [part for part, source in zip(every, sources, strict=True) if source.is_required]
     if len(wanted) < len(every):
         missing = jwt_pb2.JwtRequirement(allow_missing=empty_pb2.Empty())
         either = jwt_pb2.JwtRequirementOrList(requirements=[*every, missing])
@@ -228,22 +228,25 @@ def _provider(source: JwtIssuer) -> jwt_pb2.JwtProvider:
     provider = jwt_pb2.JwtProvider(
         issuer=source.issuer,
         audiences=source.audiences,
-        forward=source.forward,
-        from_headers=[jwt_pb2.JwtHeader(name=name, value_prefix=prefix) for name, prefix in source.headers],
-        from_params=source.params,
-        from_cookies=source.cookies,
+        forward=source.forward_token,
+        from_headers=[
+            jwt_pb2.JwtHeader(name=name, value_prefix=prefix) for name, prefix in source.from_headers
+        ],
+        from_params=source.from_params,
+        from_cookies=source.from_cookies,
         forward_payload_header=source.payload_header,
         payload_in_metadata=_PAYLOAD,
         claim_to_headers=[
-            jwt_pb2.JwtClaimToHeader(header_name=header, claim_name=claim) for header, claim in source.claims
+            jwt_pb2.JwtClaimToHeader(header_name=header, claim_name=claim)
+            for header, claim in source.claim_to_headers
         ],
     )
-    provider.normalize_payload_in_metadata.space_delimited_claims.extend(source.lists)
-    if source.keys:
-        provider.local_jwks.inline_string = source.keys
+    provider.normalize_payload_in_metadata.space_delimited_claims.extend(source.space_delimited_claims)
+    if source.jwks:
+        provider.local_jwks.inline_string = source.jwks
         return provider
     keys = provider.remote_jwks
-    keys.http_uri.uri, keys.http_uri.cluster = source.keys_url, _jwks_cluster_name(source.keys_url)
+    keys.http_uri.uri, keys.http_uri.cluster = source.jwks_url, _jwks_cluster_name(source.jwks_url)
     keys.http_uri.timeout.CopyFrom(seconds(source.timeout_s))
     keys.cache_duration.CopyFrom(seconds(300))
     # Fetch the keys in the background, so that the first request does not wait for them.
@@ -291,14 +294,14 @@ def _fill_rbac(access: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceS
 def _matcher(matcher: matcher_pb2.Matcher, ways: Sequence[tuple[AccessPolicy, int]], otherwise: int) -> None:
     last = _action("nothing-fits", otherwise)
     for access, action in ways:
-        if access.when == NEVER:
+        if access.condition == NEVER:
             continue
-        if access.when == ALWAYS:
+        if access.condition == ALWAYS:
             # Later rules are unreachable.
             last = _action(access.name, action)
             break
         entry = matcher.matcher_list.matchers.add()
-        _predicate(entry.predicate, access.when)
+        _predicate(entry.predicate, access.condition)
         entry.on_match.MergeFromString(_action(access.name, action))
     matcher.on_no_match.MergeFromString(last)
 
@@ -315,37 +318,37 @@ def _predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: 
     if isinstance(condition, Check):
         predicate.MergeFromString(_single_predicate(condition))
     elif isinstance(condition, Not):
-        _predicate(predicate.not_matcher, condition.part)
-    elif len(condition.parts) == 1:
-        _predicate(predicate, condition.parts[0])
+        _predicate(predicate.not_matcher, condition.condition)
+    elif len(condition.conditions) == 1:
+        _predicate(predicate, condition.conditions[0])
     else:
         parts = predicate.and_matcher if isinstance(condition, All) else predicate.or_matcher
         parts.SetInParent()
-        for part in condition.parts:
+        for part in condition.conditions:
             _predicate(parts.predicate.add(), part)
 
 
 @lru_cache(maxsize=1 << 8)
 def _single_predicate(check: Check) -> bytes:
     """Serialise the predicate for one check. The cache shares it between a service's listeners."""
-    predicate = _Predicate.FromString(_input(check.of, check.key))
+    predicate = _Predicate.FromString(_input(check.attribute, check.key))
     single = predicate.single_predicate
-    if check.of in _ADDRESSES:
+    if check.attribute in _ADDRESSES:
         _typed(single.custom_match, "ip", _cidr(check.text))
-    elif check.of is RequestAttribute.CLAIM:
+    elif check.attribute is RequestAttribute.CLAIM:
         _typed(single.custom_match, "claim", _claim(check))
-    elif check.of is RequestAttribute.NEW_PATH:
+    elif check.attribute is RequestAttribute.NEW_PATH:
         value = metadata_pb2.Metadata()
         value.value.string_match.safe_regex.regex = _path(check)
         _typed(single.custom_match, "path", value)
-    elif check.of in _CALLER_KEYS:
+    elif check.attribute in _CALLER_KEYS:
         value = metadata_pb2.Metadata()
         if check.kind == "exact":
             value.value.string_match.exact = check.text
         else:
             value.value.string_match.safe_regex.regex = check.text if check.kind == "regex" else ".+"
         _typed(single.custom_match, "identity", value)
-    elif check.of is RequestAttribute.PATH:
+    elif check.attribute is RequestAttribute.PATH:
         _text(single.value_match, "regex", f"(?:{_path(check)})(?:[?#].*)?")
     else:
         _text(single.value_match, check.kind, check.text)

@@ -37,10 +37,10 @@ def build_rate_limit_filter() -> hcm_pb2.HttpFilter:
 
 
 def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, side: Side) -> None:
-    found = [limit for limit in limits.limits if side in limit.sides]
+    found = [limit for limit in limits.limits if side in limit.listeners]
     if not found:
         return
-    accounts = {limit.account or limit.name: limit for limit in found}
+    accounts = {limit.bucket_group or limit.name: limit for limit in found}
     always = percent_pb2.FractionalPercent(numerator=100)
     config = local_rate_limit_pb2.LocalRateLimit(
         stat_prefix=_STAT_PREFIX,
@@ -79,14 +79,14 @@ def _rate_limit(limit: Limit) -> parts.RateLimit:
 def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
     """Yield the actions that build a request's descriptor. Requests that fail a condition do not count."""
     # The entry is the same with and without `when`, so limits with one account share a bucket.
-    account = limit.account or limit.name
-    if limit.when:
-        yield _condition("limit", account, limit.when, wanted=True)
+    account = limit.bucket_group or limit.name
+    if limit.matches:
+        yield _condition("limit", account, limit.matches, wanted=True)
     else:
         yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=account))
-    for number, fields in enumerate(limit.unless):
+    for number, fields in enumerate(limit.exemptions):
         yield _condition(f"condition-{number}", "met", fields, wanted=False)
-    for name in limit.each:
+    for name in limit.bucket_keys:
         if name == ADDRESS:
             # An IPv6 client controls a whole /64.
             prefixes = _Action.MaskedRemoteAddress(
@@ -116,14 +116,14 @@ def _condition(
 
 def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescriptor]:
     """Yield a descriptor for each combination of headers. An entry with no value gets a bucket per value."""
-    fixed = [_Entry(key="limit", value=limit.account or limit.name)]
-    fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.unless))]
-    optional = [name for name in limit.each if name != ADDRESS]
+    fixed = [_Entry(key="limit", value=limit.bucket_group or limit.name)]
+    fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.exemptions))]
+    optional = [name for name in limit.bucket_keys if name != ADDRESS]
     for absent in (set(each) for size in range(len(optional) + 1) for each in combinations(optional, size)):
-        told = [name or "masked_remote_address" for name in limit.each if name not in absent]
+        told = [name or "masked_remote_address" for name in limit.bucket_keys if name not in absent]
         yield ratelimit_pb2.LocalRateLimitDescriptor(
             entries=[*fixed, *(_Entry(key=key) for key in told)],
-            token_bucket=_bucket(limit.burst, limit.requests, limit.per_s),
+            token_bucket=_bucket(limit.burst, limit.requests, limit.window_s),
         )
 
 

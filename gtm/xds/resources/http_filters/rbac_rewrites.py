@@ -83,11 +83,11 @@ class RequestRewrite:
         """
         changed = self._translated(security) if self else security
         left = changed.without_token_headers({*self.headers, *self.made})
-        return changed if left is changed or left == changed else changed.joined(left)
+        return changed if left is changed or left == changed else changed.combined_with(left)
 
     def _translated(self, security: ServiceSecurity) -> ServiceSecurity:
         def each(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
-            return tuple(replace(one, when=self._condition(one.when)) for one in policies)
+            return tuple(replace(one, condition=self._condition(one.condition)) for one in policies)
 
         allow = each(security.allow) if security.allow is not None else None
         deny = each(security.deny)
@@ -99,18 +99,18 @@ class RequestRewrite:
         if isinstance(condition, Check):
             return self._check(condition)
         if isinstance(condition, Not):
-            return negate_condition(self._condition(condition.part))
-        parts = [self._condition(part) for part in condition.parts]
+            return negate_condition(self._condition(condition.condition))
+        parts = [self._condition(part) for part in condition.conditions]
         return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
 
     def _check(self, check: Check) -> Condition:
-        if check.of is RequestAttribute.PATH and self.path is not None:
+        if check.attribute is RequestAttribute.PATH and self.path is not None:
             return _evaluate_check(check, self.path)
-        if check.of is RequestAttribute.PATH and self.rewrite is not None:
-            return replace(check, of=RequestAttribute.NEW_PATH)
-        if check.of is RequestAttribute.HEADER and check.key[0] in self.headers:
+        if check.attribute is RequestAttribute.PATH and self.rewrite is not None:
+            return replace(check, attribute=RequestAttribute.NEW_PATH)
+        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.headers:
             return _evaluate_check(check, self.headers[check.key[0]])
-        if check.of is RequestAttribute.HEADER and check.key[0] in self.made:
+        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.made:
             return replace(check, key=(rewritten_header_name(check.key[0]),))
         return check
 

@@ -74,7 +74,7 @@ def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostC
                 jwt_authn_rbac.enable_jwt_filter(host, route_security)
     if context.listener is ListenerName.EGRESS:
         # Local replies never reach an ingress listener. Keep the JWT filter, as claims can select a route.
-        jwt_only = ServiceSecurity(tokens=host_security.tokens)
+        jwt_only = ServiceSecurity(jwt_issuers=host_security.jwt_issuers)
         for route in host.routes[:]:
             if not route.HasField("route"):
                 jwt_authn_rbac.override_route_security(route, jwt_only, host_security, UNCHANGED)
@@ -95,7 +95,7 @@ def has_security_policy(service: Service, port: Port) -> bool:
     """Return whether any security policy applies to a port or to its route destinations."""
     if service.destinations.security or service.destinations.security_by_cluster:
         return True
-    return port.security.requests.acts or port.security.ingress_gateway.acts
+    return port.security.requests.has_any_policy or port.security.ingress_gateway.has_any_policy
 
 
 def has_uniform_security(service: Service) -> bool:
@@ -103,10 +103,11 @@ def has_uniform_security(service: Service) -> bool:
     if service.destinations.security or service.destinations.security_by_cluster:
         return False
     for rule in service.http_rules:
-        if rule.rewrite or rule.request:
+        if rule.rewrite or rule.request_headers:
             return False
         if any(
-            destination.request or destination.service != service.key for destination in rule.destinations
+            destination.request_headers or destination.service != service.key
+            for destination in rule.destinations
         ):
             return False
     return True
@@ -126,7 +127,7 @@ def outbound_security(
     if context.listener is ListenerName.PUBLIC:
         gateway_security = context.port.security.ingress_gateway
         if rewrite:
-            return rewrite.before(security).joined(gateway_security).for_clients()
+            return rewrite.before(security).combined_with(gateway_security).for_clients()
         return _public_security(security, gateway_security)
     trust = context.service.callers.workload_trust
     if rewrite:
@@ -155,7 +156,7 @@ def public_jwt_policies(service: Service) -> tuple[ServiceSecurity, ...]:
     for port in service.ports:
         gateway_security = port.security.ingress_gateway
         for _, security in ((service.key, port.security.requests), *destinations):
-            if security.tokens or gateway_security.tokens:
+            if security.jwt_issuers or gateway_security.jwt_issuers:
                 policies.append(_public_security(security, gateway_security))
     return tuple(policies)
 
@@ -177,7 +178,7 @@ def _destination_security(
 @lru_cache(maxsize=1 << 6)
 def _public_security(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
     """Return the policies for unmodified public requests. Cached, because every route needs them."""
-    return UNCHANGED.before(security).joined(gateway_security).for_clients()
+    return UNCHANGED.before(security).combined_with(gateway_security).for_clients()
 
 
 @lru_cache(maxsize=1 << 6)

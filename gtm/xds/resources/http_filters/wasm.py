@@ -132,7 +132,7 @@ def revert_module_config(rejected: Resource, before: Resource | None) -> Resourc
         wanted = _module_of(rejected)
         allow = wanted is not None and wanted.config.fail_open
         before = build_fallback_config(rejected.name, allow=allow)
-    return before.under(f"{rejected.version}.reverted")
+    return before.with_version(f"{rejected.version}.reverted")
 
 
 def _module_of(resource: Resource) -> Wasm | None:

@@ -59,7 +59,7 @@ def build_tcp_listeners(service: Service, port: Port, callers: Collection[str]) 
     """Build a port's listener and filter chains for all clusters. `callers` are the allowed gateways."""
     subsets = ("", *port.backend.subset_names)
     ingress_chains = []
-    if port.protocol != "http" and port.security.connections.restricts:
+    if port.protocol != "http" and port.security.connections.has_access_policies:
         ingress_chains += [_authorized_ingress_chain(service, port, subset, callers) for subset in subsets]
     for subset in subsets:
         if passes_tls_through(service, port, subset):
@@ -127,16 +127,18 @@ def _routing_chains(
     ]
     found: list[FilterChain] = []
     has_local_callers = not public or domains == ("",)
-    for block in dict.fromkeys([*(block for rule in sided for block in rule.to), ""]):
+    for block in dict.fromkeys([*(block for rule in sided for block in rule.destination_cidrs), ""]):
         seen: set[tuple[str, str]] = set()
         for rule in (*sided, rest):
-            if rule.to and not (block and any(_is_within(block, each) for each in rule.to)):
+            if rule.destination_cidrs and not (
+                block and any(_is_within(block, each) for each in rule.destination_cidrs)
+            ):
                 continue
-            fit = [name for name in domains if _is_named(name, rule.names)]
-            new = [name for name in fit if seen.isdisjoint({(name, rule.source), (name, "")})]
-            seen |= {(name, rule.source) for name in new}
+            fit = [name for name in domains if _is_named(name, rule.server_names)]
+            new = [name for name in fit if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
+            seen |= {(name, rule.source_cidr) for name in new}
             if new:
-                match = _match([name for name in new if name], block, rule.source)
+                match = _match([name for name in new if name], block, rule.source_cidr)
                 ways = (
                     _without_closed_ports(service, rule.destinations)
                     if has_local_callers
@@ -243,7 +245,7 @@ def _from_gateways(host: str, callers: Collection[str], filters: list[Filter]) -
 
 def _rbac_filters(port: Port, *, certified: bool = False) -> list[Filter]:
     """Build the RBAC filter for callers outside the cluster. `certified` callers present a certificate."""
-    if not port.security.connections.restricts:
+    if not port.security.connections.has_access_policies:
         return []
     held = port.security.connections if certified else port.security.connections.for_clients()
     return [_filter("rbac", jwt_authn_rbac.build_network_rbac(held))]
@@ -264,12 +266,12 @@ def _without_closed_ports(service: Service, destinations: Sequence[Destination])
 
 def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
     """Build the caller-independent RBAC filter for local callers, unless a rule routes to another service."""
-    if not port.security.connections.restricts or any(
+    if not port.security.connections.has_access_policies or any(
         each.service is not None and (each.service, each.port.number) != (service.key, port.id)
         for each in destinations
     ):
         return []
-    held = port.security.connections.for_unknown_caller(connections=True)
+    held = port.security.connections.for_unknown_caller(for_connections=True)
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
     if held.admits_all_of(ServiceSecurity()):
         return []

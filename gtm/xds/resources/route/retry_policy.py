@@ -98,7 +98,7 @@ def _route(retry: Retry | None, *, safe: bool) -> Route:
     """Build the route for a rule that names no retry conditions. `safe` requests may be sent twice."""
     if retry is not None and not retry.timeout_only:
         # gRPC calls are POSTs, so the further conditions concern only the other methods.
-        route = _user_route(retry, (*_NOT_SENT, *(["reset"] if safe else retry.further)), ())
+        route = _user_route(retry, (*_NOT_SENT, *(["reset"] if safe else retry.extra_conditions)), ())
         if safe and not retry.per_try_s:
             route.route.ClearField("priority")  # these are the default conditions, which need no budget
         return route

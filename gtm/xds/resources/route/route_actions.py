@@ -37,12 +37,12 @@ def fill_route_match(message: parts.RouteMatch, match: Match) -> None:
     path = match.path or TextMatch("prefix", "/")
     for field in match.headers:
         message.headers.append(header_matcher(field))
-    for field in match.queries:
+    for field in match.query_params:
         message.query_parameters.append(_query(field))
     for claim in match.claims:
         plain = None if claim.text.kind == "present" else string_match(claim.text)
         message.dynamic_metadata.append(jwt_authn_rbac.claim_matcher(claim.path, plain, invert=claim.invert))
-    if match.grpc:
+    if match.grpc_only:
         message.grpc.SetInParent()
     if path.kind == "exact":
         message.path = path.value
@@ -115,7 +115,7 @@ def _set_next_hop_headers(
 ) -> None:
     """Add the destination's header mutations, then set or remove the service and subset headers."""
     assert to.service is not None
-    change_headers(message, to.request, to.response)
+    change_headers(message, to.request_headers, to.response_headers)
     told = {
         SERVICE_HEADER: names.internal_host(to.service) if moved else "",
         SUBSET_HEADER: names.subset_header_value(to.subset, to.port.number),
@@ -135,7 +135,9 @@ def _cluster(to: Destination) -> str:
 def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
     message = parts.RouteAction.RequestMirrorPolicy(
         cluster=names.egress_cluster(mirror.service, mirror.subset, mirror.port.number),
-        runtime_fraction=base_pb2.RuntimeFractionalPercent(default_value=parts_per_million(mirror.parts)),
+        runtime_fraction=base_pb2.RuntimeFractionalPercent(
+            default_value=parts_per_million(mirror.per_million)
+        ),
     )
     told = {
         SERVICE_HEADER: names.internal_host(mirror.service),
@@ -165,9 +167,9 @@ def remove_forbidden_mirrors(
 def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
     if rewrite.prefix is not None:
         action.prefix_rewrite = rewrite.prefix
-    if rewrite.full is not None:
+    if rewrite.full_path is not None:
         action.regex_rewrite.pattern.regex = r"^[^?]*"
-        action.regex_rewrite.substitution = rewrite.full.replace("\\", "\\\\")
+        action.regex_rewrite.substitution = rewrite.full_path.replace("\\", "\\\\")
     if rewrite.regex is not None:
         action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution = rewrite.regex
     if rewrite.authority is not None:
@@ -180,8 +182,8 @@ def redirects(found: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], part
     Unless a port is set, Envoy keeps the request's port when the scheme changes, and drops it when the host
     changes.
     """
-    ports = [(f"{port}", port) for port in found.kept]
-    if found.own_port:
+    ports = [(f"{port}", port) for port in found.preserved_ports]
+    if found.use_scheme_port:
         ports.append(("[0-9]+", {"http": 80, "https": 443}[found.scheme]))
     for asked, port in ports:
         yield [authority_matcher(f".*:{asked}")], _redirect(replace(found, port=port))

@@ -340,19 +340,21 @@ def _add_rule_routes(
     """Append the routes for one match of a rule. Envoy uses the first route that matches."""
     service, port = context.service, context.port
     hooks = table.ROUTE_HOOKS[context.listener]
-    rule = rule.at(port.id) if port.is_additional else rule
+    rule = rule.for_caller_port(port.id) if port.is_additional else rule
     if rule.redirect is not None:
         for matchers, redirect in route_actions.redirects(rule.redirect):
             _finish(host.routes.add(redirect=redirect), rule, match, hooks).match.headers.extend(matchers)
         return
-    if rule.answer is not None:
-        response = _direct_response("", rule.answer.status, rule.answer.body)
+    if rule.direct_response is not None:
+        response = _direct_response("", rule.direct_response.status, rule.direct_response.body)
         host.routes.append(_finish(response, rule, match, hooks))
         return
     destinations = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
     resolved = [destination for destination in destinations if destination.service is not None]
     if len(resolved) < len(destinations):
-        rejection = _direct_response("", rule.missing, "the destination of this route was not found\n")
+        rejection = _direct_response(
+            "", rule.missing_destination_status, "the destination of this route was not found\n"
+        )
         _finish(rejection, rule, match, hooks)
         if resolved:
             total_weight = sum(destination.weight for destination in destinations)
@@ -382,7 +384,7 @@ def _finish(
 ) -> route_components_pb2.Route:
     route.name = rule.name
     route_actions.fill_route_match(route.match, match)
-    route_actions.change_headers(route, rule.request, rule.response)
+    route_actions.change_headers(route, rule.request_headers, rule.response_headers)
     for configure_route in hooks:
         configure_route(route, rule)
     return route

@@ -172,7 +172,7 @@ def add_listener_telemetry(
     manager: hcm_pb2.HttpConnectionManager, side: ListenerName, cluster: str, fleet: FleetTelemetry
 ) -> None:
     way = LISTENER_DIRECTIONS[side]
-    unrouted = fleet.unrouted.of(way).told
+    unrouted = fleet.unrouted.of(way).enabled_records
     records = sorted(fleet.records(way), key=_logger_id)
     for record in records:
         entry = manager.access_log.add(filter=_filter(record, way, unrouted=record in unrouted))
@@ -191,7 +191,7 @@ def connection_logs(
     service: str, told: ListenerTelemetry, side: ListenerName
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
-    for record in sorted((one for one in told.told if isinstance(one, Log)), key=_logger_id):
+    for record in sorted((one for one in told.enabled_records if isinstance(one, Log)), key=_logger_id):
         entry = accesslog_pb2.AccessLog()
         if record.when:
             entry.filter.CopyFrom(cel_filter(record.when))
@@ -215,11 +215,11 @@ def _set_log_sink(entry: accesslog_pb2.AccessLog, log: Log, own: Mapping[str, st
 
 def enable_host_telemetry(host: route_components_pb2.VirtualHost, told: ListenerTelemetry) -> None:
     """Enable a service's access logs and metrics on its virtual host, and set its trace sampling."""
-    if told.told:
+    if told.enabled_records:
         selected = host.metadata.filter_metadata[TELEMETRY_METADATA].fields
-        for record in sorted(told.told, key=_logger_id):
+        for record in sorted(told.enabled_records, key=_logger_id):
             selected[_logger_id(record)].bool_value = True
-        if any(isinstance(record, IstioMetrics) for record in told.told):
+        if any(isinstance(record, IstioMetrics) for record in told.enabled_records):
             istio_metrics.describe_destinations(host)
     tracing.set_route_sampling(host, told.sampling)
 

@@ -45,7 +45,7 @@ def add_tracer(manager: hcm_pb2.HttpConnectionManager, tracer: Tracer, cluster: 
             ],
         )
     )
-    if not tracer.by_request_id:
+    if not tracer.sample_by_request_id:
         ids = uuid_pb2.UuidRequestIdConfig(use_request_id_for_trace_sampling=boolean(False))
         manager.request_id_extension.typed_config.CopyFrom(pack(ids))
 
@@ -101,7 +101,7 @@ def _zipkin(tracer: Tracer) -> zipkin_pb2.ZipkinConfig:
         collector_endpoint=tracer.path,
         collector_hostname=tracer.collector.host,
         collector_endpoint_version=zipkin_pb2.ZipkinConfig.HTTP_JSON,
-        trace_id_128bit=not tracer.short_ids,
+        trace_id_128bit=not tracer.use_64bit_trace_ids,
         # Each gateway writes its own span.
         shared_span_context=boolean(False),
         trace_context_option=zipkin_pb2.ZipkinConfig.USE_B3_WITH_W3C_PROPAGATION,

@@ -3,7 +3,7 @@
 
 from immutables import Map
 
-from gtm.api.views.share_history import KEPT, Samples
+from gtm.api.views.share_history import MAX_SAMPLES, Samples
 from gtm.model.document import Routing
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
@@ -50,16 +50,16 @@ def test_an_hour_is_kept_and_who_is_gone_is_forgotten() -> None:
         [compute_plan(world(Routing(strategy="failover", order=(name,))))[0] for name in ("eu", "us")],
     )
     samples.add(0.0, plans[0], {})
-    for number in range(1, KEPT + 1):
+    for number in range(1, MAX_SAMPLES + 1):
         samples.add(float(number), plans[1], {})
         known = {each.cluster for each in samples.of(SERVICE, CLIENTS).series}
-        assert known == ({"eu", "us"} if number < KEPT else {"us"})
+        assert known == ({"eu", "us"} if number < MAX_SAMPLES else {"us"})
     past = samples.of(SERVICE, CLIENTS)
-    assert (past.at_s[0], past.at_s[-1], len(past.at_s)) == (1.0, KEPT, KEPT)
-    assert past.series[0].planned == [100] * KEPT
+    assert (past.at_s[0], past.at_s[-1], len(past.at_s)) == (1.0, MAX_SAMPLES, MAX_SAMPLES)
+    assert past.series[0].planned == [100] * MAX_SAMPLES
 
 
 def test_of_too_many_series_clients_are_kept() -> None:
-    samples = Samples(most=3)
+    samples = Samples(max_series=3)
     sample(samples, 0.0, world(Routing(strategy="weighted", weights={"ap": 1, "eu": 1, "us": 1})))
     assert {each.source for each in samples.of(SERVICE).series} == {CLIENTS}

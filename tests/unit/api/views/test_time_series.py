@@ -16,12 +16,12 @@ def test_a_value_lasts_until_it_changes_and_a_missing_one_is_a_gap():
         store.record(at_s, "web", current)
     seen = values(store, 130)
     assert [seen[at_s] for at_s in (99, 100, 109, 110, 119, 120, 130)] == [None, 5, 5, None, None, 0, 0]
-    assert store.points == 3
+    assert store.point_count == 3
     assert set(values(store, 5000).values()) == {0}
 
 
 def test_a_short_spike_of_errors_shows_in_the_longest_range():
-    store = SeriesStore(["errors"], peaks=["errors"])
+    store = SeriesStore(["errors"], peak_metrics=["errors"])
     for at_s, ratio in ((0, 0), (1000, 0.5), (1002, 0)):
         store.record(at_s, "web", {"eu": [ratio]})
     seen = values(store, 50_000, RETENTION_S, "errors")
@@ -32,7 +32,7 @@ def test_at_the_limit_the_oldest_period_goes_and_steady_series_stay():
     store = SeriesStore(["rate"], max_points=100)
     for at_s in range(1000):
         store.record(at_s, "web", {"eu": [at_s], "us": [7]})
-        assert store.points <= 100
+        assert store.point_count <= 100
     assert (values(store, 999)[960], values(store, 999)[850]) == (960, None)
     assert values(store, 999, name="us")[960] == 7
 
@@ -41,7 +41,7 @@ def test_more_series_than_the_limit_are_ignored_until_old_ones_expire():
     store = SeriesStore(["rate"], max_points=100)
     for value in range(5):
         store.record(0, "web", {str(number): [value] for number in range(500)})
-    assert (len(store.names("web")), store.points <= 100) == (50, True)
+    assert (len(store.names("web")), store.point_count <= 100) == (50, True)
     store.record(1, "web", {})
     store.record(2 * RETENTION_S, "web", {})
     store.record(2 * RETENTION_S, "web", {"new": [1]})

@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import OwnerAuthenticator
-from gtm.api.views.address_checks import KEPT_CHANGES, CheckTable
+from gtm.api.views.address_checks import MAX_CHANGES, CheckTable
 from gtm.api.views.traffic import GRAPHED_SERVICES, TrafficTable
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.signals import Signal
@@ -124,7 +124,7 @@ def test_an_address_keeps_its_last_changes():
     for at_s in range(3, 40):
         world = targets.voted(world, targets.results(*[FRA1][: at_s % 2]))
         table.update(at_s, world, compute_plan(world)[0])
-    assert len(table.rows(find=FRA1)[0].history) == KEPT_CHANGES
+    assert len(table.rows(search=FRA1)[0].history) == MAX_CHANGES
 
 
 @pytest.mark.parametrize(
@@ -139,6 +139,6 @@ def test_an_address_keeps_its_last_changes():
 )
 async def test_requests_are_validated(path, status):
     gate = OwnerAuthenticator("token", "ann")
-    application = api_application(Nobody(targets.fleet()), CollectorRegistry(), gate=gate)
+    application = api_application(Nobody(targets.fleet()), CollectorRegistry(), authenticator=gate)
     async with TestClient(TestServer(application), headers={"Authorization": "Bearer token"}) as client:
         assert (await client.get(f"/api/v1/{path}")).status == status

@@ -34,12 +34,12 @@ def test_a_route_to_nothing_is_an_error_that_refuses_no_change(text: str) -> Non
     world = with_changes_applied(World(), load_documents(SERVICE)[0])
     live = analysis_of(world, text).findings
     assert ("error", "traffic-rules-unfit") in [(each.severity, each.rule) for each in live]
-    assert not prepare_text(world, text).refused
+    assert not prepare_text(world, text).failed_checks
 
 
 def test_subsets_may_be_deleted_before_their_routes() -> None:
     documents, _ = load_documents(SUBSETS + SERVICE + CANARY)
-    assert not prepare(with_changes_applied(World(), documents), [], [documents[0].key]).refused
+    assert not prepare(with_changes_applied(World(), documents), [], [documents[0].key]).failed_checks
 
 
 @pytest.mark.parametrize(("level", "code"), [("error", 0), ("warning", 1), ("info", 1), ("other", 2)])

@@ -39,7 +39,7 @@ def run(tmp_path):
         context = server_ssl_context(pki.manager("m1"))
         async with await asyncio.start_server(handle, "127.0.0.1", 0, ssl=context) as server:
             api = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            flags = ["--api", api, "--identity", str(pki.operator().folder)]
+            flags = ["--api", api, "--identity", str(pki.operator().directory)]
             with chdir(tmp_path):
                 return await asyncio.to_thread(CliRunner().invoke, app, [*arguments, *flags])
 

@@ -56,7 +56,7 @@ def test_it_moves_with_its_service() -> None:
         web=service(route("east", us=100), route("west", us=100)),
         down=service(route("east"), route("west"), hosts=("down.shop.example.com",)),
     )
-    zones = before.sources.layout.zones if before.sources and before.sources.layout else ()
+    zones = before.inputs.layout.zones if before.inputs and before.inputs.layout else ()
     after = compile_table(zones, moved, CLIENT_MAP, previous=before)
     assert {tuple(found) for found in drawn(after, "shop.test", client="10.1.1.1")} == {("203.0.113.11",)}
     assert after.digest == compile_table(zones, moved, CLIENT_MAP).digest

@@ -53,7 +53,7 @@ def both(**other: object) -> ServicePlan:
 
 def test_of_two_claims_the_older_holds() -> None:
     rivals = plan(a=both(), b=both(), c=both(hosts=("c.example.com",)))
-    ages = {"shop/a": ServiceDns(created=9), "shop/b": ServiceDns(created=3)}
+    ages = {"shop/a": ServiceDns(create_revision=9), "shop/b": ServiceDns(create_revision=3)}
     table = build(rivals, services=ages)
     assert trace(table, "web.shop.example.com", "A", ip_address("10.0.0.1")).service == "shop/b"
     assert table.findings == ("shop/a: host web.shop.example.com: already belongs to shop/b",)
@@ -81,7 +81,7 @@ def test_a_port_that_gateways_have_elsewhere_is_told_where_it_is() -> None:
 
 def test_compiling_what_changed_gives_the_same_table() -> None:
     """Whether shares, addresses, TTL, hosts, ports, zones or the set of services changed."""
-    ports = {"shop/a": ServiceDns(ports=(("http", 80),)), "shop/b": ServiceDns(created=2)}
+    ports = {"shop/a": ServiceDns(ports=(("http", 80),)), "shop/b": ServiceDns(create_revision=2)}
     zones = [parse_zone(ZONE, "example.com")]
     first = plan(a=both(), b=both(hosts=("b.example.com", "web.shop.example.com")))
     steps = [
@@ -153,7 +153,7 @@ def scope_of(table: AnswerTable, subnet: str, name: str = "web.shop.example.com"
     return found.scopelen, addresses(reply)
 
 
-AFFINE = {"shop/web": ServiceDns(affinity=(24, 56))}
+AFFINE = {"shop/web": ServiceDns(affinity_prefixlens=(24, 56))}
 
 
 def test_affinity_keeps_a_prefix_with_its_cluster() -> None:
@@ -210,7 +210,7 @@ def test_affinity_comes_from_the_document() -> None:
         }
     )
     assert service_dns([document], {"shop/web": 7}) == {
-        "shop/web": ServiceDns(ports=(("http", 80),), affinity=(16, 56), created=7)
+        "shop/web": ServiceDns(ports=(("http", 80),), affinity_prefixlens=(16, 56), create_revision=7)
     }
 
 
@@ -274,7 +274,7 @@ def test_names_of_a_zone_that_could_not_be_loaded_rfc8914_4_25() -> None:
     """RFC 8914 code 24, Invalid Data: neither the parent's data nor a denial may stand in for the zone."""
     zones = [parse_zone(ZONE, "example.com")]
     table = compile_table(zones, missing=["bad.example.com", "Other.test", "example.com"])
-    assert AnswerTable.from_bytes(table.to_bytes()).missing == table.missing
+    assert AnswerTable.from_bytes(table.to_bytes()).missing_origins == table.missing_origins
     hot = ResponseCache(table, Secrets(), lambda _: 0)
     for name, rcode, codes in (
         ("x.bad.example.com", dns.rcode.SERVFAIL, [24]),

@@ -32,7 +32,7 @@ from gtm.model.reason import Because, Reason
 from gtm.policy.analysis.dns import check_address_families
 from tests.support.dns import CLIENT_MAP, ask, plan
 from tests.support.dns_targets import SITES, targets
-from tests.support.dns_transfer import ANYBODY
+from tests.support.dns_transfer import ALLOW_ALL
 
 ZONE = parse_zone(
     """\
@@ -105,7 +105,9 @@ def test_an_answer_has_one_of_several_cnames():
 
 
 def test_with_affinity_a_client_gets_the_cname_for_all_types_or_for_none():
-    table = compiled(targets(WWW, cdn=50, fra=50), services={"shop/web": ServiceDns(affinity=(24, 56))})
+    table = compiled(
+        targets(WWW, cdn=50, fra=50), services={"shop/web": ServiceDns(affinity_prefixlens=(24, 56))}
+    )
     clients = [f"10.1.{number}.1" for number in range(12)]
     found = {
         tuple(key for rtype in ("A", "MX") for key in answers(table, WWW, rtype, 2, each)) for each in clients
@@ -256,11 +258,11 @@ def test_partial_family_answer_keeps_the_family_and_the_warning():
 @pytest.mark.parametrize(("weight", "types"), [(100, [5]), (51, [5]), (50, [1])])
 def test_transfers_and_exports_never_have_a_cname_beside_addresses(weight, types):
     weights = {name: share for name, share in (("cdn", weight), ("fra", 100 - weight)) if share}
-    table = compiled(targets(WWW, "shop.test", **weights), replace(ZONE, transfer=ANYBODY))
+    table = compiled(targets(WWW, "shop.test", **weights), replace(ZONE, transfer=ALLOW_ALL))
     zone, key = table.zones[ZONE.key], name_from_text(WWW + ".")
     assert [each.rtype for each in zone_records(table, zone, 0) if each.owner == key] == types
     assert any("zone transfer" in finding for finding in table.findings) == (weight < 100)
-    text = zone_text(table, zone).text()
+    text = zone_text(table, zone).to_text()
     assert [each.rdtype for each in dns.zone.from_text(text)["www"]] == types
     assert "; shop.test.: the addresses of a flattened CNAME target are unknown" in text
 

@@ -219,7 +219,7 @@ def test_rotations_share_one_signature_and_clusters_have_their_own() -> None:
         reply = ask("web.shop.example.com", "A", draw=draw, secrets=Secrets(signer=hands))
         check_signatures(reply, KEYS)
         seen.add(reply.answer[1][0].to_text())
-    assert len(seen) == hands.kept.made <= 4
+    assert len(seen) == hands.cache.created_count <= 4
 
 
 @pytest.mark.parametrize("algorithm", Algorithm)
@@ -252,7 +252,7 @@ def test_ed25519_and_separate_keys_sign_as_well() -> None:
     for algorithm in Algorithm:
         pairs = [
             active_pair("a.test", algorithm=algorithm),
-            active_pair("a.test", entry=False, algorithm=algorithm),
+            active_pair("a.test", is_entry_point=False, algorithm=algorithm),
         ]
         table = compile_table(signed([parse_zone(CHILD, "a.test")], pairs))
         secrets = Secrets(signer=signer(pairs))
@@ -285,7 +285,7 @@ def test_names_that_do_not_exist_have_an_allowance() -> None:
     again = [ask(f"n{number}.www.example.com", "A", secrets=secrets) for number in (0, 4, 5, 6)]
     assert [reply.rcode() for reply in again] == [0, 0, 0, 2], "known ones cost nothing, TCP has its own"
     assert ask("www.example.com", "A", secrets=secrets, transport="udp").answer
-    assert [allowance.refused for allowance in hands.allowances] == [2, 1]
+    assert [allowance.rejections for allowance in hands.budgets] == [2, 1]
 
 
 def test_missing_names_are_signed_for_and_forgotten() -> None:
@@ -299,11 +299,11 @@ def test_missing_names_are_signed_for_and_forgotten() -> None:
     for number in range(6000):
         name = f"{number}.www.example.com"
         assert hot.answer(dns.message.make_query(name, "A", want_dnssec=True).to_wire(), "192.0.2.1")
-    made = hands.kept.made
+    made = hands.cache.created_count
     gc.collect()
     assert len(gc.get_objects()) - before < 200
     assert hot.answer(kept, "192.0.2.1") == first
-    assert made == hands.kept.made >= 6000
+    assert made == hands.cache.created_count >= 6000
 
 
 @given(st.lists(st.binary(min_size=1, max_size=63), min_size=1, max_size=5), st.binary(max_size=3))
@@ -314,7 +314,7 @@ def test_an_nsec_denies_its_owner_alone(labels: list[bytes], below: bytes) -> No
     owner = dns.name.from_wire(wire, 0)[0]
     child = dns.name.Name((b"\0" + below, *owner.labels)) if len(wire) < 250 else None
     for cut in (False, True):
-        rdata = nsec_rdata(wire, frozenset((46, 47)), cut=cut)
+        rdata = nsec_rdata(wire, frozenset((46, 47)), is_zone_cut=cut)
         following = dns.name.from_wire(rdata, 0)[0]
         assert following > owner
         if child is not None:

@@ -56,7 +56,7 @@ SyncPublish: 20260103000000
 def test_rfc_6605s_key_is_read_and_has_its_tag_and_ds() -> None:
     """The example of RFC 6605 section 6.1, in the file that BIND would have."""
     pair = read_pair("Kexample.net.+013+55648", BIND_KEY)
-    assert pair.key.entry
+    assert pair.key.is_ksk
     assert key_tag(pair.key.dnskey) == pair.key.tag == 55648
     assert ds_rdata(b"\7example\3net\0", pair.key.dnskey).hex() == (
         "d9600d02b4c8c1fe2e7477127b27115656ad6256f424625bf5c1e2770ce6d6e37df61d17"
@@ -87,22 +87,22 @@ def test_what_is_no_key_is_told_without_its_content(stem: str, text: str, told: 
 
 
 def test_a_folder_keeps_what_it_read_and_tells_what_it_can_not(tmp_path: Path) -> None:
-    pairs = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519, entry=False)]
+    pairs = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519, is_entry_point=False)]
     write_keys(tmp_path, pairs, HOUR)
     assert sorted(path.stat().st_mode & 0o777 for path in tmp_path.iterdir()) == [0o600] * 2 + [0o644] * 2
     folder = KeyDirectory(tmp_path)
-    assert {pair.key for pair in folder.read().pairs} == {pair.key for pair in pairs}
-    assert not folder.read().faults
+    assert {pair.key for pair in folder.read().key_pairs} == {pair.key for pair in pairs}
+    assert not folder.read().errors
     private = tmp_path / f"{pairs[0].stem}.private"
     private.chmod(0o644)
     private.write_text(private.read_text())
-    assert "is too permissive" in folder.read().faults[0]
+    assert "is too permissive" in folder.read().errors[0]
     private.unlink()
     (tmp_path / f"{pairs[1].stem}.private").write_text("damaged")
     found = folder.read()
-    assert len(found.pairs) == 2
-    assert [key.tag for key in found.lost] == [pairs[0].key.tag]
-    assert "unsupported algorithm" in found.faults[0]
+    assert len(found.key_pairs) == 2
+    assert [key.tag for key in found.missing_keys] == [pairs[0].key.tag]
+    assert "unsupported algorithm" in found.errors[0]
 
 
 def apply(keys: Sequence[ZoneKey], changes: Mapping[ZoneKey, KeyTimes]) -> list[ZoneKey]:
@@ -113,14 +113,14 @@ def first_keys(*entries: bool) -> list[ZoneKey]:
     made = NOW - 30 * DAY
     return [
         generate_key_pair(
-            "a.test", Algorithm.ECDSAP256SHA256, initial_key_times(made, WAITS, entry=entry), entry=entry
+            "a.test", Algorithm.ECDSAP256SHA256, initial_key_times(made, WAITS, is_ksk=entry), is_ksk=entry
         ).key
         for entry in entries
     ]
 
 
 def successor(times: KeyTimes, *, entry: bool, algorithm: Algorithm = Algorithm.ECDSAP256SHA256) -> ZoneKey:
-    return generate_key_pair("a.test", algorithm, times, entry=entry).key
+    return generate_key_pair("a.test", algorithm, times, is_ksk=entry).key
 
 
 def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[int, KeySets]]:
@@ -141,10 +141,10 @@ def always_validates(history: Sequence[tuple[int, KeySets]], ds: Sequence[tuple[
         cached_data = [sets for when, sets in _within(history, at, DAY)]
         for sets in cached_sets:
             for served in (now, *cached_data):
-                tags = {key.dnskey for key in served.signing if key.data}
+                tags = {key.dnskey for key in served.signing_keys if key.data}
                 assert tags & set(sets.dnskey), f"{at}: no key for signatures in the DNSKEY set"
             for _, trusted in _within(ds, at, DAY):
-                entries = {ds_rdata(b"\1a\4test\0", key.dnskey) for key in sets.signing if key.entry}
+                entries = {ds_rdata(b"\1a\4test\0", key.dnskey) for key in sets.signing_keys if key.entry}
                 assert trusted in entries, f"{at}: the DS leads to no signature of the DNSKEY set"
 
 
@@ -156,15 +156,15 @@ def _within(history: Sequence[tuple[int, Item]], at: int, ttl: int) -> list[tupl
 
 def test_a_zone_key_is_published_before_it_signs() -> None:
     keys = first_keys(True, False)
-    times, changes = start_rollover(keys, NOW, WAITS, entry=False)
+    times, changes = start_rollover(keys, NOW, WAITS, is_ksk=False)
     new = successor(times, entry=False)
     keys = [*apply(keys, changes), new]
     history = list(states(keys, NOW - 20 * DAY, NOW + 20 * DAY))
     always_validates(history, [(0, keys[0].ds)])
     assert [len(sets.dnskey) for _, sets in history] == [2, 3, 3, 2]
-    assert [sum(key.data for key in sets.signing) for _, sets in history] == [1] * 4
+    assert [sum(key.data for key in sets.signing_keys) for _, sets in history] == [1] * 4
     assert history[-1][1].dnskey[1] == new.dnskey
-    seen = [rollover_state(keys, at, entry=False).stage for at, _ in history]
+    seen = [rollover_state(keys, at, is_ksk=False).stage for at, _ in history]
     assert seen == [
         RolloverStage.SPREADING,
         RolloverStage.SPREADING,
@@ -187,20 +187,20 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
 ) -> None:
     keys = first_keys(*entries)
     old = keys[0]
-    times, changes = start_rollover(keys, NOW, WAITS, entry=True)
+    times, changes = start_rollover(keys, NOW, WAITS, is_ksk=True)
     new = successor(times, entry=True, algorithm=algorithm)
     keys = [*apply(keys, changes), new]
-    offered = rollover_state(keys, NOW, entry=True).until
+    offered = rollover_state(keys, NOW, is_ksk=True).ends_at
     assert offered is not None
     assert not confirm_parent_ds(keys, NOW, WAITS, [frozenset([new.ds])]), "too early"
-    assert rollover_state(keys, offered, entry=True).stage is RolloverStage.OFFERED
+    assert rollover_state(keys, offered, is_ksk=True).stage is RolloverStage.OFFERED
     assert key_sets(keys, offered).cds == (new.ds,)
     swapped = offered + slow
     for seen in ([], [frozenset([old.ds])], [frozenset([new.ds]), frozenset([old.ds])]):
         assert not confirm_parent_ds(keys, swapped, WAITS, seen)
     changes = confirm_parent_ds(keys, swapped, WAITS, [frozenset([new.ds, old.ds]), frozenset([new.ds])])
     keys = apply(keys, changes)
-    assert rollover_state(keys, swapped, entry=True).stage is RolloverStage.SETTLING
+    assert rollover_state(keys, swapped, is_ksk=True).stage is RolloverStage.SETTLING
     history = list(states(keys, NOW - 20 * DAY, NOW + 90 * DAY))
     always_validates(history, [(0, old.ds), (swapped, new.ds)])
     assert history[-1][1].dnskey[0] == new.dnskey
@@ -210,43 +210,43 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
 def test_the_runbook_has_the_stages_as_they_are() -> None:
     text = (ROOT / "docs" / "guides" / "dnssec.md").read_text(encoding="utf-8")
     for row in STAGES.values():
-        assert f"| {row.waits_for} | {row.then} |" in text
+        assert f"| {row.waits_for} | {row.effect} |" in text
 
 
 def test_every_stage_leads_on_to_the_end() -> None:
     for entry, stage in STAGES:
         for _ in STAGES:
-            stage = STAGES[entry, stage].after if stage is not RolloverStage.NONE else stage
+            stage = STAGES[entry, stage].next_stage if stage is not RolloverStage.NONE else stage
         assert stage is RolloverStage.NONE
 
 
 def test_a_second_rollover_waits_for_the_first() -> None:
     keys = first_keys(True)
-    times, changes = start_rollover(keys, NOW, WAITS, entry=True)
+    times, changes = start_rollover(keys, NOW, WAITS, is_ksk=True)
     with pytest.raises(ConfigError, match="under way and waits for the old DNSKEY RRset"):
-        start_rollover([*apply(keys, changes), successor(times, entry=True)], NOW, WAITS, entry=True)
+        start_rollover([*apply(keys, changes), successor(times, entry=True)], NOW, WAITS, is_ksk=True)
     with pytest.raises(ConfigError, match="no key to replace"):
-        start_rollover([], NOW, WAITS, entry=False)
+        start_rollover([], NOW, WAITS, is_ksk=False)
 
 
 def test_a_zone_gets_a_zone_key_of_its_own_later() -> None:
     keys = first_keys(True)
-    times, changes = start_rollover(keys, NOW, WAITS, entry=False)
+    times, changes = start_rollover(keys, NOW, WAITS, is_ksk=False)
     assert not changes
     keys.append(successor(times, entry=False))
     history = list(states(keys, NOW - 20 * DAY, NOW + 20 * DAY))
     always_validates(history, [(0, keys[0].ds)])
-    assert [key.tag for key in history[-1][1].signing if key.data] == [keys[1].tag]
+    assert [key.tag for key in history[-1][1].signing_keys if key.data] == [keys[1].tag]
 
 
 def test_keys_that_have_ended_are_replaced_as_well() -> None:
     key = first_keys(True)[0]
     ended = replace(key, times=replace(key.times, inactive=NOW - 9 * DAY, delete=NOW - 8 * DAY))
-    times, changes = start_rollover([ended], NOW, WAITS, entry=True)
+    times, changes = start_rollover([ended], NOW, WAITS, is_ksk=True)
     keys = [*apply([ended], changes), successor(times, entry=True)]
     history = [(NOW - DAY, key_sets([ended], NOW - DAY)), *states(keys, NOW, NOW + 90 * DAY)]
     always_validates(history, [(0, ended.ds)])
-    assert rollover_state(keys, NOW + 90 * DAY, entry=True).stage is RolloverStage.OFFERED
+    assert rollover_state(keys, NOW + 90 * DAY, is_ksk=True).stage is RolloverStage.OFFERED
 
 
 def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
@@ -259,13 +259,13 @@ def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
     assert "this node has no key" in key_expiry_warning("a.test", [], NOW)
     late = key_sets([key], NOW + 60 * DAY)
     assert late.dnskey == (key.dnskey,)
-    assert (late.signing[0].entry, late.signing[0].data) == (True, True)
+    assert (late.signing_keys[0].entry, late.signing_keys[0].data) == (True, True)
 
 
 def test_keys_of_two_algorithms_both_sign_everything() -> None:
     pairs: list[KeyPair] = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519)]
     sets = key_sets([with_times(pair, pair.key.times).key for pair in pairs], NOW)
-    assert [(key.entry, key.data) for key in sets.signing] == [(True, True)] * 2
+    assert [(key.entry, key.data) for key in sets.signing_keys] == [(True, True)] * 2
 
 
 def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> None:
@@ -280,14 +280,14 @@ def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> Non
     table = compile_table(signed(zones, [first, second]))
     found = hands.signer(table, NOW)
     assert found is not None
-    assert hands.fault == f"no private key here for b.test. {second.key.tag}"
+    assert hands.error == f"no private key here for b.test. {second.key.tag}"
     assert hands.signer(table, NOW + 60) is found, "nothing is new"
     write_keys(tmp_path, [second], HOUR)
     complete = hands.signer(table, NOW + 60)
     assert complete is not found
-    assert not hands.fault
+    assert not hands.error
     (tmp_path / f"{first.stem}.private").unlink()
     later = hands.signer(table, NOW + HOUR)
     assert later is not None
-    assert later.at == found.at + HOUR
-    assert not hands.fault, "what was read once stays"
+    assert later.step_start == found.step_start + HOUR
+    assert not hands.error, "what was read once stays"

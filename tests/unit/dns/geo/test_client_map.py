@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from gtm.dns.geo.client_map import NOWHERE, Geography, compile_client_map, places_of
+from gtm.dns.geo.client_map import NO_LOCALITY, Geography, compile_client_map, places_of
 from gtm.dns.geo.maxmind import GeographyFile, read_geography
 from gtm.dns.geo.ranges import Intervals
 from gtm.model.document import ClientMapSpec
@@ -119,7 +119,7 @@ def test_reading_keeps_one_interval_a_border(tmp_path: Path) -> None:
     write_mmdb(tmp_path / "c.mmdb", networks)
     found = read_geography(tmp_path / "c.mmdb", places_of(spec(tmp_path / "c.mmdb")))
     assert found.v4 == Intervals(
-        32, (0, int(IPv4Address("20.0.0.0")), int(IPv4Address("20.4.0.0"))), (NOWHERE, 1, NOWHERE)
+        32, (0, int(IPv4Address("20.0.0.0")), int(IPv4Address("20.4.0.0"))), (NO_LOCALITY, 1, NO_LOCALITY)
     )
 
 
@@ -135,7 +135,7 @@ def test_overlay_is_longest_prefix_then_geography_then_default(
     cidrs: dict[str, str] = {}
     for first, length, owner in prefixes:
         cidrs[str(ip_network((first << 24, length), strict=False))] = names[owner]
-    base = {0: NOWHERE} | {first << 24: owner for first, owner in sorted(bases)}
+    base = {0: NO_LOCALITY} | {first << 24: owner for first, owner in sorted(bases)}
     starts = sorted(base)
     geography = Geography(Intervals(32, tuple(starts), tuple(base[start] for start in starts)))
     document = ClientMapSpec.model_validate(
@@ -154,7 +154,7 @@ def test_overlay_is_longest_prefix_then_geography_then_default(
         expected = cidrs[str(max(covering, key=lambda network: network.prefixlen))]
     else:
         owner = base[max(start for start in starts if start <= client)]
-        expected = "c" if owner == NOWHERE else names[owner]
+        expected = "c" if owner == NO_LOCALITY else names[owner]
     assert found.names[found.locate(address)] == expected
     size = 1 << (32 - found.scope(address))
     low = client & ~(size - 1)

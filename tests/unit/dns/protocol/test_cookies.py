@@ -35,15 +35,15 @@ def test_learning_a_cookie_rfc9018_a1() -> None:
 def test_a_renewed_cookie_rfc9018_a2() -> None:
     sent = CLIENT + bytes.fromhex("010000005cf79f111f8130c3eee29480")
     found = check_cookie(sent, HOST, 1559734385, KNOWN)
-    assert found.valid
-    assert found.server.hex() == "010000005cf7a871d4a564a1442aca77"
+    assert found.is_valid
+    assert found.server_cookie.hex() == "010000005cf7a871d4a564a1442aca77"
 
 
 def test_reserved_bytes_are_hashed_as_received_rfc9018_a3() -> None:
     sent = bytes.fromhex("fc93fc62807ddb8601abcdef5cf78f71a314227b6679ebf5")
     found = check_cookie(sent, ip_address("203.0.113.203").packed, 0x5CF78F71 + 10, KNOWN)
-    assert found.valid
-    assert found.server == sent[8:]
+    assert found.is_valid
+    assert found.server_cookie == sent[8:]
 
 
 def test_ipv6_and_an_older_secret_rfc9018_a4() -> None:
@@ -54,9 +54,9 @@ def test_ipv6_and_an_older_secret_rfc9018_a4() -> None:
     host = ip_address("2001:db8:220:1:59de:d0f4:8769:82b8").packed
     sent = bytes.fromhex("22681ab97d52c298010000005cf7c57926556bd0934c72f8")
     found = check_cookie(sent, host, 1559741961, CookieSecrets((new, old)))
-    assert found.valid
-    assert found.server.hex() == "010000005cf7c609a6bb79d16625507a"
-    assert not check_cookie(sent, host, 1559741961, CookieSecrets((new,))).valid
+    assert found.is_valid
+    assert found.server_cookie.hex() == "010000005cf7c609a6bb79d16625507a"
+    assert not check_cookie(sent, host, 1559741961, CookieSecrets((new,))).is_valid
 
 
 @pytest.mark.parametrize(
@@ -69,16 +69,16 @@ def test_ages_rfc9018_4_3(age: int, valid: bool, echoed: bool, began: int) -> No
     """One hour old to five minutes early, also where 32-bit time wraps; renewed after half an hour."""
     made = make_cookie(CLIENT, HOST, began, KNOWN)
     found = check_cookie(CLIENT + made, HOST, (began + age) % 0x100000000, KNOWN)
-    assert found.valid is valid
-    assert (found.server == made) is echoed
+    assert found.is_valid is valid
+    assert (found.server_cookie == made) is echoed
 
 
 @given(st.binary(max_size=48), st.sampled_from([4, 16]), st.integers(0, 2**33))
 def test_no_bytes_are_valid_by_chance(data: bytes, size: int, now: int) -> None:
     if is_valid_cookie_length(data):
         found = check_cookie(data, bytes(size), now, KNOWN)
-        assert not found.valid
-        assert check_cookie(data[:8] + found.server, bytes(size), now, KNOWN).valid
+        assert not found.is_valid
+        assert check_cookie(data[:8] + found.server_cookie, bytes(size), now, KNOWN).is_valid
 
 
 def test_legal_lengths_rfc7873_5_2_2() -> None:
@@ -88,8 +88,8 @@ def test_legal_lengths_rfc7873_5_2_2() -> None:
 
 def test_another_address_or_client_cookie_is_not_valid() -> None:
     made = make_cookie(CLIENT, HOST, BEGAN, KNOWN)
-    assert not check_cookie(CLIENT + made, ip_address("198.51.100.101").packed, BEGAN, KNOWN).valid
-    assert not check_cookie(bytes(8) + made, HOST, BEGAN, KNOWN).valid
+    assert not check_cookie(CLIENT + made, ip_address("198.51.100.101").packed, BEGAN, KNOWN).is_valid
+    assert not check_cookie(bytes(8) + made, HOST, BEGAN, KNOWN).is_valid
 
 
 def test_secrets_in_a_file() -> None:

@@ -15,7 +15,7 @@ from tests.support.dns import CLIENT, table
 
 SECRET = b"0123456789abcdef0123456789abcdef"
 SECRETS = Secrets(
-    keys=keys_by_name(
+    tsig_keys=keys_by_name(
         [
             TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET),
             TsigKey(b"\4long\4test\0", "hmac-sha512", SECRET),

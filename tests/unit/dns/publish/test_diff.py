@@ -31,13 +31,13 @@ ADDRESS = Records(60, (b"\x0a\0\0\1",))
 def wanted(*addresses: int, ttl: int = 60) -> DesiredName:
     rdatas = tuple(bytes((10, 0, 0, number)) for number in addresses)
     sets = {int(Type.A): Records(ttl, rdatas)} if rdatas else {}
-    return DesiredName(sets=sets, types=(Type.A, Type.AAAA), service="shop/web")
+    return DesiredName(rrsets=sets, types=(Type.A, Type.AAAA), service="shop/web")
 
 
 def differ(
     want: dict[bytes, DesiredName], contents: Contents, owner: str = "prod", **options: bool
 ) -> PublicationDiff:
-    return compare(want, contents, owner=owner, label="_gtm", **options)
+    return compare(want, contents, owner=owner, registry_label="_gtm", **options)
 
 
 def published(want: dict[bytes, DesiredName], owner: str = "prod") -> Contents:
@@ -51,7 +51,7 @@ RECORDS = st.builds(
 WANTED = st.dictionaries(
     st.sampled_from(NAMES),
     st.builds(
-        lambda sets: DesiredName(sets=sets, types=(int(Type.A), int(Type.AAAA))),
+        lambda sets: DesiredName(rrsets=sets, types=(int(Type.A), int(Type.AAAA))),
         st.dictionaries(st.sampled_from([int(Type.A), int(Type.AAAA)]), RECORDS),
     ),
 )
@@ -72,11 +72,13 @@ def test_one_round_is_enough_and_strangers_keep_their_records(
         contents = apply(contents, found.changes)
         again = differ(want, contents, force=True)
         assert again.changes == ()
-        assert again.foreign == found.foreign
-        blocked = {foreign.name for foreign in found.foreign}
+        assert again.foreign_names == found.foreign_names
+        blocked = {foreign.name for foreign in found.foreign_names}
         for name, wish in want.items():
             if name not in blocked:
-                assert all(contents.get(name, {}).get(rtype) == wish.sets.get(rtype) for rtype in wish.types)
+                assert all(
+                    contents.get(name, {}).get(rtype) == wish.rrsets.get(rtype) for rtype in wish.types
+                )
     for name, sets in strangers.items():
         assert sets.items() <= contents[name].items()
 
@@ -95,17 +97,17 @@ def test_two_owners_never_fight(
     for owner, want in wants.items():
         again = differ(want, contents, owner)
         assert not again.changes
-        assert {foreign.name for foreign in again.foreign} == {n for n in want if held[n] != owner}
+        assert {foreign.name for foreign in again.foreign_names} == {n for n in want if held[n] != owner}
 
 
 def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
     contents = {NAMES[0]: {int(Type.A): ADDRESS}}
     found = differ({NAMES[0]: wanted(2)}, contents)
-    assert "has A records without an owner" in str(found.foreign[0])
+    assert "has A records without an owner" in str(found.foreign_names[0])
     (change,) = differ({NAMES[0]: wanted(2)}, contents, adopt=True).changes
-    assert (change.kind, change.before, change.absent) == (NameChangeKind.CLAIM, {Type.A: ADDRESS}, ())
+    assert (change.kind, change.before, change.absent_types) == (NameChangeKind.CLAIM, {Type.A: ADDRESS}, ())
     alias = {NAMES[0]: {int(Type.CNAME): Records(5, (NAMES[1],))}}
-    assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt=True).foreign[0])
+    assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt=True).foreign_names[0])
 
 
 def test_owner_records_that_are_not_ours_forbid_everything() -> None:
@@ -118,13 +120,13 @@ def test_owner_records_that_are_not_ours_forbid_everything() -> None:
         contents = {registry: {int(Type.TXT): Records(1, (rdata,))}, NAMES[0]: {int(Type.A): ADDRESS}}
         found = differ({NAMES[0]: wanted(2)}, contents, adopt=True, force=True)
         assert not found.changes
-        assert reason in str(found.foreign[0])
-        assert differ({}, contents) == PublicationDiff(owned=0)
+        assert reason in str(found.foreign_names[0])
+        assert differ({}, contents) == PublicationDiff(owned_count=0)
 
 
 def test_a_name_too_long_for_an_owner_is_told() -> None:
     name = name_from_text(".".join(["a" * 61] * 4 + ["b"]) + ".")
-    assert "too long" in str(differ({name: wanted(1)}, {}).foreign[0])
+    assert "too long" in str(differ({name: wanted(1)}, {}).foreign_names[0])
 
 
 def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
@@ -132,8 +134,8 @@ def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
     want = {NAMES[0]: wanted(), NAMES[1]: wanted(2), NAMES[2]: wanted(1)} | {NAMES[7]: wanted(1)}
     found = differ(want, contents)
     assert [change.name for change in found.changes] == [NAMES[1]]
-    assert len(found.held) == 5
-    assert found.owned == 8
+    assert len(found.pending_deletions) == 5
+    assert found.owned_count == 8
     assert len(differ(want, contents, force=True).changes) == 6
     few = {name: wanted(1) for name in NAMES[3:]}
     assert len(differ(few, contents).changes) == 3, "three names are never too many"
@@ -201,7 +203,7 @@ def test_records_are_shown_as_people_write_them() -> None:
         int(Type.SRV): Records(5, (b"\0\1\0\2\0\x50" + NAMES[2],)),
         65280: Records(5, (b"\1\2",)),
     }
-    want = {ORIGIN: DesiredName(sets=sets, types=tuple(sets))}
+    want = {ORIGIN: DesiredName(rrsets=sets, types=tuple(sets))}
     (line,) = proposal_of(differ(want, {}), (), written=False).changes
     assert line.after == (
         "A 60 10.0.0.1", "CNAME 5 b.e.test.", "MX 5 10 a.e.test.", 'TXT 5 "hi" "yo"',

@@ -105,7 +105,7 @@ async def put(folder: Path, inputs: PublicationInputs = INPUTS, **options: bool)
     made = spec(str(folder))
     assert made.dns_endpoint
     publication = DirectoryPublication("corp", made, made.dns_endpoint)
-    return await publication.publish(inputs, allowed=lambda: True, **options)
+    return await publication.publish(inputs, may_write=lambda: True, **options)
 
 
 def texts(folder: Path) -> dict[str, str]:

@@ -26,8 +26,8 @@ def actions(before, after, kind=NameChangeKind.CHANGE):
     change = NameChange(
         kind=kind,
         name=WEB,
-        registry=OWNER_RECORD,
-        registered=(),
+        registry_name=OWNER_RECORD,
+        registry_rdatas=(),
         claim=OwnerClaim(owner="prod", types=(Type.A,), version=2),
         before={Type.A: before},
         after={Type.A: after},

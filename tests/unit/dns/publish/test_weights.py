@@ -31,8 +31,8 @@ class UpsertOnly:
             {"zone": "example.com", "owner": "prod", "dnsEndpoint": part} | more
         )
         publication = DirectoryPublication("corp", spec, spec.dns_endpoint)
-        proposal = await publication.publish(inputs, allowed=lambda: True)
-        assert (await publication.publish(inputs, allowed=lambda: True)).changes == ()
+        proposal = await publication.publish(inputs, may_write=lambda: True)
+        assert (await publication.publish(inputs, may_write=lambda: True)).changes == ()
         for endpoint in self.endpoints():
             assert endpoint["targets"]
             for weight in endpoint.get("providerSpecific", ()):

@@ -33,7 +33,7 @@ TEN = RateLimits(answers_per_s=10)
 def spend(
     limiter: RateLimiter, count: int, now: float, prefix: bytes = P, name: bytes = b"n"
 ) -> Counter[str]:
-    return Counter(limiter.judge(prefix, ResponseKind.ANSWER, name, now) for _ in range(count))
+    return Counter(limiter.charge(prefix, ResponseKind.ANSWER, name, now) for _ in range(count))
 
 
 def test_the_rate_is_sent_and_every_second_of_the_rest_slips() -> None:
@@ -74,14 +74,14 @@ def test_prefixes_names_and_kinds_have_accounts_of_their_own() -> None:
     assert spend(limiter, 1, 0.0)[RateLimitAction.SEND] == 0
     assert spend(limiter, 1, 0.0, prefix=Q)[RateLimitAction.SEND] == 1
     assert spend(limiter, 1, 0.0, name=b"m")[RateLimitAction.SEND] == 1
-    assert limiter.judge(P, ResponseKind.NXDOMAIN, b"n", 0.0) is RateLimitAction.SEND
-    assert limiter.judge(P, ResponseKind.ERROR, b"", 0.0) is RateLimitAction.SEND  # unlimited
+    assert limiter.charge(P, ResponseKind.NXDOMAIN, b"n", 0.0) is RateLimitAction.SEND
+    assert limiter.charge(P, ResponseKind.ERROR, b"", 0.0) is RateLimitAction.SEND  # unlimited
 
 
 def test_the_rate_of_all_kinds_together() -> None:
     """ISC RRL: many kinds of responses add up at the victim."""
     limiter = RateLimiter(RateLimits(all_per_s=5))
-    verdicts = [limiter.judge(P, kind, bytes((n,)), 0.0) for n in range(3) for kind in ResponseKind]
+    verdicts = [limiter.charge(P, kind, bytes((n,)), 0.0) for n in range(3) for kind in ResponseKind]
     assert verdicts.count(RateLimitAction.SEND) == 5
     assert limiter.counts[ResponseKind.ALL, RateLimitAction.SLIP] == 6
 
@@ -90,9 +90,9 @@ def test_a_victim_stays_limited_through_a_flood_of_other_prefixes_and_memory_is_
     limiter = RateLimiter(TEN)
     spend(limiter, 200, 0.0)
     for number in range(120_000):
-        limiter.judge(number.to_bytes(4, "big"), ResponseKind.ANSWER, b"n", 0.0)
+        limiter.charge(number.to_bytes(4, "big"), ResponseKind.ANSWER, b"n", 0.0)
         if number % 1000 == 0:
-            assert limiter.judge(P, ResponseKind.ANSWER, b"n", 0.0) is not RateLimitAction.SEND
+            assert limiter.charge(P, ResponseKind.ANSWER, b"n", 0.0) is not RateLimitAction.SEND
     assert len(limiter) <= 40_000
 
 

@@ -75,7 +75,7 @@ def test_an_exported_zone_reads_back(seed: int) -> None:
     draft = random_zone(random.Random(seed), "z0.test")
     whole = compile_table([parse_zone(draft.text(), draft.origin)])
     (zone,) = whole.zones.values()
-    again = compile_table([parse_zone(zone_text(whole, zone).text(), draft.origin)])
+    again = compile_table([parse_zone(zone_text(whole, zone).to_text(), draft.origin)])
     assert again.digest == whole.digest
 
 
@@ -88,9 +88,9 @@ def test_steered_names_are_pictured_for_one_locality() -> None:
         ("A", "203.0.113.1"), ("A", "203.0.113.2"), ("A", "203.0.113.11"), ("AAAA", "2001:db8:1::1"),
     }  # fmt: skip
     assert found.left_out == ("down.shop.example.com.",)
-    assert "; shop/web: eu 3, us 2\n" in found.text()
-    assert "; steered names as clients of east see them now\n" in found.text()
-    assert parse_zone(found.text(), "example.com").records
+    assert "; shop/web: eu 3, us 2\n" in found.to_text()
+    assert "; steered names as clients of east see them now\n" in found.to_text()
+    assert parse_zone(found.to_text(), "example.com").records
 
 
 def test_data_that_has_no_faithful_text_is_written_in_the_generic_form() -> None:

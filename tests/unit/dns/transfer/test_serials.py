@@ -14,7 +14,7 @@ from gtm.dns.transfer.secondary_state import GRACE_S, Poll, SecondaryState
 from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, is_after, next_serial
 from gtm.model.ids import Position
 from tests.support.dns import CLIENT_MAP, ZONE, plan, route, service
-from tests.support.dns_transfer import content, fresh, taken, zone_of
+from tests.support.dns_transfer import content, fresh, transfer_into, zone_of
 from tests.support.dnssec import active_pair, signed
 
 KEY = b"\7example\3com\0"
@@ -100,14 +100,14 @@ def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
 def test_ixfr_never_builds_on_a_version_from_another_node():
     first, second, journal = ZoneSerials(), ZoneSerials(), Journal()
     copy = fresh()
-    whole = taken(copy, first.assign(table("us"), NOW, {}), Journal())
-    journal.note(second.assign(table("eu"), NOW, {}))  # the same serial, with other addresses
+    whole = transfer_into(copy, first.assign(table("us"), NOW, {}), Journal())
+    journal.record_table(second.assign(table("eu"), NOW, {}))  # the same serial, with other addresses
     for step, is_incremental in enumerate((False, True)):
         latest = second.assign(table(zone=zone_of(f"{ZONE}new TXT {step}\n")), NOW, {})
-        journal.note(latest)
-        assert (taken(copy, latest, journal, serial=NOW + step) < whole) is is_incremental
+        journal.record_table(latest)
+        assert (transfer_into(copy, latest, journal, serial=NOW + step) < whole) is is_incremental
         expected = fresh()
-        taken(expected, latest, Journal())
+        transfer_into(expected, latest, Journal())
         assert content(copy) == content(expected)
 
 
@@ -148,7 +148,7 @@ def test_other_records_are_overtaken_and_a_lasting_conflict_is_an_alert():
     state = SecondaryState()
     for serial in (10, 12, 14):
         assert not state.problem
-        assert state.observe(Poll(serial, differing="www."), version(serial), serial) == serial + 1
+        assert state.observe(Poll(serial, differing_name="www."), version(serial), serial) == serial + 1
         state.observe(Poll(serial + 1), version(serial + 1), serial + 1)
     assert "keeps getting ahead" in state.problem
     state.observe(Poll(15), version(15), 400)
@@ -158,7 +158,7 @@ def test_other_records_are_overtaken_and_a_lasting_conflict_is_an_alert():
 def test_a_node_without_etcd_reports_a_secondary_that_is_ahead_but_does_not_overrule_it():
     state = SecondaryState()
     for now in (0, GRACE_S):
-        assert state.observe(Poll(20, differing="www."), version(10), now, outdated=True) is None
+        assert state.observe(Poll(20, differing_name="www."), version(10), now, is_outdated=True) is None
     assert state.problem.startswith("is ahead: it has serial 20 and other records for www.")
 
 

@@ -27,11 +27,20 @@ from gtm.dns.transfer.notify import Notifier
 from gtm.dns.zone import parse_zone
 from gtm.model.document import TransferPart
 from tests.support.dns import CLIENT, CLIENT_MAP, ZONE, plan, route, service
-from tests.support.dns_transfer import ANYBODY, ORIGIN, content, fresh, held, of_type, taken, zone_of
+from tests.support.dns_transfer import (
+    ALLOW_ALL,
+    ORIGIN,
+    content,
+    fresh,
+    of_type,
+    transfer_into,
+    worker_table,
+    zone_of,
+)
 from tests.support.dnssec import NOW, active_pair, signed, signer
 
 SECRET = b"0123456789abcdef0123456789abcdef"
-SECRETS = Secrets(keys=keys_by_name([TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET)]))
+SECRETS = Secrets(tsig_keys=keys_by_name([TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET)]))
 KEY = dns.tsig.Key("ns2.test", SECRET, "hmac-sha256")
 
 
@@ -39,7 +48,7 @@ def test_a_whole_zone_with_steered_names_as_a_picture_rfc5936_2_2() -> None:
     """RFC 5936 section 2.2: SOA first and last, everything else once. Steered names have every address that
     clients of the map's default locality may get."""
     copy = fresh()
-    assert taken(copy, held(ZONE, plan(), 7), Journal())
+    assert transfer_into(copy, worker_table(ZONE, plan(), 7), Journal())
     found = content(copy)
     assert of_type(found, "web.shop.example.com.", "A") == {"203.0.113.11"}
     assert of_type(found, "www.example.com.", "A") == {"192.0.2.80", "192.0.2.81"}
@@ -50,9 +59,9 @@ def test_a_whole_zone_with_steered_names_as_a_picture_rfc5936_2_2() -> None:
 
 def test_another_locality_s_picture() -> None:
     """A zone may name the client locality whose answers its secondaries get."""
-    rules = ANYBODY.model_copy(update={"client_locality": "east"})
+    rules = ALLOW_ALL.model_copy(update={"client_locality": "east"})
     copy = fresh()
-    assert taken(copy, held(ZONE, plan(), 7, rules), Journal())
+    assert transfer_into(copy, worker_table(ZONE, plan(), 7, rules), Journal())
     assert of_type(content(copy), "web.shop.example.com.", "A") == {
         "203.0.113.1",
         "203.0.113.2",
@@ -64,7 +73,7 @@ def test_many_messages_each_signed_rfc8945_5_3_1() -> None:
     """RFC 8945 section 5.3.1: each message of a long response is signed, and rests on the one before."""
     text = ZONE + "".join(f"h{number} TXT {'x' * 200}\n" for number in range(2000))
     copy = fresh()
-    assert taken(copy, held(text, plan(), 7), Journal(), key=KEY, secrets=SECRETS)
+    assert transfer_into(copy, worker_table(text, plan(), 7), Journal(), key=KEY, secrets=SECRETS)
     assert len(content(copy)) > 2000
 
 
@@ -85,8 +94,8 @@ def test_only_who_is_allowed_rfc5936_5(
 ) -> None:
     """RFC 5936 section 5: by address, by key, or by both; others are REFUSED with extended error 18."""
     part = TransferPart.model_validate({"allow": [rules]})
-    table = held(ZONE, plan(), 7, part)
-    assert (taken(fresh(), table, Journal(), key=key, secrets=SECRETS) is not None) is allowed
+    table = worker_table(ZONE, plan(), 7, part)
+    assert (transfer_into(fresh(), table, Journal(), key=key, secrets=SECRETS) is not None) is allowed
     query = dns.message.make_query("example.com", "AXFR", use_edns=0)
     reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, table, transport="tcp") or b"")
     assert reply.rcode() == dns.rcode.REFUSED
@@ -96,48 +105,48 @@ def test_only_who_is_allowed_rfc5936_5(
 def test_not_over_udp_rfc5936_4_2() -> None:
     """RFC 5936 section 4.2: AXFR over UDP isn't defined."""
     query = dns.message.make_query("example.com", "AXFR")
-    reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, held(ZONE, plan(), 7)) or b"")
+    reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, worker_table(ZONE, plan(), 7)) or b"")
     assert reply.rcode() == dns.rcode.FORMERR
 
 
 def test_only_what_changed_rfc1995_4() -> None:
     """RFC 1995 section 4: from a serial that was answered here, step by step."""
     journal, copy = Journal(), fresh()
-    first = held(ZONE, plan(), 7)
-    journal.note(first)
-    whole = taken(copy, first, journal)
+    first = worker_table(ZONE, plan(), 7)
+    journal.record_table(first)
+    whole = transfer_into(copy, first, journal)
     moved = plan(6, web=service(route("east", eu=100), route("west", eu=100)))
     for serial, text, routing in ((9, ZONE, moved), (12, ZONE + "new TXT new\n", moved), (13, ZONE, moved)):
-        last = held(text, routing, serial)
-        journal.note(last)
-    sent = taken(copy, last, journal, serial=7)
+        last = worker_table(text, routing, serial)
+        journal.record_table(last)
+    sent = transfer_into(copy, last, journal, serial=7)
     assert sent is not None
     assert whole is not None
     assert sent < whole / 2
     complete = fresh()
-    taken(complete, last, Journal())
+    transfer_into(complete, last, Journal())
     assert content(copy) == content(complete)
 
 
 def test_the_soa_alone_for_who_has_it_rfc1995_2() -> None:
     """RFC 1995 section 2: the same serial, or a later one by RFC 1982: a single SOA record."""
-    journal, table = Journal(), held(ZONE, plan(), 7)
-    journal.note(table)
+    journal, table = Journal(), worker_table(ZONE, plan(), 7)
+    journal.record_table(table)
     copy = fresh()
-    taken(copy, table, journal)
-    assert taken(copy, table, journal, serial=7) == 1
+    transfer_into(copy, table, journal)
+    assert transfer_into(copy, table, journal, serial=7) == 1
     for serial in (9, 7 + 0x7FFFFFFF):
         with pytest.raises(dns.xfr.SerialWentBackwards):
-            taken(copy, table, journal, serial=serial)
+            transfer_into(copy, table, journal, serial=serial)
 
 
 @pytest.mark.parametrize("serial", [3, 0xFFFFFFF0])
 def test_everything_for_an_unknown_serial_rfc1995_4(serial: int) -> None:
     """RFC 1995 section 4: where the difference isn't known, the whole zone as in AXFR."""
-    journal, table, copy = Journal(), held(ZONE, plan(), 7), fresh()
-    journal.note(table)
-    taken(copy, table, journal)
-    sent = taken(copy, table, journal, serial=serial)
+    journal, table, copy = Journal(), worker_table(ZONE, plan(), 7), fresh()
+    journal.record_table(table)
+    transfer_into(copy, table, journal)
+    sent = transfer_into(copy, table, journal, serial=serial)
     assert sent is not None
     assert sent > 20
 
@@ -146,26 +155,26 @@ def test_a_serial_that_rose_alone() -> None:
     """The plan's position moves without any change of records: a step without any."""
     journal, copy = Journal(), fresh()
     for serial in (7, 8, 11):
-        table = held(ZONE, plan(), serial)
-        assert bool(journal.note(table)) == (serial == 7)
-    taken(copy, held(ZONE, plan(), 8), Journal())
-    assert taken(copy, table, journal, serial=8) == 4
+        table = worker_table(ZONE, plan(), serial)
+        assert bool(journal.record_table(table)) == (serial == 7)
+    transfer_into(copy, worker_table(ZONE, plan(), 8), Journal())
+    assert transfer_into(copy, table, journal, serial=8) == 4
     assert " 11 " in of_type(content(copy), "example.com.", "SOA").pop()
 
 
 def test_two_contents_of_one_serial_are_never_mixed() -> None:
     """A zone file that was changed and kept its serial: nobody can say what a secondary has."""
     journal = Journal()
-    journal.note(held(ZONE, plan(), 7))
-    table = held(ZONE + "new TXT new\n", plan(), 7)
-    assert journal.note(table)
-    assert journal.since(b"\7example\3com\0", 6) is None
+    journal.record_table(worker_table(ZONE, plan(), 7))
+    table = worker_table(ZONE + "new TXT new\n", plan(), 7)
+    assert journal.record_table(table)
+    assert journal.changes_since(b"\7example\3com\0", 6) is None
 
 
 def test_over_udp_the_serial_rfc1995_2() -> None:
     """RFC 1995 section 2: over UDP the SOA alone; the client comes back over TCP."""
     query = dns.message.make_query("example.com", "IXFR")
-    reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, held(ZONE, plan(), 7)) or b"")
+    reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, worker_table(ZONE, plan(), 7)) or b"")
     assert [rrset.rdtype for rrset in reply.answer] == [dns.rdatatype.SOA]
 
 
@@ -173,7 +182,7 @@ def test_a_catalog_of_the_zones_that_may_be_transferred_rfc9432_4() -> None:
     """RFC 9432 section 4: version 2, and a PTR record with a label of its own for each member."""
     other = replace(parse_zone(ZONE, "example.org"), transfer=None)
     text = "@ SOA invalid. invalid. 1 60 60 3600 0\n@ NS invalid.\n"
-    catalog = replace(parse_zone(text, "catalog.test"), transfer=ANYBODY, catalog=True)
+    catalog = replace(parse_zone(text, "catalog.test"), transfer=ALLOW_ALL, catalog=True)
     table = compile_table([zone_of(ZONE), other, catalog])
     found = {one.rtype: one for one in zone_records(table, table.zones[b"\7catalog\4test\0"], 0)}
     assert found[16].owner == b"\7version\7catalog\4test\0"
@@ -190,11 +199,11 @@ def test_a_signed_zone_s_own_serial_rises_each_day_for_secondaries() -> None:
         tables = [compile_table(signed([zone], pairs, NOW + day * 86400), serial=5) for day in (0, 1, 2)]
         return [serial_of(table.soas[b"\7example\3com\0"]) for table in tables]
 
-    first, second, third = serials(ANYBODY)
+    first, second, third = serials(ALLOW_ALL)
     assert (second - first, third - second) == (1, 1)
     assert first > 7, "higher than before it was signed"
     assert serials(None) == [7, 7, 7]
-    assert serials(ANYBODY, derived=True) == [5, 5, 5]
+    assert serials(ALLOW_ALL, derived=True) == [5, 5, 5]
 
 
 async def test_secondaries_hear_of_changes_that_never_pause() -> None:
@@ -209,7 +218,7 @@ async def test_secondaries_hear_of_changes_that_never_pause() -> None:
         heard = asyncio.ensure_future(loop.sock_recv(secondary, 4096))
         async with asyncio.timeout(60):
             for serial in count(1):
-                await notifier.published(held(f"{ZONE}new TXT {serial}\n", None, serial, rules), {})
+                await notifier.published(worker_table(f"{ZONE}new TXT {serial}\n", None, serial, rules), {})
                 await asyncio.wait({heard}, timeout=0.2)
                 if heard.done():
                     break
@@ -224,8 +233,10 @@ def test_a_signed_zone_goes_out_with_signatures_and_denials() -> None:
     zones = signed([zone_of(ZONE)], pairs)
     table = AnswerTable.from_bytes(compile_table(zones, plan(), CLIENT_MAP, serial=7).to_bytes())
     copy = fresh()
-    assert taken(copy, table, Journal()) is None, "without its keys a signed zone isn't given away unsigned"
-    assert taken(copy, table, Journal(), secrets=Secrets(signer=signer(pairs)))
+    assert transfer_into(copy, table, Journal()) is None, (
+        "without its keys a signed zone isn't given away unsigned"
+    )
+    assert transfer_into(copy, table, Journal(), secrets=Secrets(signer=signer(pairs)))
     keys = {ORIGIN: copy.find_rrset(ORIGIN, "DNSKEY")}
     names = {
         name: node for name, node in copy.items() if node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)
@@ -237,6 +248,7 @@ def test_a_signed_zone_goes_out_with_signatures_and_denials() -> None:
             if rdataset.rdtype != dns.rdatatype.RRSIG and signatures is not None:
                 dns.dnssec.validate((name, rdataset), (name, signatures), keys, now=NOW)
     follows = {
-        name: node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)[0].next for name, node in names.items()
+        name: node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)[0].delta_to_next
+        for name, node in names.items()
     }
     assert set(follows.values()) == set(follows), "the chain is closed"

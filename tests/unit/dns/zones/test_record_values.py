@@ -24,7 +24,7 @@ def load(zone=None, service=None):
     ]
     text = yaml.safe_dump_all({"apiVersion": "gtm.internal/v1alpha1", **resource} for resource in resources)
     documents, findings = load_documents(text)
-    findings = findings_of(documents, {}, told=findings)
+    findings = findings_of(documents, {}, load_findings=findings)
     return documents, [str(finding) for finding in findings if finding.severity != "info"]
 
 

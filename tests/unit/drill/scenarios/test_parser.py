@@ -36,7 +36,7 @@ schedule: {dates: ['2026-01-05'], earliest: '10:00', latest: '12:00'}
 def test_every_shipped_scenario_is_whole(path: Path) -> None:
     read = read_scenario(path.read_text(), path.name)
     assert read.spec.title
-    assert read.left_out == ()
+    assert read.ignored_parts == ()
 
 
 def test_a_document_and_its_spec_alone_say_the_same() -> None:
@@ -126,7 +126,7 @@ def test_what_is_exported_comes_back_whole(value: dict[str, object]) -> None:
     experiment = json.dumps(write_experiment(spec))
     read = read_scenario(experiment)
     assert read.spec == spec
-    assert read.left_out == ()
+    assert read.ignored_parts == ()
 
 
 @pytest.mark.parametrize("path", SHIPPED, ids=lambda path: path.stem)
@@ -220,7 +220,7 @@ def test_of_others_experiments_what_isnt_taken_over_is_named() -> None:
     assert drain.pauses.after == 5
     assert read.spec.steady_state_hypothesis.probes[0].provider.timeout == 3.5
     assert [probe.name for probe in read.spec.steady_state_hypothesis.probes] == ["answers"]
-    assert [line.partition(":")[0] for line in read.left_out] == [
+    assert [line.partition(":")[0] for line in read.ignored_parts] == [
         "pods",
         "an activity",
         "rm",

@@ -189,9 +189,9 @@ def test_sequences_never_go_back(theirs: Bundle) -> None:
     stored = apply_fetched_bundle(None, newer, "https://x/", 10.0).stored
     outcome = apply_fetched_bundle(stored, older, "https://x/", 99.0)
     assert outcome.stored is stored
-    assert "older than 5" in outcome.alarm
+    assert "older than 5" in outcome.alert
     revoked = apply_fetched_bundle(stored, Bundle(THEIRS, (), 5), "https://x/", 99.0)
-    assert (revoked.stored.bundle.trusts_nobody, "still has sequence" in revoked.alarm) == (True, True)
+    assert (revoked.stored.bundle.trusts_nobody, "still has sequence" in revoked.alert) == (True, True)
     assert (
         classify_bundle_update(Bundle(THEIRS, ()), Bundle(THEIRS, theirs.x509_authorities))
         is BundleUpdate.REPLACE
@@ -250,7 +250,7 @@ def test_a_stale_first_bundle_never_comes_back_by_itself(theirs: Bundle) -> None
     assert kept == fetched
     assert not must_seed(kept, first)
     assert must_seed(kept, first + " "), "what a person changes counts"
-    assert by_hand.seed == seed_digest(first)
+    assert by_hand.seed_digest == seed_digest(first)
 
 
 def test_failures_wait_longer_each_time_and_never_longer_than_an_interval() -> None:
@@ -279,5 +279,5 @@ def test_an_expiring_ca_raises_an_alert_before_it_expires(theirs: Bundle) -> Non
         TrustBundleState.EXPIRING,
         TrustBundleState.EXPIRED,
     ]
-    assert [bool(each.alarm) for each in states] == [False, True, True]
+    assert [bool(each.alert) for each in states] == [False, True, True]
     assert trust_bundle_status(THEIRS, Bundle(THEIRS, ()), now()).state is TrustBundleState.REVOKED

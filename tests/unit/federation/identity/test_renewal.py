@@ -31,7 +31,7 @@ def test_only_identities_that_are_due_are_renewed(authority: Path, tmp_path: Pat
     assert first.issued == tuple(requests)
     assert 0 < first.next_due_s <= 1800
     again = renew_due(authority, requests)
-    assert (again.issued, again.faults) == ((), ())
+    assert (again.issued, again.errors) == ((), ())
     assert 1500 < again.next_due_s <= 1800
 
     (tmp_path / "m1" / "svid.pem").unlink()
@@ -45,15 +45,15 @@ def test_one_failure_leaves_the_others_alone(authority: Path, tmp_path: Path) ->
     requests = [request(tmp_path, "m1"), request(tmp_path, "m2")]
     renewed = renew_due(authority, requests)
     assert renewed.issued == (requests[1],)
-    assert len(renewed.faults) == 1
-    assert str(tmp_path / "m1") in renewed.faults[0]
+    assert len(renewed.errors) == 1
+    assert str(tmp_path / "m1") in renewed.errors[0]
 
 
 async def test_identities_are_renewed_and_the_watch_notices(authority: Path, tmp_path: Path) -> None:
     registry = CollectorRegistry()
     wanted = request(tmp_path, "m1", ttl_s=2)
     renew_due(authority, [wanted])
-    files = IdentityFiles(wanted.folder)
+    files = IdentityFiles(wanted.directory)
     seen: asyncio.Queue[Identity] = asyncio.Queue()
     renewed: asyncio.Queue[IdentityRequest] = asyncio.Queue()
     renewal = renew_identities(authority, [wanted], on_renewed=renewed.put_nowait)
@@ -66,5 +66,5 @@ async def test_identities_are_renewed_and_the_watch_notices(authority: Path, tmp
             task.cancel()
     assert second.not_after > first.not_after
     assert second.key_pem != first.key_pem
-    folder = {"folder": str(files.folder)}
+    folder = {"folder": str(files.directory)}
     assert registry.get_sample_value("gtm_identity_expires_seconds", folder) >= first.not_after.timestamp()

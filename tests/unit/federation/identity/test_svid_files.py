@@ -111,7 +111,7 @@ def test_the_last_good_identity_is_kept_until_the_next_good_one(
     assert files.failures == 1
     files.svid_path.unlink()
     assert files.current() is first
-    write_identity(files.folder, authority.issue(ID))
+    write_identity(files.directory, authority.issue(ID))
     assert files.current() is not first
 
 
@@ -131,7 +131,7 @@ def test_readers_never_see_a_mixture_while_identities_are_replaced(
 
     def replace_many() -> None:
         for _ in range(40):
-            write_identity(files.folder, authority.issue(ID))
+            write_identity(files.directory, authority.issue(ID))
         done.set()
 
     writer = threading.Thread(target=replace_many)
@@ -143,7 +143,7 @@ def test_readers_never_see_a_mixture_while_identities_are_replaced(
     finally:
         writer.join()
     assert files.failures == 0
-    left = [path.name for path in files.folder.iterdir() if path.name.startswith(".")]
+    left = [path.name for path in files.directory.iterdir() if path.name.startswith(".")]
     assert len(left) == 3, "the link, this generation and the one before"
 
 
@@ -193,6 +193,6 @@ def test_an_operator_may_put_plain_files_over_the_links(files: IdentityFiles, au
         path.write_bytes(content)
         path.chmod(0o600)
     assert files.load().chain_pem == fresh.chain_pem
-    write_identity(files.folder, authority.issue(ID))
+    write_identity(files.directory, authority.issue(ID))
     assert files.load().chain_pem != fresh.chain_pem
     assert files.svid_path.is_symlink()

@@ -108,7 +108,7 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
             theirs = await asyncio.to_thread(reference.fetch_x509_svid)
         assert str(theirs.spiffe_id) == f"spiffe://{DOMAIN}/gtm/agent/us"
         source = WorkloadSource(socket, folders)
-        await source.first()
+        await source.wait_for_svids()
         first = IdentityFiles(agent).load()
         assert str(first.spiffe_id) == f"spiffe://{DOMAIN}/gtm/agent/eu"
         assert len(first.bundle.x509_authorities) == 2
@@ -128,18 +128,18 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
         await until(lambda: IdentityFiles(agent).load().chain_pem == again.chain_pem)
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
-    await WorkloadSource(socket, folders, 0.1).first()  # starts on what an earlier run has left
+    await WorkloadSource(socket, folders, 0.1).wait_for_svids()  # starts on what an earlier run has left
 
 
 async def test_why_there_is_no_identity_is_said(authority: Authority, tmp_path: Path) -> None:
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     source = WorkloadSource(socket, {tmp_path / "id": match_kinds(MANAGER)}, 2)
     with pytest.raises(ConfigError, match=r"api\.sock: no identity within 2 s: UNAVAILABLE"):
-        await source.first()
+        await source.wait_for_svids()
     async with serving(api, socket):
         with pytest.raises(ConfigError, match="PERMISSION_DENIED: no identity issued"):
-            await source.first()
+            await source.wait_for_svids()
         api.give(issue(authority, GATEWAY, "eu"))
         with pytest.raises(ConfigError, match=r"no identity for id among the SVIDs .*gtm/gateway/eu"):
-            await source.first()
+            await source.wait_for_svids()
     assert not (tmp_path / "id").exists()

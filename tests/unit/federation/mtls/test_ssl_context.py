@@ -125,8 +125,8 @@ async def call(address: tuple[str, int], context: ssl.SSLContext, name: str | No
 
 
 async def test_friends_talk(pki: LabPki) -> None:
-    async with serving(server_ssl_context(pki.manager(), allowed=AGENTS)) as (address, reached):
-        context = client_ssl_context(pki.agent("eu"), allowed=allow_kinds(CONTROL, "manager"))
+    async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
+        context = client_ssl_context(pki.agent("eu"), authorizer=allow_kinds(CONTROL, "manager"))
         assert await call(address, context) == f"hello {GOOD}".encode()
         assert reached == [GOOD]
 
@@ -134,7 +134,7 @@ async def test_friends_talk(pki: LabPki) -> None:
 @pytest.mark.parametrize("case", [*INTRUDERS, *NOT_ALLOWED])
 async def test_no_intruder_reaches_a_handler(pki: LabPki, case: str) -> None:
     shown = bring(pki, *(INTRUDERS | NOT_ALLOWED)[case])
-    async with serving(server_ssl_context(pki.manager(), allowed=AGENTS)) as (address, reached):
+    async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
         with contextlib.suppress(ssl.SSLError, ConnectionError):
             assert await call(address, careless_client(pki, shown)) == b""
         with contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -149,7 +149,7 @@ async def test_no_client_talks_to_an_impostor(pki: LabPki, case: str) -> None:
     impostor.load_cert_chain(*bring(pki, *(INTRUDERS | NOT_ALLOWED)[case]))
     async with serving(impostor) as (address, _):
         with pytest.raises(ssl.SSLError):
-            await call(address, client_ssl_context(pki.agent("eu"), allowed=AGENTS))
+            await call(address, client_ssl_context(pki.agent("eu"), authorizer=AGENTS))
 
 
 async def test_without_a_narrower_rule_the_own_trust_domain_is_let_in(pki: LabPki) -> None:
@@ -162,7 +162,7 @@ async def test_without_a_narrower_rule_the_own_trust_domain_is_let_in(pki: LabPk
 
 
 async def test_where_no_certificate_is_needed_a_bad_one_is_still_refused(pki: LabPki) -> None:
-    context = server_ssl_context(pki.manager(), require_client=False)
+    context = server_ssl_context(pki.manager(), require_client_certificate=False)
     async with serving(context) as (address, reached):
         assert await call(address, careless_client(pki, None)) == b"hello "
         with contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -172,13 +172,13 @@ async def test_where_no_certificate_is_needed_a_bad_one_is_still_refused(pki: La
 
 def test_the_check_holds_under_uvloop(pki: LabPki) -> None:
     async def both_ways() -> None:
-        async with serving(server_ssl_context(pki.manager(), allowed=AGENTS)) as (address, reached):
+        async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
             assert await call(address, client_ssl_context(pki.agent("eu"))) == f"hello {GOOD}".encode()
             with contextlib.suppress(ssl.SSLError, ConnectionError):
                 assert await call(address, client_ssl_context(pki.dns("d1"))) == b""
             assert reached == [GOOD]
             with pytest.raises(ssl.SSLError):
-                await call(address, client_ssl_context(pki.agent("eu"), allowed=AGENTS))
+                await call(address, client_ssl_context(pki.agent("eu"), authorizer=AGENTS))
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(both_ways())
@@ -203,10 +203,10 @@ async def test_rotation_and_removed_anchors_take_effect_on_the_next_handshake(
         # The whole trust domain moves to another authority: first the server, then the client.
         moved = tmp_path / "moved"
         Authority.create(moved, CONTROL)
-        issue_identity(moved, "manager", "m1", manager.folder)
+        issue_identity(moved, "manager", "m1", manager.directory)
         with contextlib.suppress(ssl.SSLError, ConnectionError):
             assert await call(address, client) == b""
-        issue_identity(moved, "agent", "eu", agent.folder)
+        issue_identity(moved, "agent", "eu", agent.directory)
         assert await call(address, client) == f"hello {GOOD}".encode()
         # A broken change keeps the last good one in force.
         manager.svid_path.write_bytes(b"broken")
@@ -224,7 +224,7 @@ async def test_aiohttp_serves_and_asks_with_these_contexts(pki: LabPki) -> None:
     await runner.setup()
     try:
         site = web.TCPSite(
-            runner, "127.0.0.1", 0, ssl_context=server_ssl_context(pki.manager(), allowed=AGENTS)
+            runner, "127.0.0.1", 0, ssl_context=server_ssl_context(pki.manager(), authorizer=AGENTS)
         )
         await site.start()
         url = f"https://127.0.0.1:{runner.addresses[0][1]}/.gtm/ready"
@@ -326,9 +326,9 @@ async def test_grpc_rotates_without_restart(pki: LabPki, tmp_path: Path) -> None
         assert await grpc_call(port, old) is grpc.StatusCode.OK
         moved = tmp_path / "moved"
         Authority.create(moved, CONTROL)
-        issue_identity(moved, "manager", "m1", manager.folder, dns_names=["manager.gtm.internal"])
+        issue_identity(moved, "manager", "m1", manager.directory, dns_names=["manager.gtm.internal"])
         assert await grpc_call(port, old) is grpc.StatusCode.UNAVAILABLE
-        issue_identity(moved, "agent", "eu", agent.folder)
+        issue_identity(moved, "agent", "eu", agent.directory)
         assert await grpc_call(port, grpc_channel_credentials(agent)) is grpc.StatusCode.OK
         assert reached == [(GOOD,), (GOOD,)]
 
@@ -364,5 +364,5 @@ def test_exact_rules() -> None:
 def test_replaced_identities_differ(pki: LabPki) -> None:
     files = pki.agent("eu")
     before = files.current()
-    write_identity(files.folder, pki.control.issue(before.spiffe_id))
+    write_identity(files.directory, pki.control.issue(before.spiffe_id))
     assert files.current().key_pem != before.key_pem

@@ -30,7 +30,7 @@ def stage(tmp_path):
 
 async def play(stage, act, **options):
     observing = asyncio.get_running_loop().create_future()
-    return await play_to_result(stage, DemoStep(name="step", act=act, **options), observing)
+    return await play_to_result(stage, DemoStep(name="step", run=act, **options), observing)
 
 
 def step_with(records, **options):
@@ -108,8 +108,8 @@ async def test_only_a_failure_during_a_stall_is_repeated(stage, failed_calls, la
 
 async def test_a_recovery_step_names_the_step_that_it_needs(stage):
     [chapter] = [chapter for chapter in CHAPTERS if chapter.name == "cluster-back"]
-    assert (await play(stage, chapter.act)).faults == ["eu is running; run cluster-killed before this step"]
+    assert (await play(stage, chapter.run)).faults == ["eu is running; run cluster-killed before this step"]
 
 
 def test_the_tour_repeats_no_step():
-    assert not any(chapter.repeatable for chapter in TOUR)
+    assert not any(chapter.is_repeatable for chapter in TOUR)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gtm.lab.faults.clock_skew import sweep_clocks
+from gtm.lab.faults.clock_skew import remove_faketime_leftovers
 from gtm.lab.faults.injector import FaultServer, LabFaults
 from gtm.lab.faults.network_partition import Links
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
@@ -129,7 +129,7 @@ def test_what_killed_processes_shared_is_swept_up(tmp_path: Path) -> None:
     for process in (ended, running):
         (tmp_path / f"faketime_shm_{process}").touch()
         (tmp_path / f"sem.faketime_sem_{process}").touch()
-    sweep_clocks(tmp_path)
+    remove_faketime_leftovers(tmp_path)
     assert {each.name for each in tmp_path.iterdir()} == {
         f"faketime_shm_{running}",
         f"sem.faketime_sem_{running}",

@@ -6,11 +6,13 @@ import secrets
 
 import pytest
 
-from gtm.lab.faults.network_partition import Links, missing_for_cuts
+from gtm.lab.faults.network_partition import Links, partition_unsupported_reason
 from gtm.lab.topology import make_topology
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.skipif(bool(missing_for_cuts()), reason=missing_for_cuts() or "never")
+pytestmark = pytest.mark.skipif(
+    bool(partition_unsupported_reason()), reason=partition_unsupported_reason() or "never"
+)
 HELD = "exec 3<>/dev/tcp/127.0.12.1/{port}; echo up; read -r line <&3; echo $line"
 TRIES = "exec 3<>/dev/tcp/127.0.12.1/{port}; echo up"
 

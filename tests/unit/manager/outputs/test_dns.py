@@ -104,13 +104,15 @@ async def test_a_bad_zone_leaves_the_last_good_one_and_is_told() -> None:
 
 async def test_a_zone_is_signed_where_its_document_and_a_key_say_so(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no such directory"):
-        AnswerOutput(Workers(), CollectorRegistry(), state_age_s=Clock().read, key_folder=tmp_path / "none")
+        AnswerOutput(
+            Workers(), CollectorRegistry(), state_age_s=Clock().read, key_directory=tmp_path / "none"
+        )
     workers, registry = Workers(), CollectorRegistry()
-    output = AnswerOutput(workers, registry, state_age_s=Clock().read, key_folder=tmp_path)
+    output = AnswerOutput(workers, registry, state_age_s=Clock().read, key_directory=tmp_path)
     task = asyncio.create_task(output.run())
     try:
         world = _world(GOOD, dnssec={})
-        assert not (await _published(output, workers, next_cycle(Cycle(), world))).signed
+        assert not (await _published(output, workers, next_cycle(Cycle(), world))).has_signed_zone
         assert "this node has no key" in output.findings[0]
         write_keys(tmp_path, [active_pair("e.test")], 3600)
         world = _world(GOOD + "a 60 A 192.0.2.2\n", world, 3, dnssec={"signatureValidity": "30d"})
@@ -120,7 +122,7 @@ async def test_a_zone_is_signed_where_its_document_and_a_key_say_so(tmp_path: Pa
         assert signing.validity_s == 30 * 86400
         assert not output.findings
         world = _world(GOOD, world, 4)
-        assert not (await _published(output, workers, next_cycle(Cycle(), world))).signed
+        assert not (await _published(output, workers, next_cycle(Cycle(), world))).has_signed_zone
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -106,7 +106,7 @@ async def test_of_two_managers_one_publishes_and_the_other_follows_it(
         await until(in_state(two, "elsewhere"))
         assert view(two).leader == "m1"
         two.publish(cycle(documents, "web", "stale"))
-        two.look_again("corp")
+        two.reconcile_now("corp")
     assert published(tmp_path) == {"corp.web"}
     async with running(store, "m2") as two:
         two.publish(cycle(documents, "api", "web"))
@@ -141,12 +141,12 @@ async def test_held_names_are_told_until_somebody_lets_them_go(store: MemoryStor
         output.publish(cycle(documents, "e"))
         await until(in_state(output, "held"))
         assert "the records of 4 names is pending: corp.a.example.com" in output.faults[0]
-        once = output.once("corp")
+        once = output.publish_function("corp")
         assert once
         assert len((await once(dry_run=True, force=True)).changes) == 4  # type: ignore[attr-defined]
         assert len(published(tmp_path)) == 5
         await once(dry_run=False, force=True)
-        output.look_again("corp")
+        output.reconcile_now("corp")
         await until(in_state(output, "published"))
         assert published(tmp_path) == {"corp.e"}
 
@@ -159,11 +159,11 @@ async def test_of_two_publications_of_one_owner_into_one_zone_the_older_runs(sto
         states = {view.name: view.state for view in output.views()}
         assert states["two"] == "refused"
         assert "refused" not in {states["one"], states["third"]}
-        once = output.once("two")
+        once = output.publish_function("two")
         assert once
         with pytest.raises(ConfigError, match="publication one has the same server"):
             await once(dry_run=False, force=False)
-        assert output.once("none") is None
+        assert output.publish_function("none") is None
 
 
 async def test_a_manager_that_is_not_synced_with_etcd_writes_nothing(store, tmp_path):
@@ -177,7 +177,7 @@ async def test_a_manager_that_is_not_synced_with_etcd_writes_nothing(store, tmp_
         await until(in_state(output, "failing"))
         assert "not synced with etcd" in output.faults[0]
         with pytest.raises(PublishFault, match="not synced with etcd"):
-            await output.once("corp")(dry_run=False, force=True)
+            await output.publish_function("corp")(dry_run=False, force=True)
         assert published(tmp_path) == {"corp.web"}
         synced.set()
         await until(lambda: published(tmp_path) == {"corp.old"})

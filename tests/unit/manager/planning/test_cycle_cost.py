@@ -89,8 +89,8 @@ def test_replanning_one_service_costs_the_same_with_any_number_of_services() -> 
     def lines(world: World) -> int:
         memory, changed = replan(None, world).memory, _report(world, healthy=0)
         memory.digest()
-        assert replan(memory, changed).changed == {FIRST}
-        work = partial(replan, memory, changed, at_once=True)
+        assert replan(memory, changed).changed_services == {FIRST}
+        work = partial(replan, memory, changed, removals_only=True)
         return lines_run(work) + lines_run(work().memory.digest)
 
     assert lines(_fleet(MANY)) == lines(_fleet(FEW))
@@ -132,11 +132,11 @@ def test_a_reused_cost_matrix_equals_a_new_one() -> None:
     moved = world.evolve(documents=world.documents.set(cluster.key, elsewhere))
     worlds = [world, moved, _without_cluster(world, "c003"), _without_cluster(world, "c011"), World()]
     for before, after in permutations(worlds, 2):
-        reused, new = fleet_inputs_of(after, fleet_inputs_of(before)).prices, fleet_inputs_of(after).prices
+        reused, new = fleet_inputs_of(after, fleet_inputs_of(before)).costs, fleet_inputs_of(after).costs
         assert (reused.rows, reused.columns) == (new.rows, new.columns)
-        assert (reused.matrix.tolist(), reused.crosses.tolist()) == (
+        assert (reused.matrix.tolist(), reused.crosses_region.tolist()) == (
             new.matrix.tolist(),
-            new.crosses.tolist(),
+            new.crosses_region.tolist(),
         )
 
 

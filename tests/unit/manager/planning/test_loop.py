@@ -52,7 +52,9 @@ async def _planning(
 ) -> AsyncIterator[Planner]:
     registry = registry or CollectorRegistry()
     follower = Follower(store, registry=registry)
-    planner = Planner(store, follower, outputs, name="m1", silence_after_s=15, registry=registry, make=make)
+    planner = Planner(
+        store, follower, outputs, name="m1", silence_after_s=15, registry=registry, make_cycle=make
+    )
     task = asyncio.create_task(planner.run())
     try:
         yield planner
@@ -104,13 +106,13 @@ async def test_a_world_that_cant_be_planned_leaves_the_last_plan_and_is_caught_u
             stood = planner.cycle.digest
             broken = True
             await store.commit([], _documents("us"))
-            await until(lambda: bool(planner.fault))
+            await until(lambda: bool(planner.error))
             assert planner.cycle.digest == stood
             assert not planner.settled
-            assert planner.fault == "ZeroDivisionError: a world of naught"
+            assert planner.error == "ZeroDivisionError: a world of naught"
             broken = False
             # Nothing but time changes from now on: what failed must not be forgotten.
-            await until(lambda: not planner.fault)
+            await until(lambda: not planner.error)
             assert set(planner.cycle.plan.clusters) == {"eu", "us"}
     assert "plan_failed" in [line["event"] for line in logs]
 
@@ -222,7 +224,7 @@ async def test_a_withheld_plan_is_published_if_the_next_plan_fails() -> None:
 
     async with _planning(store, sink, make=make) as planner:
         await _return(store, planner)
-        await until(lambda: bool(planner.fault) and sink.cycles[-1] is planner.cycle)
+        await until(lambda: bool(planner.error) and sink.cycles[-1] is planner.cycle)
         assert _waits(sink.cycles[-1])
         broken = False
         await until(lambda: planner.settled and sink.cycles[-1] is planner.cycle)

@@ -140,7 +140,7 @@ async def test_a_change_is_saved_soon_and_the_last_one_on_the_way_out(
     store, seen, registry = MemoryStore(), Seen(), CollectorRegistry()
     follower = Follower(store, registry=registry)
     following = asyncio.create_task(follower.run(seen))
-    saving = asyncio.create_task(WorldSaver(file, follower, registry, look_every_s=0.5).run())
+    saving = asyncio.create_task(WorldSaver(file, follower, registry, check_interval_s=0.5).run())
     path = tmp_path / "state" / "world"
     await store.commit([], [Put("config/cluster/_/eu", codec.encode(cluster("eu")))])
     await _until_saved(path, 0)
@@ -161,7 +161,7 @@ async def test_time_alone_is_saved_on_the_way_out(file: WorldFile, tmp_path: Pat
     store, seen, registry = MemoryStore(), Seen(), CollectorRegistry()
     follower = Follower(store, registry=registry)
     following = asyncio.create_task(follower.run(seen))
-    saving = asyncio.create_task(WorldSaver(file, follower, registry, look_every_s=0.01).run())
+    saving = asyncio.create_task(WorldSaver(file, follower, registry, check_interval_s=0.01).run())
     await store.commit([], [Put("config/cluster/_/eu", codec.encode(cluster("eu")))])
     await _until_saved(tmp_path / "state" / "world", 0)
     await store.commit([], [Put(keys.CLOCK, codec.encode(5.0))])
@@ -181,8 +181,8 @@ async def test_what_is_held_while_the_store_is_away_gets_no_younger(file: WorldF
     mark = path.stat().st_mtime_ns
     store, registry = MemoryStore(), CollectorRegistry()
     store.interrupt()
-    follower = Follower(store, initial=_world(), registry=registry)
-    saver = WorldSaver(file, follower, registry, look_every_s=0.01, confirm_every_s=0.0)
+    follower = Follower(store, initial_world=_world(), registry=registry)
+    saver = WorldSaver(file, follower, registry, check_interval_s=0.01, refresh_interval_s=0.0)
     saving = asyncio.create_task(saver.run())
     with pytest.raises(TimeoutError):
         await until(lambda: path.stat().st_mtime_ns != mark, deadline_s=0.5)
@@ -197,7 +197,7 @@ async def test_a_full_disk_is_metered_and_tried_again(file: WorldFile, tmp_path:
     store, seen, registry = MemoryStore(), Seen(), CollectorRegistry()
     follower = Follower(store, registry=registry)
     following = asyncio.create_task(follower.run(seen))
-    saving = asyncio.create_task(WorldSaver(file, follower, registry, look_every_s=0.01).run())
+    saving = asyncio.create_task(WorldSaver(file, follower, registry, check_interval_s=0.01).run())
     await until(lambda: bool(registry.get_sample_value("gtm_planner_state_save_failures_total")))
     blocked.rmdir()
     await _until_saved(tmp_path / "state" / "world", 0)

@@ -15,8 +15,8 @@ async def test_a_record_that_was_altered_by_hand_is_named() -> None:
     watch = AuditWatch(store, Follower(store, registry=CollectorRegistry()))
     records = next_records(Head(), {"who": "ann"})
     await store.commit([], records)
-    await watch.look()
-    assert watch.faults == ()
+    await watch.check()
+    assert watch.chain_errors == ()
     await store.commit([], [Put(records[0].key, b"not a record")])
-    await watch.look()
-    assert [fault.partition(":")[0] for fault in watch.faults] == [records[0].key]
+    await watch.check()
+    assert [fault.partition(":")[0] for fault in watch.chain_errors] == [records[0].key]

@@ -59,7 +59,7 @@ async def _publishing(store: MemoryStore, identity: IdentityFiles) -> AsyncItera
     follower = Follower(store, registry=CollectorRegistry())
     tasks = [
         asyncio.create_task(follower.run(seen)),
-        asyncio.create_task(publish_own_bundle(identity, store, follower, look_every_s=0.02)),
+        asyncio.create_task(publish_own_bundle(identity, store, follower, check_interval_s=0.02)),
     ]
     try:
         yield seen
@@ -85,7 +85,7 @@ async def test_two_managers_with_different_files_come_to_rest(tmp_path: Path) ->
     pki, store = make_pki(tmp_path), MemoryStore()
     old, new = pki.manager("m1"), pki.manager("m2")
     other = Authority.create(tmp_path / "other", CONTROL).bundle()
-    path = new.folder / "bundle.pem"
+    path = new.directory / "bundle.pem"
     path.write_bytes(path.read_bytes() + other.pem())
     async with _publishing(store, old) as seen, _publishing(store, new):
         await seen.until(lambda world: CONTROL in world.trust and other_in(world.trust[CONTROL], other))

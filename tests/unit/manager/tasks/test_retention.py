@@ -42,7 +42,7 @@ class StoreOwner:
 async def numbers(store):
     return [
         audit_log.sequence_of(entry.key)
-        for entry in (await store.list("audit/", skip=[audit_log.HEAD])).entries
+        for entry in (await store.list("audit/", skip_prefixes=[audit_log.HEAD])).entries
     ]
 
 
@@ -71,25 +71,25 @@ async def test_a_long_backlog_is_pruned_to_the_count_and_the_rest_verifies():
     )
     restarted = audit_watch(store)
     await catch_up(restarted)
-    assert restarted.faults == ()
+    assert restarted.chain_errors == ()
 
 
 async def test_the_byte_limit_holds_and_the_newest_record_always_stays():
     store = MemoryStore()
     watch = audit_watch(store, audit_bytes=1_000_000)
-    await add_records(store, 150, size=95_000)
+    await add_records(store, 150, payload_bytes=95_000)
     await catch_up(watch)
     assert await numbers(store) == list(range(141, 151))
-    await add_records(store, 1, size=1_200_000)
+    await add_records(store, 1, payload_bytes=1_200_000)
     await catch_up(watch)
-    assert (await numbers(store), watch.faults) == ([151], ())
+    assert (await numbers(store), watch.chain_errors) == ([151], ())
 
 
 @pytest.mark.parametrize("limits", [{}, {"audit_records": None, "audit_bytes": None, "drill_records": None}])
 async def test_a_modest_history_is_not_touched(limits):
     store = MemoryStore()
-    await add_records(store, 3000, size=1000)
-    await add_drills(store, range(400), size=10_000)
+    await add_records(store, 3000, payload_bytes=1000)
+    await add_drills(store, range(400), payload_bytes=10_000)
     before = (await store.list()).revision
     await catch_up(audit_watch(store, **limits))
     assert (await store.list()).revision == before
@@ -117,8 +117,8 @@ async def test_tampering_with_a_pruned_log_is_detected_and_blocks_no_change(name
     store, running = await pruned_log()
     await store.commit([], TAMPERING[name])
     for watch in (running, audit_watch(store)):
-        await watch.look()
-        assert watch.faults
+        await watch.check()
+        assert watch.chain_errors
     before = (await store.list("audit/0")).entries
     await transactions.record(store, World(), ANN, "note", {})
     assert (await store.list("audit/0")).entries[:-1] == before, "no record is overwritten"
@@ -141,7 +141,7 @@ async def test_a_forged_head_does_not_make_retention_delete_the_log():
     watch = audit_watch(store, audit_records=20)
     await catch_up(watch)
     assert await numbers(store) == [*range(21, 31), 900000000001]
-    assert watch.faults
+    assert watch.chain_errors
 
 
 async def test_managers_that_prune_beside_a_writer_report_no_fault():
@@ -191,7 +191,7 @@ async def test_drills_are_pruned_by_count_and_by_bytes_and_truncation_is_detecte
     await add_drills(store, range(130))
     await catch_up(watch)
     assert await drills(store) == list(range(120, 130))
-    await add_drills(store, range(130, 160), size=30_000)
+    await add_drills(store, range(130, 160), payload_bytes=30_000)
     await catch_up(watch)
     assert await drills(store) == [157, 158, 159]
     await store.commit([], [Delete(report_key(drill_id(157)))])

@@ -9,7 +9,7 @@ from gtm.model.document_base import Metadata
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.service_policies import translate_services
-from tests.support.policy_documents import with_documents, written
+from tests.support.policy_documents import sample_document, with_documents
 
 
 def test_equal_resources_with_a_different_key_order_are_recomputed() -> None:
@@ -18,16 +18,19 @@ def test_equal_resources_with_a_different_key_order_are_recomputed() -> None:
 
     memo = Memo()
     for order in ("ab", "ba"):
-        memo = memo.following()
+        memo = memo.next_generation()
         assert memo.call("", keys, [Metadata(name="a", labels=dict.fromkeys(order, ""))]) == order
 
 
 def test_a_changed_resource_does_not_rebuild_other_services_policies() -> None:
     kinds = ("GlobalService", "DestinationRule", "VirtualService", "AuthorizationPolicy", "Telemetry")
-    world, memo = with_documents(World(), [written(kind, name) for kind in kinds for name in "ab"]), Memo()
+    world, memo = (
+        with_documents(World(), [sample_document(kind, name) for kind in kinds for name in "ab"]),
+        Memo(),
+    )
     (first, _), _ = translate_services(world, (), memo)
     for kind in kinds:
-        world, memo = with_documents(world, [written(kind, "b", number=2)]), memo.following()
+        world, memo = with_documents(world, [sample_document(kind, "b", number=2)]), memo.next_generation()
         assert translate_services(world, (), memo)[0][0] is first
 
 
@@ -53,9 +56,9 @@ def test_an_item_is_done_again_where_its_question_is_touched(
         return question(table)
 
     for table in ({}, {"a": 1}, {"a": 1}, {"a": 1, "b": 1}, {"a": 2, "b": 1}, {}):
-        memo = memo.following()
+        memo = memo.next_generation()
         calls.append(0)
-        assert memo.each(ask, {"x": "x"}, table).get("x") == question(table)
+        assert memo.map_items(ask, {"x": "x"}, table).get("x") == question(table)
     assert calls == again
 
 
@@ -64,7 +67,7 @@ def test_groups_follow_their_items_and_leave_the_reading_before_alone() -> None:
         return {letter: word.count(letter) for letter in word}
 
     memo = Memo()
-    first = memo.gather(letters, {1: "ab", 2: "bc"})
-    assert memo.following().gather(letters, {1: "bb", 3: "d"}) == {"b": {1: 2}, "d": {3: 1}}
-    assert memo.following().gather(letters, {1: "ab", 2: "bc"}) is first
+    first = memo.map_grouped(letters, {1: "ab", 2: "bc"})
+    assert memo.next_generation().map_grouped(letters, {1: "bb", 3: "d"}) == {"b": {1: 2}, "d": {3: 1}}
+    assert memo.next_generation().map_grouped(letters, {1: "ab", 2: "bc"}) is first
     assert first == {"a": {1: 1}, "b": {1: 1, 2: 1}, "c": {2: 1}}

@@ -42,10 +42,10 @@ def test_the_locality_setting_is_kept_and_other_fields_are_reported() -> None:
     documents, findings = load_documents(RULE)
     (rule,) = documents
     assert isinstance(rule, DestinationRule)
-    assert rule.setting is not None
-    assert rule.setting.failover[0].to == "region2"
-    assert rule.setting.failover_priority == ("topology.istio.io/network", "version=v1")
-    assert rule.setting.distribute[0].to == {"region1/zone1/*": 80, "region2/*": 20}
+    assert rule.locality_setting is not None
+    assert rule.locality_setting.failover[0].to == "region2"
+    assert rule.locality_setting.failover_priority == ("topology.istio.io/network", "version=v1")
+    assert rule.locality_setting.distribute[0].to == {"region1/zone1/*": 80, "region2/*": 20}
     assert {finding.severity for finding in findings} == {Severity.WARNING}
     assert [(finding.path, finding.line) for finding in findings] == [
         ("spec.trafficPolicy.connectionPool.http.useClientProtocol", 7),

@@ -11,7 +11,12 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.multicluster_service import Export, ExportedPort
 from gtm.model.report import LocalityHealth, Served, ServicePort, ServiceReport
 from gtm.model.world import World
-from gtm.policy.multicluster.implicit_services import FIRST_PORT, IMPLIED_BY_ANNOTATION, PORTS, is_implied
+from gtm.policy.multicluster.implicit_services import (
+    FIRST_PORT,
+    IMPLIED_BY_ANNOTATION,
+    PORT_COUNT,
+    is_implied,
+)
 from tests.support.gateway_world import cluster_document, service_document
 
 WEB, SQL = ServiceKey("shop", "web"), ServiceKey("shop", "sql")
@@ -89,12 +94,12 @@ def test_health_changes_no_document() -> None:
 def test_each_port_that_isn_t_http_has_one_of_the_gateways_for_itself() -> None:
     services = {name: Map({"eu": report(f"2026-{age}", POSTGRES)}) for age, name in enumerate("abcdefgh", 1)}
     found = next_cycle(Cycle(), world(**services)).world.global_services()
-    ports = {key.name: document.spec.ports[0].listens_at for key, document in found.items()}
+    ports = {key.name: document.spec.ports[0].dedicated_gateway_port for key, document in found.items()}
     assert len(set(ports.values())) == len(services)
-    assert all(FIRST_PORT <= port < FIRST_PORT + PORTS for port in ports.values())
+    assert all(FIRST_PORT <= port < FIRST_PORT + PORT_COUNT for port in ports.values())
     del services["d"]
     later = next_cycle(Cycle(), world(**services)).world.global_services()
-    assert {key.name: document.spec.ports[0].listens_at for key, document in later.items()} == {
+    assert {key.name: document.spec.ports[0].dedicated_gateway_port for key, document in later.items()} == {
         name: port for name, port in ports.items() if name != "d"
     }
 

@@ -99,14 +99,14 @@ def test_the_oldest_export_counts(
 ) -> None:
     for exports in ({"us": first, "eu": second}, {"eu": second, "us": first}):
         merged = merge_exports(exports)
-        assert merged.first == first, section
+        assert merged.oldest == first, section
         assert merged.ports == ports, section
         assert tuple(one.reason for one in merged.conflicts) == reasons, section
         assert all("us" in one.message and "eu" in one.message for one in merged.conflicts), section
 
 
 def test_exports_of_equal_age_are_ordered_by_cluster_name() -> None:
-    assert merge_exports({"us": export(OLD, headless=True), "eu": export(OLD)}).first == export(OLD)
+    assert merge_exports({"us": export(OLD, headless=True), "eu": export(OLD)}).oldest == export(OLD)
 
 
 def test_where_endpoints_have_a_port_is_no_conflict() -> None:

@@ -21,7 +21,7 @@ from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
 from gtm.policy.translate.authorization import security_of, selects_service
 from tests.support.gateway_world import policy_document, service_document
-from tests.support.policy_documents import written
+from tests.support.policy_documents import sample_document
 
 SERVICE = """
 apiVersion: gtm.internal/v1alpha1
@@ -96,7 +96,7 @@ def test_a_policy_on_trial_only_counts(action: str, value: str, is_tried: bool) 
 def condition(rules: str) -> object:
     found = security(text("AuthorizationPolicy", f"{{rules: {rules}}}")).allow
     assert found is not None
-    return found[0].when
+    return found[0].condition
 
 
 def test_identities_are_whole_and_never_one_of_two_names() -> None:
@@ -321,7 +321,7 @@ def test_a_token_counts_only_where_its_header_is_left() -> None:
     def left(*headers: str) -> object:
         allow = held.without_token_headers(headers).allow
         assert allow is not None
-        return allow[0].when
+        return allow[0].condition
 
     assert left("x-other") == claim
     assert left("x-token") == All((claim, Check(RequestAttribute.CLAIM, "exact", "a", ("iss",))))
@@ -366,7 +366,7 @@ spec: {trustDomain: eu.test, locality: {region: eu}}
 )
 def test_callers_are_judged_by_the_trust_domains_that_there_are(source: str, message: str) -> None:
     policy = text("AuthorizationPolicy", f"{{rules: [{{from: [{{source: {{{source}}}}}]}}]}}")
-    findings = analyze([*load(policy, CLUSTER), written("Federation", "partner")])
+    findings = analyze([*load(policy, CLUSTER), sample_document("Federation", "partner")])
     found = [each.message for each in findings if each.document.startswith("AuthorizationPolicy")]
     assert [message in each for each in found] == ([True] if message else [])
     assert not any("has trust domain" in each.message for each in analyze(load(policy)))

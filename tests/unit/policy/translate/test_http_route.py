@@ -140,7 +140,7 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
                 "fraction: {numerator: 1, denominator: 1000}}}], backendRefs: [{name: web}]"
             ),
             "mirrors",
-            (Mirror(service=CART, parts=1000),),
+            (Mirror(service=CART, per_million=1000),),
         ),
     ],
 )
@@ -163,7 +163,7 @@ def test_a_service_may_be_named_in_several_ways(ref: str, service: ServiceKey | 
 
 
 def test_a_rule_without_a_weighted_backend_responds_with_500() -> None:
-    answer = one("backendRefs: [{name: web, weight: 0}]").answer
+    answer = one("backendRefs: [{name: web, weight: 0}]").direct_response
     assert answer is not None
     assert answer.status == 500
 

@@ -11,7 +11,7 @@ from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
 from gtm.policy.translate.mixer_quota import quota_limits, read_mixer
 from gtm.policy.translate.rate_limit import translate_rate_limits
-from tests.support.bookinfo import HANDLER, INSTANCE, OLDER, QUOTAS, RULE, SERVICE, SPEC
+from tests.support.bookinfo import HANDLER, INSTANCE, LEGACY_QUOTAS, QUOTAS, RULE, SERVICE, SPEC
 from tests.support.gateway_world import service_document
 
 
@@ -26,8 +26,8 @@ def service(limits: str) -> GlobalService:
 def test_the_fleets_limit_is_divided_between_its_gateways() -> None:
     document = service("{rules: [{name: a, requests: 10, per: 1s, burst: 7, of: fleet}]}")
     alone, shared = (translate_rate_limits(document, count).limits[0] for count in (0, 4))
-    assert (alone.requests, alone.per_s, alone.burst) == (10, 1.0, 7)
-    assert (shared.requests, shared.per_s, shared.burst) == (10, 4.0, 2)
+    assert (alone.requests, alone.window_s, alone.burst) == (10, 1.0, 7)
+    assert (shared.requests, shared.window_s, shared.burst) == (10, 4.0, 2)
 
 
 def test_without_limits_there_are_none() -> None:
@@ -45,9 +45,9 @@ def limited(text: str) -> tuple[Limit, ...]:
 
 
 def test_the_suggested_replacement_divides_the_amount_by_the_request_cost() -> None:
-    (limit,) = limited(OLDER)
-    assert (limit.requests, limit.per_s, limit.burst, limit.cost) == (4, 3600.0, 4, 2)
-    hints = [each.hint for each in analyze([*load_documents(OLDER)[0], load_service()])]
+    (limit,) = limited(LEGACY_QUOTAS)
+    assert (limit.requests, limit.window_s, limit.burst, limit.cost) == (4, 3600.0, 4, 2)
+    hints = [each.hint for each in analyze([*load_documents(LEGACY_QUOTAS)[0], load_service()])]
     assert any("requests: 4, per: 2h, burst: 2, eachClient: {header: x-forwarded-for}" in h for h in hints)
 
 
@@ -90,7 +90,7 @@ def test_expressions_are_read_and_never_guessed() -> None:
     header, cookie = Attribute("request.headers", "x-a"), Attribute("request.headers", "cookie")
     assert parse_value('(request.headers["X-A"] | "none")') == (header, "none")
     assert parse_condition('match(request.headers["cookie"], "a=*") == false && !(true == false)') == (
-        AttributeComparison((cookie,), TextMatch("prefix", "a="), wanted=False),
+        AttributeComparison((cookie,), TextMatch("prefix", "a="), should_match=False),
     )
     for wrong in ("1 + 2", "match(a.b)", 'a.b == "x" || c.d == "y"', "false", ")(", '"'):
         with pytest.raises(ValueError, match=r"."):

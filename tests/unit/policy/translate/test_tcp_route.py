@@ -74,9 +74,12 @@ spec: {{parentRefs: [{{name: front}}], hostnames: [{hosts}], rules: [{{backendRe
 
 def test_the_more_specific_server_name_comes_first_regardless_of_age() -> None:
     wide, exact = tls_route("wide", '"*.example.com"'), tls_route("exact", "a.example.com")
-    assert [rule.names for rule in led(wide + exact)[VAULT, 443]] == [("a.example.com",), ("*.example.com",)]
+    assert [rule.server_names for rule in led(wide + exact)[VAULT, 443]] == [
+        ("a.example.com",),
+        ("*.example.com",),
+    ]
     both = tls_route("both", '"*.example.com", b.example.com')
-    assert [rule.names for rule in led(both + exact)[VAULT, 443]] == [
+    assert [rule.server_names for rule in led(both + exact)[VAULT, 443]] == [
         ("b.example.com",),
         ("a.example.com",),
         ("*.example.com",),
@@ -87,4 +90,7 @@ kind: VirtualService
 metadata: {{namespace: shop, name: vault}}
 spec: {{hosts: [vault], tls: [{{match: {matches}, route: [{{destination: {{host: vault}}}}]}}]}}
 """
-    assert [rule.names for rule in led(virtual)[VAULT, 443]] == [("a.example.com",), ("*.example.com",)]
+    assert [rule.server_names for rule in led(virtual)[VAULT, 443]] == [
+        ("a.example.com",),
+        ("*.example.com",),
+    ]

@@ -205,7 +205,7 @@ def test_a_route_says_where_how_often_and_how_long(directory: HostIndex) -> None
         90.0,
         Retry(attempts=4, per_try_s=0.5, conditions=("5xx",), codes=(429,)),
     )
-    assert [(each.service, each.parts) for each in rule.mirrors] == [(CART, MILLION // 1000)]
+    assert [(each.service, each.per_million) for each in rule.mirrors] == [(CART, MILLION // 1000)]
     assert longest_timeouts({WEB: (group,)}) == {CART: 90.0, WEB: 90.0}
 
 

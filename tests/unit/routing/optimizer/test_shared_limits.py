@@ -216,7 +216,7 @@ def test_planning_again_under_ceilings_is_planning_anew(
     first, second = shop({"web": web, "cart": cart}, limits), shop({"web": later, "cart": cart}, other)
     memory = replan(None, first).memory
     if at_once:
-        memory = replan(memory, second, at_once=True).memory
+        memory = replan(memory, second, removals_only=True).memory
     found = replan(memory, second)
     assert found.plan == compute_plan(second)[0]
     assert found.memory.digest() == found.plan.digest()

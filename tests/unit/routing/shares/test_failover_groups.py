@@ -108,4 +108,7 @@ def test_a_service_whose_reports_are_doubted_pulls_nobody() -> None:
 def test_the_whole_group_is_planned_again() -> None:
     now = settle_ledgers(shop(web=FINE, cart=FINE))
     memory = replan(None, now).memory
-    assert replan(memory, now.evolve(services=now.services.set(CART, reports(SICK)))).changed == {WEB, CART}
+    assert replan(memory, now.evolve(services=now.services.set(CART, reports(SICK)))).changed_services == {
+        WEB,
+        CART,
+    }

@@ -17,9 +17,9 @@ from gtm.routing.shares.istio_locality import (
     distribute_weights,
     istio_priorities,
     label_level,
+    labelled_locality,
     locality_level,
     matches_locality,
-    place_of,
 )
 from tests.unit.routing.worlds import cluster_source, plan, route, shares, world
 
@@ -132,14 +132,14 @@ def test_a_source_without_labels_isnt_told_apart_by_them() -> None:
 
 
 def test_a_cluster_has_istios_topology_labels() -> None:
-    labels = place_of("eu", spot("r/z"), {"topology.istio.io/network": "shared"}).labels
+    labels = labelled_locality("eu", spot("r/z"), {"topology.istio.io/network": "shared"}).labels
     assert labels == {
         "topology.istio.io/cluster": "eu",
         "topology.istio.io/network": "shared",
         "topology.kubernetes.io/region": "r",
         "topology.kubernetes.io/zone": "z",
     }
-    assert place_of(None, spot(""), {}).labels == {}
+    assert labelled_locality(None, spot(""), {}).labels == {}
 
 
 @pytest.mark.parametrize(

@@ -10,17 +10,17 @@ from gtm.store.etcd.pagination import PAGE_BYTES, PageSize
 def test_pages_settle_at_the_byte_limit(value_bytes, keys) -> None:
     size = PageSize()
     for _ in range(4):
-        size.received([value_bytes] * size.keys)
-    assert size.keys == keys
+        size.received([value_bytes] * size.key_count)
+    assert size.key_count == keys
 
 
 def test_pages_stay_small_until_the_keys_of_a_late_page_are_read() -> None:
     size = PageSize()
-    size.keys = 1000
-    size.timed_out(alive=True)
+    size.key_count = 1000
+    size.timed_out(is_member_healthy=True)
     read = 0
     while read < 1000:
-        assert size.keys == 62
-        read += size.keys
-        size.received([100] * size.keys)
-    assert size.keys > 62
+        assert size.key_count == 62
+        read += size.key_count
+        size.received([100] * size.key_count)
+    assert size.key_count > 62

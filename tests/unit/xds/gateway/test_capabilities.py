@@ -22,7 +22,9 @@ from gtm.xds.resources.listener import listeners
 RECORDS: frozenset[Record] = frozenset(
     {Log(provider="file", target="/var/log/access"), Metrics(metrics=(Metric(name="REQUEST_COUNT"),))}
 )
-TOLD = FleetTelemetry(services=(ServiceTelemetry(client=ListenerTelemetry(known=RECORDS, told=RECORDS)),))
+TOLD = FleetTelemetry(
+    services=(ServiceTelemetry(client=ListenerTelemetry(declared_records=RECORDS, enabled_records=RECORDS)),)
+)
 
 
 def loggers(resource: Resource) -> list[str]:

@@ -39,7 +39,7 @@ def hear(
     """From a gateway that has some version of everything."""
     held = {kind: dict.fromkeys(named, "0") for kind, named in published.resources.items()}
     return record_acks_and_nacks(
-        memory, published, ClientStatus(connected=True, acknowledged=held, versions=whole, nacks=nacks)
+        memory, published, ClientStatus(connected=True, acknowledged=held, synced_versions=whole, nacks=nacks)
     )
 
 
@@ -70,7 +70,7 @@ def test_the_last_accepted_version_is_served_until_the_content_changes(
     assert revert_rejected(bad, memory)[0].of(kind)[name] == plain.of(kind)[name]
     mended, memory = revert_rejected(plain, memory)
     assert mended is not bad
-    assert memory.blamed == {}
+    assert memory.blamed_parts == {}
 
 
 def test_routes_of_other_services_go_on_beside_refused_ones(fleet: Fleet) -> None:
@@ -98,7 +98,7 @@ def test_the_document_that_is_new_is_blamed_and_none_where_no_patch_is(fleet: Fl
     blamed = hear(memory, changed, without(LISTENER), refusal(changed, LISTENER, "public"))
     assert tuple(blamed_documents(blamed, LISTENER)) == ("EnvoyFilter/istio-system/one",)
     plain = snapshot(fleet)
-    assert hear(NackRecoveryState(), plain, {}, refusal(plain, LISTENER, "public")).blamed == {}
+    assert hear(NackRecoveryState(), plain, {}, refusal(plain, LISTENER, "public")).blamed_parts == {}
 
 
 def test_a_gateway_keeps_its_unknown_routes_where_a_patch_of_all_is_refused(fleet: Fleet) -> None:
@@ -113,15 +113,15 @@ async def test_a_reverted_resource_is_shown_with_the_nack_message(fleet: Fleet) 
     board = SnapshotCache()
     gateway = GatewayReplicas("gw", board, lambda: None)
     gateway.set_target(plain)
-    gateway.take_status("gw", ClientStatus(connected=True, versions=WHOLE))
+    gateway.record_status("gw", ClientStatus(connected=True, synced_versions=WHOLE))
     gateway.set_target(bad)
     nacks = refusal(bad, LISTENER, "public")
-    gateway.take_status("gw", ClientStatus(connected=True, versions=without(LISTENER), nacks=nacks))
+    gateway.record_status("gw", ClientStatus(connected=True, synced_versions=without(LISTENER), nacks=nacks))
     sent = board.get("gw")
     assert sent is not None
     assert sent.of(LISTENER)["public"] == plain.of(LISTENER)["public"]
     rows = [ResourceStatus(type_url=LISTENER, name=name, state=SYNCED) for name in ("egress", "public")]
-    shown = mark_rejected_rows(rows, gateway.refused("gw"))
+    shown = mark_rejected_rows(rows, gateway.rejected_resources("gw"))
     assert [(row.state, row.error) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
     gateway.close()
 
@@ -165,7 +165,7 @@ class Gateway:
         told = [
             replace(status, nacks=refusal(sent, kind, name)) for name in sent.of(kind) if name not in sound
         ]
-        for each in told or [replace(status, versions={kind: "1"})]:
+        for each in told or [replace(status, synced_versions={kind: "1"})]:
             self.memory = record_acks_and_nacks(self.memory, sent, each)
 
 

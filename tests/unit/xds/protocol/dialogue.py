@@ -95,11 +95,11 @@ class Dialogue:
 
     def wait_in_vain(self, type_url: str) -> None:
         """The server gives up waiting for the answer to what it sent last of this type."""
-        self.state = self.state.put(handle_ack_timeout(self.state.subscriptions[type_url]))
+        self.state = self.state.with_subscription(handle_ack_timeout(self.state.subscriptions[type_url]))
 
     def hurry(self, type_url: str) -> None:
         """The server waits no longer for the answer before it sends what is newer."""
-        self.state = self.state.put(stop_waiting_for_ack(self.state.subscriptions[type_url]))
+        self.state = self.state.with_subscription(stop_waiting_for_ack(self.state.subscriptions[type_url]))
 
     @property
     def last_verdict(self) -> AckResult:

@@ -24,9 +24,9 @@ def test_point_43_a_lost_answer_is_made_good_by_sending_the_same_once_more(varia
     # It comes after all: it counts, but isn't the answer to what was sent since.
     client.ack(lost, ("a", "b") if variant is Variant.SOTW else ())
     assert client.view is not None
-    assert not client.subscription(ENDPOINT).settled(client.view.of(ENDPOINT))
+    assert not client.subscription(ENDPOINT).is_fully_acked(client.view.of(ENDPOINT))
     client.ack(again, ("a", "b") if variant is Variant.SOTW else ())
-    assert client.subscription(ENDPOINT).settled(client.view.of(ENDPOINT))
+    assert client.subscription(ENDPOINT).is_fully_acked(client.view.of(ENDPOINT))
     assert client.silent()
     assert client.verdicts == [AckResult.NONE, AckResult.ACK, AckResult.ACK]
 

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.xds.protocol.client_status import MESSAGE_LIMIT, redact, stream_client_status
+from gtm.xds.protocol.client_status import MAX_MESSAGE_LENGTH, redact, stream_client_status
 from gtm.xds.protocol.subscription import Variant
 from gtm.xds.resource import CLUSTER, ENDPOINT
 from tests.unit.xds.protocol.dialogue import Dialogue
@@ -30,7 +30,7 @@ KEY = f"-----BEGIN PRIVATE KEY-----\n{SECRET_TEXT}\n-----END PRIVATE KEY-----\n"
 def test_point_38_secrets_are_never_shown(message: str) -> None:
     shown = redact(message)
     assert SECRET_TEXT[:16] not in shown
-    assert len(shown) <= MESSAGE_LIMIT
+    assert len(shown) <= MAX_MESSAGE_LENGTH
 
 
 def test_point_38_the_reason_itself_stays_readable() -> None:
@@ -39,7 +39,7 @@ def test_point_38_the_reason_itself_stays_readable() -> None:
 
 
 def test_point_38_long_messages_are_cut() -> None:
-    assert len(redact("word " * 1000)) == MESSAGE_LIMIT
+    assert len(redact("word " * 1000)) == MAX_MESSAGE_LENGTH
 
 
 def test_a_status_tells_what_is_held_wholly_refused_and_under_way() -> None:
@@ -48,13 +48,13 @@ def test_a_status_tells_what_is_held_wholly_refused_and_under_way() -> None:
     client.say(ENDPOINT, ("a",))
     clusters, endpoints = client.heard(), client.heard()
     under_way = stream_client_status(client.state, client.view, connected=True)
-    assert under_way.versions == {}
+    assert under_way.synced_versions == {}
     assert under_way.acknowledged == {CLUSTER: {}, ENDPOINT: {}}
     client.nack(clusters)
     client.ack(endpoints)
     status = stream_client_status(client.state, client.view, connected=True)
     assert client.view is not None
-    assert status.versions == {ENDPOINT: client.view.of(ENDPOINT).version}
+    assert status.synced_versions == {ENDPOINT: client.view.of(ENDPOINT).version}
     assert status.acknowledged == {CLUSTER: {}, ENDPOINT: {"a": "1"}}
     assert status.nacks[CLUSTER].resources == {"a": "1"}
     client.publish({CLUSTER: {"a": "2"}, ENDPOINT: {"a": "1"}})
@@ -70,4 +70,4 @@ def test_an_unwanted_change_does_not_make_a_client_seem_behind() -> None:
     assert client.silent()
     assert client.view is not None
     status = stream_client_status(client.state, client.view, connected=True)
-    assert status.versions == {ENDPOINT: client.view.of(ENDPOINT).version}
+    assert status.synced_versions == {ENDPOINT: client.view.of(ENDPOINT).version}

@@ -36,7 +36,7 @@ both = pytest.mark.parametrize("variant", list(Variant))
     ],
 )
 def test_point_20_clients_say_what_kind_they_are(user_agent: str, dialect: ClientKind) -> None:
-    assert NodeInfo(id="n", user_agent=user_agent).dialect is dialect
+    assert NodeInfo(id="n", user_agent=user_agent).client_kind is dialect
 
 
 @both

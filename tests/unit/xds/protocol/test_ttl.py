@@ -18,7 +18,7 @@ from gtm.xds.server.response_cache import MAX_CACHED_RESPONSES, XdsResponseCache
 
 both = pytest.mark.parametrize("variant", list(Variant))
 PLAIN = Resource(RUNTIME, "plain", "1", b"p")
-MORTAL = Resource(RUNTIME, "mortal", "1", b"m").expiring(3.0)
+MORTAL = Resource(RUNTIME, "mortal", "1", b"m").with_ttl(3.0)
 
 
 def view_of(*resources: Resource, after: IndexedSnapshot | None = None) -> IndexedSnapshot:
@@ -49,7 +49,9 @@ def test_point_36_a_heartbeat_names_the_accepted_resources_and_changes_nothing(v
     state, beat = heartbeat(state, RUNTIME, "n2")
     assert beat is not None
     assert (beat.resources, beat.heartbeat) == ((MORTAL,), True)
-    assert state.subscriptions[RUNTIME].settled(view.of(RUNTIME)), "a heartbeat makes nobody seem behind"
+    assert state.subscriptions[RUNTIME].is_fully_acked(view.of(RUNTIME)), (
+        "a heartbeat makes nobody seem behind"
+    )
     assert heartbeat(state, RUNTIME, "n3")[1] is None, "one response at a time"
     names = ("plain", "mortal") if variant is Variant.SOTW else ()
     state, _ = handle_stream_request(state, XdsRequest(type_url=RUNTIME, nonce="n2", names=names))
@@ -61,7 +63,7 @@ def test_point_36_a_heartbeat_names_the_accepted_resources_and_changes_nothing(v
 @both
 def test_point_36_another_lifetime_or_none_is_another_version(variant: Variant) -> None:
     state, view = holding(variant, MORTAL)
-    for other in (Resource(RUNTIME, "mortal", "1", b"m"), Resource(RUNTIME, "mortal", "1", b"m").expiring(9)):
+    for other in (Resource(RUNTIME, "mortal", "1", b"m"), Resource(RUNTIME, "mortal", "1", b"m").with_ttl(9)):
         _, response = next_response(state, view_of(other, after=view), "n2")
         assert response is not None
         assert response.resources == (other,)
@@ -129,20 +131,20 @@ def test_the_response_cache_is_bounded() -> None:
 
 @given(st.lists(st.floats(min_value=0, max_value=0.2), min_size=1, max_size=300))
 def test_point_41_no_second_admits_more_than_its_rate(gaps: list[float]) -> None:
-    rate = AdmissionRate(per_s=20, burst=5, longest_wait_s=2.0)
+    rate = AdmissionRate(streams_per_s=20, burst=5, max_wait_s=2.0)
     booked, now, begun = 0.0, 100.0, []
     for gap in gaps:
         now += gap
         booked, wait_s = rate.admit(booked, now)
         if wait_s is not None:
-            assert 0 <= wait_s <= rate.longest_wait_s
+            assert 0 <= wait_s <= rate.max_wait_s
             begun.append(now + wait_s)
     for start in begun:
-        assert sum(start <= at < start + 1 for at in begun) <= rate.per_s + rate.burst
+        assert sum(start <= at < start + 1 for at in begun) <= rate.streams_per_s + rate.burst
 
 
 def test_point_41_a_stream_that_would_wait_too_long_is_rejected_without_a_reservation() -> None:
-    rate = AdmissionRate(per_s=1, burst=1, longest_wait_s=1.5)
+    rate = AdmissionRate(streams_per_s=1, burst=1, max_wait_s=1.5)
     booked, first = rate.admit(0.0, 10.0)
     booked, second = rate.admit(booked, 10.0)
     assert (first, second) == (0.0, 1.0)

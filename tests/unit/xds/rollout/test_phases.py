@@ -48,35 +48,39 @@ def move(run: Run, *types: str) -> None:
 def test_a_gateway_without_routes_is_given_everything_at_once() -> None:
     run = Run(wanted=target([A1, B]))
     step = run.step()
-    assert step.publish.resources == run.wanted.resources
-    assert step.next_at is None
+    assert step.snapshot_to_publish.resources == run.wanted.resources
+    assert step.next_step_at_s is None
 
 
 def test_routes_switch_after_endpoints_are_acknowledged_and_the_old_goes_after_the_switch() -> None:
     run = running(A1)
     run.wanted = target([A2], EGRESS)
     step = run.step()
-    assert set(step.publish.of(CLUSTER)) == {"a1", "a2"}
+    assert set(step.snapshot_to_publish.of(CLUSTER)) == {"a1", "a2"}
     assert published(run) == {"ns/a": {"a1"}}
-    assert step.next_at == run.now + 15
+    assert step.next_step_at_s == run.now + 15
     move(run, CLUSTER)
     run.step()
     assert published(run) == {"ns/a": {"a1"}}
     move(run, ENDPOINT)
     step = run.step()
     assert published(run) == {"ns/a": {"a2"}}
-    assert set(step.publish.of(CLUSTER)) == set(step.publish.of(ENDPOINT)) == {"a1", "a2"}
+    assert (
+        set(step.snapshot_to_publish.of(CLUSTER))
+        == set(step.snapshot_to_publish.of(ENDPOINT))
+        == {"a1", "a2"}
+    )
     move(run, ROUTE)
     step = run.step()
-    assert step.publish.resources == run.wanted.resources
-    assert step.next_at is None
+    assert step.snapshot_to_publish.resources == run.wanted.resources
+    assert step.next_step_at_s is None
 
 
 def test_weights_and_health_never_wait() -> None:
     run = running(A1, B)
     changed = [Service("ns/a", ("a2",), ("a.example",)), Service("ns/b", ("b1",), ("b.example",), weights=3)]
     run.wanted = target(changed, EGRESS)
-    assert run.step().publish.of(ENDPOINT)["b1"] == run.wanted.of(ENDPOINT)["b1"]
+    assert run.step().snapshot_to_publish.of(ENDPOINT)["b1"] == run.wanted.of(ENDPOINT)["b1"]
 
 
 def test_a_late_service_keeps_its_routes_is_reported_and_delays_no_other() -> None:
@@ -85,18 +89,18 @@ def test_a_late_service_keeps_its_routes_is_reported_and_delays_no_other() -> No
     step = run.step()
     assert published(run) == {"ns/a": {"a1"}, "ns/b": {"b1"}}
     wanted = read_table(run.wanted.of(ROUTE)["egress"]).hosts["ns/b"]
-    assert read_table(step.publish.of(ROUTE)["egress"]).hosts["ns/b"] == wanted
+    assert read_table(step.snapshot_to_publish.of(ROUTE)["egress"]).hosts["ns/b"] == wanted
     move(run, ROUTE)
     run.now += 14.9
-    assert run.step().late == ()
+    assert run.step().overdue_switches == ()
     run.now += 0.2
     step = run.step()
-    assert step.late == (("egress", "ns/a"),)
+    assert step.overdue_switches == (("egress", "ns/a"),)
     assert published(run)["ns/a"] == {"a1"}
-    assert {"a1", "a2"} <= step.publish.of(CLUSTER).keys()
+    assert {"a1", "a2"} <= step.snapshot_to_publish.of(CLUSTER).keys()
     run.settle()
     assert published(run)["ns/a"] == {"a2"}
-    assert run.step().late == ()
+    assert run.step().overdue_switches == ()
 
 
 def test_policies_of_single_routes_wait_no_longer_than_a_phase() -> None:
@@ -108,7 +112,7 @@ def test_policies_of_single_routes_wait_no_longer_than_a_phase() -> None:
     run.step()
     assert published(run) == {"ns/a": {"a1"}}
     run.now += 15
-    assert run.step().publish.of(ROUTE) == routes
+    assert run.step().snapshot_to_publish.of(ROUTE) == routes
 
 
 def test_a_new_service_waits_outside_and_a_removed_one_leaves_routes_first() -> None:
@@ -116,12 +120,12 @@ def test_a_new_service_waits_outside_and_a_removed_one_leaves_routes_first() -> 
     run.wanted = target([B], EGRESS)
     step = run.step()
     assert published(run) == {}
-    assert set(step.publish.of(CLUSTER)) == {"a1", "b1"}
+    assert set(step.snapshot_to_publish.of(CLUSTER)) == {"a1", "b1"}
     move(run, CLUSTER, ENDPOINT)
     run.step()
     assert published(run) == {"ns/b": {"b1"}}
     move(run, ROUTE)
-    assert set(run.step().publish.of(CLUSTER)) == {"b1"}
+    assert set(run.step().snapshot_to_publish.of(CLUSTER)) == {"b1"}
 
 
 def test_a_service_withdrawn_from_the_ingress_stays_for_a_minute_and_gives_way_to_a_new_claim() -> None:
@@ -129,8 +133,8 @@ def test_a_service_withdrawn_from_the_ingress_stays_for_a_minute_and_gives_way_t
     run.wanted = target([B], ["ingress"])
     step = run.step()
     assert published(run, "ingress") == {"ns/a": {"a1"}, "ns/b": {"b1"}}
-    assert step.next_at == run.now + 60
-    assert step.late == ()
+    assert step.next_step_at_s == run.now + 60
+    assert step.overdue_switches == ()
     run.now += 59
     run.settle()
     assert "ns/a" in published(run, "ingress")
@@ -145,7 +149,7 @@ def test_a_service_withdrawn_from_the_ingress_stays_for_a_minute_and_gives_way_t
     run.now += 60
     run.settle()
     assert set(published(run, "ingress")) == {"ns/b"}
-    assert run.step().publish.resources == run.wanted.resources
+    assert run.step().snapshot_to_publish.resources == run.wanted.resources
 
 
 def test_an_authority_changes_hands_only_when_its_old_holder_lets_go() -> None:
@@ -157,7 +161,7 @@ def test_an_authority_changes_hands_only_when_its_old_holder_lets_go() -> None:
     assert published(run) == {"ns/a": {"a1"}, "ns/b": {"b1"}}
     run.settle()
     assert published(run) == {"ns/a": {"a2"}, "ns/b": {"b1"}}
-    assert run.step().publish.resources == run.wanted.resources
+    assert run.step().snapshot_to_publish.resources == run.wanted.resources
 
 
 def test_back_to_routes_that_are_under_way_doesnt_mistake_the_old_acknowledgement_for_the_new() -> None:
@@ -171,9 +175,9 @@ def test_back_to_routes_that_are_under_way_doesnt_mistake_the_old_acknowledgemen
     run.step()
     assert published(run) == {"ns/a": {"a1"}}
     step = run.step()
-    assert "a2" in step.publish.of(CLUSTER), "the gateway leads there until it has gone back"
+    assert "a2" in step.snapshot_to_publish.of(CLUSTER), "the gateway leads there until it has gone back"
     run.settle()
-    assert set(run.step().publish.of(CLUSTER)) == {"a1"}
+    assert set(run.step().snapshot_to_publish.of(CLUSTER)) == {"a1"}
 
 
 def test_a_gateway_that_never_answers_keeps_every_cluster_it_may_be_using() -> None:
@@ -185,10 +189,10 @@ def test_a_gateway_that_never_answers_keeps_every_cluster_it_may_be_using() -> N
         run.step()
     run.now += 15
     step = run.step()
-    assert step.publish.of(CLUSTER).keys() == {f"a{number}" for number in range(1, 15)}
-    assert ("egress", "") in step.late
+    assert step.snapshot_to_publish.of(CLUSTER).keys() == {f"a{number}" for number in range(1, 15)}
+    assert ("egress", "") in step.overdue_switches
     run.settle()
-    assert set(run.step().publish.of(CLUSTER)) == {"a14"}
+    assert set(run.step().snapshot_to_publish.of(CLUSTER)) == {"a14"}
 
 
 def test_services_are_served_only_by_acknowledged_routes() -> None:
@@ -218,7 +222,7 @@ def test_a_restarted_gateway_is_given_everything_again(forgets: bool) -> None:
     assert published(run) == {"ns/a": {"a2" if forgets else "a1"}}
     run.settle()
     assert not run.gateway.dangling()
-    assert run.step().publish.resources == run.wanted.resources
+    assert run.step().snapshot_to_publish.resources == run.wanted.resources
 
 
 def test_a_gateway_that_reconnects_is_no_fresh_one() -> None:
@@ -228,11 +232,11 @@ def test_a_gateway_that_reconnects_is_no_fresh_one() -> None:
     for _ in range(4):
         step = run.step()
         assert published(run) == {"ns/a": {"a1"}}
-        assert set(step.publish.of(CLUSTER)) == {"a1", "a2"}
+        assert set(step.snapshot_to_publish.of(CLUSTER)) == {"a1", "a2"}
         run.gateway.answer()
     run.settle()
     assert published(run) == {"ns/a": {"a2"}}
-    assert run.step().publish.resources == run.wanted.resources
+    assert run.step().snapshot_to_publish.resources == run.wanted.resources
 
 
 def test_a_listener_that_passes_connections_on_changes_once_they_can_go_there() -> None:
@@ -252,11 +256,11 @@ def test_a_listener_that_passes_connections_on_changes_once_they_can_go_there() 
     old, run.wanted = run.wanted.of(LISTENER)["port:1"], leading("a2")
     new = run.wanted.of(LISTENER)["port:1"]
     step = run.step()
-    assert step.publish.of(LISTENER)["port:1"] == old
-    assert set(step.publish.of(CLUSTER)) == {"a1", "a2"}
+    assert step.snapshot_to_publish.of(LISTENER)["port:1"] == old
+    assert set(step.snapshot_to_publish.of(CLUSTER)) == {"a1", "a2"}
     move(run, CLUSTER, ENDPOINT)
-    assert run.step().publish.of(LISTENER)["port:1"] == new
+    assert run.step().snapshot_to_publish.of(LISTENER)["port:1"] == new
     run.wanted = leading("a3")
-    assert run.step().publish.of(LISTENER)["port:1"] == new
+    assert run.step().snapshot_to_publish.of(LISTENER)["port:1"] == new
     run.now += 15
-    assert run.step().publish.of(LISTENER)["port:1"] == leading("a3").of(LISTENER)["port:1"]
+    assert run.step().snapshot_to_publish.of(LISTENER)["port:1"] == leading("a3").of(LISTENER)["port:1"]

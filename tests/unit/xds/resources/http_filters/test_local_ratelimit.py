@@ -38,7 +38,7 @@ def test_a_gateway_more_makes_every_ones_part_smaller() -> None:
     before = read_catalog(two)
     after = read_catalog(replace(two, profiles=three.profiles), before)
     cart, web = before.services
-    (limit,), (smaller,) = (each.services[web].policy.rate_limits.limits for each in (before, after))
-    assert (limit.per_s, limit.burst, smaller.per_s, smaller.burst) == (2.0, 50, 3.0, 34)
+    (limit,), (smaller,) = (each.services[web].service.rate_limits.limits for each in (before, after))
+    assert (limit.window_s, limit.burst, smaller.window_s, smaller.burst) == (2.0, 50, 3.0, 34)
     assert before.services[cart] is after.services[cart]
     assert read_catalog(replace(two, profiles=world(eu=1, us=1).profiles), before) is before

@@ -31,7 +31,7 @@ spec: {{action: {action}, rules: {rules}}}
 
 def condition(security: ServiceSecurity) -> Condition:
     assert security.allow is not None
-    return security.allow[0].when
+    return security.allow[0].condition
 
 
 @pytest.mark.parametrize("instead", ["/new", "/new/", "/", "/a\\\\1"])
@@ -88,7 +88,7 @@ def test_headers_and_authorities_are_judged_as_they_will_be(rule: str, inside: b
     change_headers(route, HeaderChange(set=(("x-set", "new"),), remove=("x-gone",)), HeaderChange())
     security = request_rewrite_of(route, route).before(allowed(f"[{{{rule}}}]"))
     assert security.allow is not None
-    assert security.allow[0].when == (ALWAYS if inside else NEVER)
+    assert security.allow[0].condition == (ALWAYS if inside else NEVER)
 
 
 @pytest.mark.parametrize(
