@@ -68,7 +68,9 @@ def write_file(path: Path, text: str) -> Path:
 class Envoy:
     """One Envoy process, with its admin interface on TCP and its standard output captured."""
 
-    def __init__(self, process: asyncio.subprocess.Process, admin: str, log: Path, stdout: "Said") -> None:
+    def __init__(
+        self, process: asyncio.subprocess.Process, admin: str, log: Path, stdout: "OutputSocket"
+    ) -> None:
         self._process = process
         self._admin = admin
         self.log = log
