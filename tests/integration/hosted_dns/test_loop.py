@@ -111,7 +111,7 @@ async def test_nodes_that_disagree_do_not_flap_and_the_survivor_takes_over(zone,
             assert zone.values("web") == answers[active]
             assert (active.state, standby.state, standby.output.faults) == ("published", "elsewhere", [])
         with pytest.raises(ConfigError, match="node a publishes this zone"):
-            await standby.output.once("hosted")(dry_run=False, force=True)
+            await standby.output.publish_function("hosted")(dry_run=False, force=True)
 
         active.output.publish(Cycle(world=World(), plan=routing("web"), digest="stopped"))
         await pass_time(40)

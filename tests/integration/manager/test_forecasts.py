@@ -39,7 +39,7 @@ async def prepare(stage):
 
 
 def command_for(stage, node):
-    return Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    return Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
 
 
 async def test_a_seed_reaches_every_manager_and_all_commands_use_it(stage, tmp_path):

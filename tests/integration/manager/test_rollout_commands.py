@@ -18,7 +18,7 @@ async def test_the_guide_and_the_exit_codes_through_the_loss_of_all_managers(sta
     gtm = Command(
         tmp_path,
         GTM_API=f"{first.api},{second.api}",
-        GTM_IDENTITY=str(stage.pki.operator().folder),
+        GTM_IDENTITY=str(stage.pki.operator().directory),
         GTM_ETCD=f"http://{stage.etcd.endpoints[0]}",
     )
 

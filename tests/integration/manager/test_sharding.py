@@ -44,7 +44,7 @@ async def stays_through_two_searches(line, door):
 
 async def test_an_agent_moves_to_a_new_manager_and_the_next_ranked_one_takes_over(stage):
     owner, second, third = (manager(stage, name) for name in (OWNER, SECOND, THIRD))
-    async with running(third), agent(stage, "us", [owner, second, third], rebalance_s=0.05) as line:
+    async with running(third), agent(stage, "us", [owner, second, third], rebalance_interval_s=0.05) as line:
         await line.first()
         async with running(second):
             async with running(owner):
@@ -64,7 +64,7 @@ async def test_an_agent_finds_its_manager_behind_a_load_balancer(stage):
     async with (
         running(second) as other,
         TcpProxy(second.xds, owner.xds) as balancer,
-        agent(stage, "us", [replace(owner, xds=balancer.endpoint)], rebalance_s=0.05) as line,
+        agent(stage, "us", [replace(owner, xds=balancer.endpoint)], rebalance_interval_s=0.05) as line,
     ):
         await line.first()
         async with running(owner) as own:
@@ -84,7 +84,7 @@ async def test_an_agent_does_not_move_to_a_manager_that_has_lost_etcd(stage):
         door = await stack.enter_async_context(TcpProxy(owner.xds))
         door.refuse = True
         targets = [replace(owner, xds=door.endpoint), second]
-        line = await stack.enter_async_context(agent(stage, "us", targets, rebalance_s=0.05))
+        line = await stack.enter_async_context(agent(stage, "us", targets, rebalance_interval_s=0.05))
         await stays_through_two_searches(line, door)
         await follows_a_change(stage, line, 0)
         link.flow()
@@ -96,7 +96,9 @@ async def test_an_agent_does_not_move_to_a_manager_that_cannot_build_for_it(stag
     async with running(second) as other, running(owner) as own, TcpProxy(owner.xds) as door:
         door.refuse = True
         own._assignments._build_assignment = lambda *_: (None, ("a bug",))
-        async with agent(stage, "us", [replace(owner, xds=door.endpoint), second], rebalance_s=0.05) as line:
+        async with agent(
+            stage, "us", [replace(owner, xds=door.endpoint), second], rebalance_interval_s=0.05
+        ) as line:
             await line.first()
             await follows_a_change(stage, line, 0)
             await until(lambda: OWNER in other.world.heartbeats)
