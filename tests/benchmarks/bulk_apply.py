@@ -82,7 +82,7 @@ async def apply(stage, node, manifest):
         "--api",
         node.api,
     ]
-    command += ["--identity", str(stage.pki.operator().folder)]
+    command += ["--identity", str(stage.pki.operator().directory)]
     quiet = [(os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0)]
     pid = await asyncio.to_thread(os.posix_spawn, sys.executable, command, os.environ, file_actions=quiet)
     _, status, used = await asyncio.to_thread(os.wait4, pid, 0)

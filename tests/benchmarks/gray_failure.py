@@ -26,7 +26,7 @@ COLUMNS = {
     "trickle after (s)": lambda run: run.shifted_s,
     "gateway share (%)": lambda run: 100 * run.during_fault.gateway_share,
     "DNS share (%)": lambda run: 100 * run.during_fault.dns_share,
-    "failed (%)": lambda run: 100 * run.during_fault.failed,
+    "failed (%)": lambda run: 100 * run.during_fault.failed_share,
     "median (ms)": lambda run: run.during_fault.median_ms,
     "back after (s)": lambda run: run.returned_s,
 }

@@ -46,7 +46,7 @@ async def traffic(lab):
     async def call(session, gateway):
         while not done.is_set():
             pace = asyncio.create_task(asyncio.wait([stop], timeout=1 / RATE))
-            url = f"http://{gateway.address}:{gateway.egress}/"
+            url = f"http://{gateway.address}:{gateway.egress_port}/"
             async with session.post(url, headers={"Host": "web.shop.global"}) as response:
                 body = await response.read()
             counts[versions[json.loads(body)["endpoint"]] if response.ok else f"HTTP {response.status}"] += 1
@@ -75,10 +75,10 @@ async def only_serves(counts, version):
 
 
 async def test_a_good_version_survives_a_managers_loss_and_a_bad_one_is_rolled_back(lab, tmp_path):
-    path, faults = tmp_path / "rollout.yaml", LabFaults(lab.lab.folder.faults)
+    path, faults = tmp_path / "rollout.yaml", LabFaults(lab.lab.paths.faults)
     await lab.reached()
     try:
-        async with lab.store(lab.lab.folder.operator) as store, traffic(lab) as counts:
+        async with lab.store(lab.lab.paths.operator) as store, traffic(lab) as counts:
             await start(lab, path, GOOD)
             await wait_for(store, "the second wave", lambda record: record.wave == 1)
             await lab.lab.processes.kill("manager-1", with_descendants=True)

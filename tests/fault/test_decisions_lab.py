@@ -54,7 +54,7 @@ async def lab():
 @asynccontextmanager
 async def backends(lab, service, **fields):
     """Change how the service's backends respond, for the duration of the block."""
-    faults = LabFaults(lab.lab.folder.faults)
+    faults = LabFaults(lab.lab.paths.faults)
     try:
         await faults.inject(BackendFault.model_validate({"fault": "backend", "service": service, **fields}))
         yield
@@ -69,7 +69,7 @@ async def traffic(lab, name):
     stop = asyncio.get_running_loop().create_future()
 
     async def call(session, path):
-        url = f"http://{gateway.address}:{gateway.egress}{path}"
+        url = f"http://{gateway.address}:{gateway.egress_port}{path}"
         async with session.post(url, headers={"Host": f"{name}.shop.global"}) as response:
             statuses[response.status] += 1
 
@@ -110,7 +110,7 @@ async def shares_during(api, statuses, seconds):
 
 
 async def test_fast_failures_attract_no_traffic_and_a_slow_receiver_ends_no_shift(lab):
-    resources = yaml.safe_load_all(lab.lab.folder.documents.read_text())
+    resources = yaml.safe_load_all(lab.lab.paths.documents.read_text())
     checkout = next(resource for resource in resources if resource["metadata"]["name"] == "checkout")
     checkout["spec"]["routing"] = TWO_CLUSTERS
     async with lab.api() as api, backends(lab, CHECKOUT, serviceTime="400ms"):
@@ -137,7 +137,7 @@ async def test_fast_failures_attract_no_traffic_and_a_slow_receiver_ends_no_shif
 
 async def roll_out(lab, path, bake, checks=""):
     """Return the record of a rollout from v1 to v2 once it has ended."""
-    async with lab.store(lab.lab.folder.operator) as store, traffic(lab, "web"):
+    async with lab.store(lab.lab.paths.operator) as store, traffic(lab, "web"):
         await start(lab, path / "rollout.yaml", ROLLOUT.replace("BAKE", bake) + checks)
         return await wait_for(store, "the end", lambda record: False)
 

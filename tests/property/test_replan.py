@@ -94,7 +94,7 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
     second = first.evolve(**{part: getattr(other, part) for part in changed}, position=Position(1, 8))
     quick = replan(memory, second, removals_only=True)
     found = same(quick.memory, second)
-    assert found.changed >= quick.incomplete
+    assert found.changed_services >= quick.incomplete
     for key, service in found.plan.services.items():
         for route in quick.plan.services[key].routes:
             full = service.route(route.source)
@@ -159,7 +159,7 @@ def test_a_service_that_is_gone_is_named(world: World) -> None:
     memory = replan(None, world).memory
     gone = world.evolve(documents=Map({k: d for k, d in world.documents.items() if k.name != "cart"}))
     found = same(memory, gone)
-    assert CART in found.changed
+    assert CART in found.changed_services
     assert str(CART) not in found.plan.services
 
 

@@ -44,7 +44,7 @@ async def eventually(
     description: str,
     deadline_s: float = DEADLINE_S,
 ) -> None:
-    """Wait until the condition holds. After the deadline, raise an AssertionError that names `description`."""
+    """Wait until the condition holds. After the deadline, raise an AssertionError with `description`."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + deadline_s
     while True:

@@ -97,7 +97,7 @@ _NAMESPACES = {
 
 
 def sample_document(sample: str, name: str, destination: str = "", number: int = 1) -> Document:
-    """Return a sample resource for the service `name` that routes to `destination`. `number` varies its content."""
+    """Return a sample resource for service `name`, routed to `destination`. `number` varies its content."""
     group, spec = SAMPLES[sample]
     documents, findings = load_documents(
         f"apiVersion: {group}\nkind: {sample.partition(' ')[0]}\n"

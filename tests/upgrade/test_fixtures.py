@@ -135,7 +135,7 @@ async def test_a_manager_serves_the_etcd_records_and_continues_the_audit_chain(
     await fill_etcd(stage, records, redirect)
     expected = json.loads(redirect(json.dumps(expected)))
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         (status,) = await stage.settled(node)
         assert (status["rejected"], status["held"]) == ({}, {})
@@ -160,7 +160,7 @@ async def test_the_backup_restores_whole(stage, redirect, release):
     backup = stage.root / "backup.json"
     backup.write_text(redirect((FIXTURES / release / "backup.json").read_text()))
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         # No agent reports, so the safety checks would reject the overrides.
@@ -258,7 +258,7 @@ async def test_a_large_change_and_its_undo_data_open_whole(stage, redirect, reco
     assert any(key.startswith("bulk/data/") for key in change)
     await fill_etcd(stage, records | change, redirect)
     node = stage.node("m1", dns=None)
-    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().folder))
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
     async with running(node):
         await stage.settled(node)
         zone = json.dumps(await output(gtm, "get", "DnsZone", "edited", "-o", "json"))
