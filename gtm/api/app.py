@@ -58,8 +58,10 @@ def api_application(
     publisher: Publisher | None = None,
     federator: Federator | None = None,
 ) -> web.Application:
-    """Return the API application. Anyone whom `authenticator` authenticates can read, and writes depend on the role.
-    `publisher` publishes to external DNS and `federator` fetches trust bundles, if this process does so.
+    """Return the API application.
+
+    Anyone whom `authenticator` authenticates can read, and writes depend on the role. `publisher` publishes
+    to external DNS and `federator` fetches trust bundles, if this process does so.
     """
     application = _base_application([authenticator.admit])
     application.middlewares.append(readiness_middleware(manager))

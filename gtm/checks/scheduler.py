@@ -120,8 +120,8 @@ class CheckScheduler(Generic[Key]):
     ) -> None:
         """Start and stop checks to match `targets`. An address keeps its health if only its check changes.
 
-        New keys start from their `saved_health` results, so that a failed address must pass `rise` checks even
-        after a restart.
+        New keys start from their `saved_health` results, so that a failed address must pass `rise` checks
+        even after a restart.
         """
         for key in self._targets.keys() - targets.keys():
             self._stop(key)

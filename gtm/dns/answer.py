@@ -49,9 +49,9 @@ class Secrets:
     """The server's own settings and keys, which responses depend on in addition to the answer table.
 
     `nsid` is the server identifier (RFC 5001), or empty for none. `cookies` is None if cookies (RFC 7873) are
-    off. With `require_cookie`, a COOKIE option over UDP must hold a valid server cookie. `nocookie_size` limits UDP
-    responses to clients without one; 0 means no extra limit. `keepalive_s` is the advertised TCP idle timeout
-    (RFC 7828). `signer` is None without DNSSEC keys. `tsig_keys` are the TSIG keys (RFC 8945).
+    off. With `require_cookie`, a COOKIE option over UDP must hold a valid server cookie. `nocookie_size`
+    limits UDP responses to clients without one; 0 means no extra limit. `keepalive_s` is the advertised TCP
+    idle timeout (RFC 7828). `signer` is None without DNSSEC keys. `tsig_keys` are the TSIG keys (RFC 8945).
     """
 
     nsid: bytes = b""
@@ -78,7 +78,10 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class _Query:
-    """The part of a query that could be parsed. `tsig_key_name` names its TSIG key; `tsig_size` is reserved for our TSIG."""
+    """The part of a query that could be parsed.
+
+    `tsig_key_name` names its TSIG key; `tsig_size` is reserved for our TSIG.
+    """
 
     message_id: int
     flags: int

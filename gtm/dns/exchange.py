@@ -13,8 +13,8 @@ async def exchange(
 ) -> tuple[bytes, str]:
     """Return the response and the transport that carried it. Raises OSError.
 
-    `transport` is udp, tcp or auto, which falls back to TCP if the response is truncated. `source_address` is the
-    local address to send from.
+    `transport` is udp, tcp or auto, which falls back to TCP if the response is truncated. `source_address` is
+    the local address to send from.
     """
     local_address = (source_address, 0) if source_address else None
     if transport != "tcp":

@@ -37,7 +37,10 @@ class Series:
 
 
 def merge(histories: Sequence[Series], now_step: int) -> Series | None:
-    """Combine series into the history up to step `now_step`, from its first value to its last. Later parts win."""
+    """Combine series into the history up to step `now_step`, from its first value to its last.
+
+    Later parts win.
+    """
     first = now_step - HISTORY_STEPS + 1
     values = np.full(HISTORY_STEPS, np.nan)
     for series in histories:

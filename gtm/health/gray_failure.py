@@ -77,9 +77,11 @@ class GrayFailureDetector:
     past_latency_ms: float | None = None
 
     def error_limit(self, usual_error_ratio: float) -> float:
-        """Return the error ratio above which a cluster is impaired, if `usual_error_ratio` is the normal ratio.
+        """Return the error ratio above which a cluster is impaired, if `usual_error_ratio` is the normal
+        ratio.
 
-        The limit is at most halfway from `usual_error_ratio` to 100 %, so that a cluster can always exceed it.
+        The limit is at most halfway from `usual_error_ratio` to 100 %, so that a cluster can always exceed
+        it.
         """
         return max(
             self.settings.error_rate,

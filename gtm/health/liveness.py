@@ -138,7 +138,9 @@ class ClockWatch:
     def observe(
         self, world: World, monotonic_s: float, connected: bool = True, *, extra_delay_s: float = 0.0
     ) -> ClockAdvance | None:
-        """Propose an advance at most every `standing_s`, waiting `extra_delay_s` longer to let others go first."""
+        """Propose an advance at most every `standing_s`, waiting `extra_delay_s` longer to let others go
+        first.
+        """
         elapsed_s = self._stopwatch.lap(monotonic_s, connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s

@@ -35,7 +35,8 @@ def client_error_outliers(
 ) -> Iterator[tuple[str, Signal]]:
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
-    A `known_outliers` outlier needs no new proof, because any change of the traffic briefly shortens the samples.
+    A `known_outliers` outlier needs no new proof, because any change of the traffic briefly shortens the
+    samples.
     """
     for name, own in signals.items():
         if own.client_error_ratio <= FAR_MORE:

@@ -109,8 +109,8 @@ def undetected_loss(
         return None
     if spec.without_quorum == "hold":
         return (
-            f"a quorum needs witnesses at {QUORUM_SITES} surviving sites and there would be {surviving_site_count}, "
-            "and withoutQuorum is hold"
+            f"a quorum needs witnesses at {QUORUM_SITES} surviving sites "
+            f"and there would be {surviving_site_count}, and withoutQuorum is hold"
         )
     return None
 

@@ -37,7 +37,7 @@ _THROTTLED = (429, 503)
 _TIMEOUT_S = 30.0
 _MAX_REASON = 300
 
-Decoded = TypeVar("Answer")
+Decoded = TypeVar("Decoded")
 
 
 class ApiRefused(GtmError):
@@ -197,7 +197,9 @@ async def list_pages(
 
 
 def watch_path(collection_path: str, selector: str, resource_version: str, timeout_s: int) -> str:
-    """Return the path of a watch that starts after `resource_version` and that the server ends after `timeout_s`."""
+    """Return the path of a watch that starts after `resource_version` and that the server ends after
+    `timeout_s`.
+    """
     path = f"{collection_path}?watch=1&allowWatchBookmarks=true&timeoutSeconds={timeout_s}"
     return f"{path}&resourceVersion={resource_version}" + (
         f"&labelSelector={quote(selector)}" if selector else ""

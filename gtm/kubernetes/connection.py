@@ -90,7 +90,10 @@ class Connections:
         return config.server, Credential(issued.authorization, certificate)
 
     async def renew(self, failed_access: Access, *, unauthorized: bool) -> bool:
-        """Reload after a 401 or a TLS error. Return whether another attempt would differ from `failed_access`."""
+        """Reload after a 401 or a TLS error.
+
+        Return whether another attempt would differ from `failed_access`.
+        """
         self.reload()
         if unauthorized and await self.access() == failed_access and self._plugin:
             await self._plugin.renew()

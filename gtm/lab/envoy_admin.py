@@ -11,7 +11,10 @@ _COUNTERS = ("downstream_rq_completed", "downstream_rq_5xx")
 
 
 async def count_requests(admin_address: str) -> GatewayCounts:
-    """Return the counts of all listeners of the Envoy at `admin_address` (host:port). May raise aiohttp errors."""
+    """Return the counts of all listeners of the Envoy at `admin_address` (host:port).
+
+    May raise aiohttp errors.
+    """
     query = {"filter": rf"^http\..*\.({'|'.join(_COUNTERS)})$"}
     timeout = aiohttp.ClientTimeout(total=_TIMEOUT_S)
     async with (

@@ -16,7 +16,7 @@ from pathlib import Path
 from gtm.lab.core_files import allow_core, keep_core
 from gtm.model.errors import GtmError
 
-TOKEN_VARIABLE = "GTM_LAB"
+LAB_ID_VARIABLE = "GTM_LAB"
 NAME_VARIABLE = "LAB_PROCESS"
 STOP_GRACE_S = 10.0
 _CRASH_LINES = 60
@@ -102,7 +102,7 @@ class ProcessTable:
         environment = {
             **os.environ,
             **spec.environment,
-            TOKEN_VARIABLE: self._token,
+            LAB_ID_VARIABLE: self._token,
             NAME_VARIABLE: spec.name,
         }
         command = spec.command
@@ -222,7 +222,7 @@ def marked_pids(token: str, name: str = "") -> list[int]:
     With `name`, return only the process that was started under that name and its descendants.
     """
     required_variables = {
-        f"{TOKEN_VARIABLE}={token}".encode(),
+        f"{LAB_ID_VARIABLE}={token}".encode(),
         *([f"{NAME_VARIABLE}={name}".encode()] if name else []),
     }
     pids = []

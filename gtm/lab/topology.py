@@ -52,7 +52,10 @@ class BackendSite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SidecarSite:
-    """A workload's sidecar. With an `inbound_port` port, it serves the `application_port` port of 127.0.0.1."""
+    """A workload's sidecar.
+
+    With an `inbound_port` port, it serves the `application_port` port of 127.0.0.1.
+    """
 
     workload: str
     address: str

@@ -45,7 +45,10 @@ class Library:
     def compile(
         self, target: Path, extra_sources: Sequence[Path] = (), flags: Sequence[str] = (*FLAGS, "-shared")
     ) -> None:
-        """Compile the sources and `extra_sources` into `target`. Raises NotBuilt with the compiler's output."""
+        """Compile the sources and `extra_sources` into `target`.
+
+        Raises NotBuilt with the compiler's output.
+        """
         command = [find_compiler(), *flags, f"-I{self.directory}", "-o", str(target)]
         process = subprocess.run(
             [*command, *map(str, (*self.sources(), *extra_sources))],

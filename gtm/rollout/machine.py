@@ -29,8 +29,8 @@ def advance(
 ) -> RolloutRecord | None:
     """Return the record to store for a service: the stored one if nothing is due, or None to delete it.
 
-    `plan` is the service's plan for `world`. `overrides_locked` means that an operator has locked the overrides, which
-    stops the steps but not a rollback.
+    `plan` is the service's plan for `world`. `overrides_locked` means that an operator has locked the
+    overrides, which stops the steps but not a rollback.
     """
     record = world.rollouts[service]
     now = world.clock

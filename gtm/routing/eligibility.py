@@ -154,7 +154,10 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
 def build_candidate(
     service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
 ) -> CandidateCluster:
-    """Return one member as the cluster `source_cluster` sees it. None stands for a source with no failed links."""
+    """Return one member as the cluster `source_cluster` sees it.
+
+    None stands for a source with no failed links.
+    """
     view = service.view(cluster_name, access)
     overrides = service.overrides_for(cluster_name, access)
     status = _apply_policy(service, view, rotation_status(service, cluster_name, access, source_cluster))

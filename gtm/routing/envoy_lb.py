@@ -128,7 +128,9 @@ def assignment_loads(
 
 
 def availability(available_hosts: int, eligible_hosts: int, overprovisioning_percent: int = 140) -> int:
-    """Return the percentage of load (0 to 100) that `available_hosts` of `eligible_hosts` hosts may carry; 0 without hosts."""
+    """Return the percentage of load (0 to 100) that `available_hosts` of `eligible_hosts` hosts may carry; 0
+    without hosts.
+    """
     return min(100, overprovisioning_percent * available_hosts // eligible_hosts) if eligible_hosts > 0 else 0
 
 

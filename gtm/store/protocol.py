@@ -117,9 +117,9 @@ class Store(Protocol):
     ) -> Listing:
         """Return the keys under `prefix` at one revision that includes every acknowledged write.
 
-        `start` omits the keys below it, and `skip_prefixes` the keys with one of its prefixes. `limit` keeps only the
-        first N keys, or with `reverse` the last N; the entries are in ascending order either way. `keys_only`
-        leaves the values empty. For `reverse`, etcd reads the whole range from its disk.
+        `start` omits the keys below it, and `skip_prefixes` the keys with one of its prefixes. `limit` keeps
+        only the first N keys, or with `reverse` the last N; the entries are in ascending order either way.
+        `keys_only` leaves the values empty. For `reverse`, etcd reads the whole range from its disk.
 
         Raises StoreUnavailable.
         """
@@ -130,13 +130,14 @@ class Store(Protocol):
     ) -> AsyncGenerator[Listing | Batch, None]:
         """Yield every change under `prefix` once and in order, as one Batch per revision.
 
-        The first item is a Listing. With `after_revision`, the stream starts at the next revision instead, if the
-        store still has that history. A new Listing follows a compaction or a regression (another cluster ID
-        or a lower revision, from a wiped or restored store). An empty Batch reports progress. The generator
-        retries instead of raising StoreUnavailable, and ends only when the store is closed. Use it with
-        `contextlib.aclosing`.
+        The first item is a Listing. With `after_revision`, the stream starts at the next revision instead, if
+        the store still has that history. A new Listing follows a compaction or a regression (another cluster
+        ID or a lower revision, from a wiped or restored store). An empty Batch reports progress. The
+        generator retries instead of raising StoreUnavailable, and ends only when the store is closed. Use it
+        with `contextlib.aclosing`.
 
-        `skip_prefixes` applies to the Listings, as in `list`. Batches still include the changes of those keys.
+        `skip_prefixes` applies to the Listings, as in `list`. Batches still include the changes of those
+        keys.
         """
         ...
 

@@ -15,7 +15,10 @@ async def read_entry(store: Store, key: str) -> Entry | None:
 async def read_range(
     store: Store, start: str, end: str, page_size: int, *, keys_only: bool = False
 ) -> list[Entry]:
-    """The entries from `start` up to, but not including, `end`. Reads at most `page_size` entries too many."""
+    """The entries from `start` up to, but not including, `end`.
+
+    Reads at most `page_size` entries too many.
+    """
     prefix = start
     while not end.startswith(prefix):
         prefix = prefix[:-1]

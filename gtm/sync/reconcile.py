@@ -63,7 +63,8 @@ def key_of(manifest: Tree) -> DocumentKey:
 def compare(
     objects: Collection[Tree], stored: Iterable[Tree], source_cluster: str, listed_kinds: Collection[str]
 ) -> SyncDiff:
-    """Return the changes that sync the fleet with the objects of cluster `source_cluster`, which has `listed_kinds`.
+    """Return the changes that sync the fleet with the objects of cluster `source_cluster`, which has
+    `listed_kinds`.
 
     An invalid object leaves its resource unchanged. A resource from another source is reported as a conflict.
     A cluster without any objects deletes nothing, because it may be new or restored.

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The released `ServicePolicy` and its functions, on top of gtm.xds.ir. Only the alias table refers to them."""
+"""The released `ServicePolicy` and its functions, on top of gtm.xds.ir.
+
+Only the alias table refers to them.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

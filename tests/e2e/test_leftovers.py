@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from gtm.lab.context import read_context
-from gtm.lab.process import TOKEN_VARIABLE
+from gtm.lab.process import LAB_ID_VARIABLE
 from tests.e2e.world import MARKS, eventually
 from tests.support.command import Command
 
@@ -107,7 +107,7 @@ async def nothing_left(folder: Path, tokens: set[str]) -> None:
 def remains(folder: Path, tokens: set[str]) -> list[str]:
     """Everything of these labs that is there: folders, and processes by mark, argument or folder."""
     data = [path for token in tokens for path in Path("/dev/shm").glob(f"gtm-lab-{token}*")]
-    marks = {f"{TOKEN_VARIABLE}={token}".encode() for token in tokens}
+    marks = {f"{LAB_ID_VARIABLE}={token}".encode() for token in tokens}
     words = {token.encode() for token in tokens} | {str(folder).encode()}
     processes = [
         f"{pid}: {line.decode(errors='replace')}"
@@ -119,7 +119,7 @@ def remains(folder: Path, tokens: set[str]) -> list[str]:
 
 def tokens_of(folder: Path) -> set[str]:
     """The marks of the processes that work in this folder."""
-    prefix = f"{TOKEN_VARIABLE}=".encode()
+    prefix = f"{LAB_ID_VARIABLE}=".encode()
     return {
         entry.removeprefix(prefix).decode()
         for _, line, environment in running()

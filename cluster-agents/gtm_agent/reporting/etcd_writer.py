@@ -83,8 +83,8 @@ class ReportPublisher:
     def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
         """Set the desired value of `key`. Raises ValueError outside the cluster's prefix.
 
-        Without `is_urgent`, the write waits for the next urgent write or a short delay, because every write wakes
-        all planners.
+        Without `is_urgent`, the write waits for the next urgent write or a short delay, because every write
+        wakes all planners.
         """
         if not key.startswith(self._prefix):
             raise ValueError(f"{key} isn't under {self._prefix}")

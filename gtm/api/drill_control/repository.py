@@ -60,8 +60,9 @@ class DrillRepository:
         self._orders = DrillOrders(manager)
 
     async def assess(self, spec: DrillPlanSpec, *, is_lab: bool = False) -> DrillAssessment:
-        """Return the forecast and failed safety checks. `is_lab`: the runner has a lab. Raises ConfigError for
-        unknown names.
+        """Return the forecast and failed safety checks.
+
+        `is_lab`: the runner has a lab. Raises ConfigError for unknown names.
         """
         errors = safety_checks.unknown_names(self._manager.world, spec)
         if errors:

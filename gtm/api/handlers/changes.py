@@ -336,7 +336,9 @@ def require_reason(reason: str, required_by: str = "this") -> None:
 async def dry_run_overrides(
     manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
 ) -> web.Response:
-    """Return the forecast and failed safety checks for removing the ids in `removed_ids` and setting `new_overrides`."""
+    """Return the forecast and failed safety checks for removing the ids in `removed_ids` and setting
+    `new_overrides`.
+    """
     world = manager.world
     refused, changes = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
     return json_response({"refused": [*await lock_refusals(manager.store), *refused], "forecast": changes})

@@ -79,7 +79,9 @@ def etag_of(body: bytes) -> str:
 
 
 async def require_if_match(request: web.Request, get_current: Callable[[], Awaitable[web.Response]]) -> None:
-    """Raise StaleWrite unless `If-Match` matches the response of `get_current`, the GET handler for this path."""
+    """Raise StaleWrite unless `If-Match` matches the response of `get_current`, the GET handler for this
+    path.
+    """
     if request.if_match is None:
         return
     body = (await get_current()).body

@@ -78,7 +78,8 @@ async def read_body(request: web.Request, model: type[Body]) -> Body:
 
 
 def query_choice(request: web.Request, name: str, choices: Iterable[str]) -> str:
-    """Return the value in `choices` that query parameter `name` matches, ignoring case, or "" if it is absent.
+    """Return the value in `choices` that query parameter `name` matches, ignoring case, or "" if it is
+    absent.
 
     Raises ConfigError for any other value, because an empty result would hide the typo.
     """

@@ -126,7 +126,9 @@ class RolloutRepository:
     async def promote(
         self, actor: Actor, run_id: str, *, full: bool, wave_and_step: tuple[int, int] | None
     ) -> RolloutRow:
-        """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current now."""
+        """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current
+        now.
+        """
 
         def promote(record: RolloutRecord, now: float, by: str, reason: str) -> RolloutRecord:
             nonlocal wave_and_step

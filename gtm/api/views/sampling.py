@@ -21,7 +21,7 @@ MAX_PAUSE_S = 30.0
 async def sampling(
     manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float
 ) -> AsyncIterator[None]:
-    """Call `take_sample` every `every_s` seconds while the manager has a state, until the end of the block."""
+    """Call `take_sample` every `every_s` seconds while the manager has a state, until the block ends."""
     task = asyncio.create_task(_sample(manager, take_sample, every_s), name="history")
     try:
         yield

@@ -137,7 +137,8 @@ def check_links(links: Mapping[str, Link], stored_head: bytes | None) -> list[st
 
 
 def check_start(stored_checkpoint: bytes | None, first_sequence: int, link: Link | None) -> list[str]:
-    """Check that the oldest stored record, number `first_sequence` (0 = none), directly follows the checkpoint.
+    """Check that the oldest stored record, number `first_sequence` (0 = none), directly follows the
+    checkpoint.
 
     `link` is None while that record has not been read.
     """

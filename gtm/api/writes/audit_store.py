@@ -52,8 +52,8 @@ async def first_sequence(store: Store) -> int:
 async def keys_before(store: Store, sequence: int, limit: int, oldest_sequence: int) -> list[Entry]:
     """The last `limit` keys before record `sequence`, oldest first and without values.
 
-    `oldest_sequence` is the number of the oldest record. etcd loads a whole range to sort it in descending order, so
-    this reads ranges of numbers instead. The ranges widen quickly where records are missing.
+    `oldest_sequence` is the number of the oldest record. etcd loads a whole range to sort it in descending
+    order, so this reads ranges of numbers instead. The ranges widen quickly where records are missing.
     """
     entries: list[Entry] = []
     span = limit

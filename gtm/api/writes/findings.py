@@ -21,8 +21,10 @@ def findings_of(
     load_findings: Sequence[Finding] = (),
     changed_documents: Sequence[Document] | None = None,
 ) -> list[Finding]:
-    """Return `load_findings`, followed by the findings that need only the resources. Parsing a zone is slow, so only
-    the zones in `changed_documents` are checked, or all zones if `changed_documents` is None.
+    """Return `load_findings`, followed by the findings that need only the resources.
+
+    Parsing a zone is slow, so only the zones in `changed_documents` are checked, or all zones if
+    `changed_documents` is None.
     """
     findings = [*load_findings, *rules.analyze(documents, created)]
     findings += document_findings(documents if changed_documents is None else changed_documents, findings)

@@ -187,9 +187,9 @@ async def write_documents(
 ) -> int:
     """Write one change with its audit record, and return its revision. Call `guard_documents` first.
 
-    `create_only` are puts of keys that must not exist yet, and `extra_guards` is compared and written besides. A change
-    that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets whoever finishes that bulk
-    change confirm its mass deletion.
+    `create_only` are puts of keys that must not exist yet, and `extra_guards` is compared and written
+    besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets
+    whoever finishes that bulk change confirm its mass deletion.
     """
     writes, previous, before = await asyncio.to_thread(_encode, world, written, deleted)
     names = [str(key) for key in (*(document.key for document in written), *deleted)]

@@ -259,7 +259,10 @@ async def existing_findings(client: ApiClient, output: Output, timeout_s: float)
 def show_related_findings(
     findings: Sequence[str], known_findings: Collection[str], resource_keys: Collection[str], console: Console
 ) -> None:
-    """Print errors, new findings and findings about the resources in `resource_keys`. Only count the others."""
+    """Print errors, new findings and findings about the resources in `resource_keys`.
+
+    Only count the others.
+    """
     shown = [
         finding
         for finding in findings

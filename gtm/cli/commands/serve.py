@@ -69,6 +69,9 @@ def _describe_os_error(settings: ManagerSettings, config_file: Path, error: OSEr
     for name, section in sections.items():
         if section and (str(section.listen) in text or str(section.listen.pair) in text):
             reason = error.strerror or text
-            return f"{config_file}: {name}: {section.listen}: in use, or not an address of this machine ({reason})"
+            return (
+                f"{config_file}: {name}: {section.listen}: "
+                f"in use, or not an address of this machine ({reason})"
+            )
     prefix = f"{error.filename}: " if error.filename else ""
     return f"{config_file}: {prefix}{error.strerror or error}"

@@ -32,7 +32,10 @@ class LocatedFinding:
 def render_sarif(
     findings: Sequence[LocatedFinding], rule_descriptions: Mapping[str, str], version: str
 ) -> dict[str, object]:
-    """Return a SARIF log with one run. It lists every rule in `rule_descriptions`, even those without findings."""
+    """Return a SARIF log with one run.
+
+    It lists every rule in `rule_descriptions`, even those without findings.
+    """
     rules = {**_VALIDATION_RULES, **rule_descriptions}
     index = {name: number for number, name in enumerate(rules)}
     driver = {

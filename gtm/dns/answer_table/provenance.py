@@ -38,12 +38,14 @@ class ServiceSteeredSets(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class NameLayout:
-    """The other inputs that decide which names exist. `zones` is ordered and compared by identity. `names_by_service`
-    holds the names assigned to each service, and `external_addresses` the addresses of external ALIAS targets.
+    """The other inputs that decide which names exist.
+
+    `zones` is ordered and compared by identity. `names_by_service` holds the names assigned to each service,
+    and `external_addresses` the addresses of external ALIAS targets.
 
     `findings` were made while the names were assigned. A change to one of the `cname_services` may change how
-    a CNAME target is answered. `external_names` holds the names that flattening needs resolved, and `unresolved_targets`
-    the CNAME targets that could not be flattened, by name.
+    a CNAME target is answered. `external_names` holds the names that flattening needs resolved, and
+    `unresolved_targets` the CNAME targets that could not be flattened, by name.
     """
 
     zones: tuple[Zone, ...]
@@ -57,7 +59,10 @@ class NameLayout:
 
 @dataclass(frozen=True, slots=True)
 class TableInputs:
-    """A table's inputs. Services are keyed by `namespace/name`; `stale_clusters` lists clusters with stale reports."""
+    """A table's inputs.
+
+    Services are keyed by `namespace/name`; `stale_clusters` lists clusters with stale reports.
+    """
 
     localities: tuple[str, ...]
     gateway_addresses: GatewayAddresses

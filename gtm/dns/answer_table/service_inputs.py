@@ -23,11 +23,11 @@ class HeadlessEndpoint(NamedTuple):
 class ServiceDns:
     """A service's DNS inputs, read from `resource`.
 
-    `ports` holds names and numbers for SRV records, and `affinity_prefixlens` the IPv4 and IPv6 prefix lengths.
-    `answers_partial_family` means that an address family is answered even if few of the clusters have it.
-    `fails_open` means that `routing.allDown` is `failOpen`.
-    `create_revision` is the resource's creation revision; the older service wins a name conflict. A `headless`
-    service's name in multicluster zones resolves to its sorted `endpoints`, with a TTL of `ttl` seconds.
+    `ports` holds names and numbers for SRV records, and `affinity_prefixlens` the IPv4 and IPv6 prefix
+    lengths. `answers_partial_family` means that an address family is answered even if few of the clusters
+    have it. `fails_open` means that `routing.allDown` is `failOpen`. `create_revision` is the resource's
+    creation revision; the older service wins a name conflict. A `headless` service's name in multicluster
+    zones resolves to its sorted `endpoints`, with a TTL of `ttl` seconds.
     """
 
     ports: tuple[tuple[str, int], ...] = ()
@@ -52,7 +52,8 @@ def service_dns(
 ) -> dict[str, ServiceDns]:
     """Return each service's DNS inputs by `namespace/name`, reusing unchanged entries from `previous`.
 
-    `create_revisions` holds creation revisions by the same key, and `reported_endpoints` the ready endpoints from agents.
+    `create_revisions` holds creation revisions by the same key, and `reported_endpoints` the ready endpoints
+    from agents.
     """
     dns_by_service = {}
     for service in services:

@@ -249,7 +249,10 @@ def steered_cycle(steered: SteeredSet, variants: Sequence[int], reasons: Mapping
 
 
 def static_cycle(record_count: int) -> VariantCycle:
-    """Return the rotations of an RRset of `record_count` records. Large RRsets skip some, to bound the cache."""
+    """Return the rotations of an RRset of `record_count` records.
+
+    Large RRsets skip some, to bound the cache.
+    """
     record_count = max(1, record_count)
     draws = tuple(range(0, record_count, 1 + (record_count - 1) // _MAX_ROTATIONS))
     return VariantCycle(draws, ("",) * len(draws), tuple(range(len(draws))))

@@ -41,8 +41,8 @@ class NativeCacheEntry:
     """One variant of a response, in the format of the compiled loop.
 
     `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `body` holds the records
-    between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok` restricts the entry to queries
-    with the DO bit, in a table that has a signed zone.
+    between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok` restricts the
+    entry to queries with the DO bit, in a table that has a signed zone.
     """
 
     name: bytes
@@ -129,8 +129,10 @@ def query_labels(qtype: int, rcode: int, decision: AnswerDecision, cluster: str)
 def to_native_entry(
     entry: CacheEntry, variant_index: int, response: Response, labels: QueryLabels, *, has_signed_zone: bool
 ) -> NativeCacheEntry | None:
-    """Convert a variant for the compiled loop. Return None if it is truncated or depends on more than the
-    name, type and locality. `has_signed_zone` means that the table has a signed zone, so the DO bit matters too.
+    """Convert a variant for the compiled loop.
+
+    Return None if it is truncated or depends on more than the name, type and locality. `has_signed_zone`
+    means that the table has a signed zone, so the DO bit matters too.
     """
     result, wire = response.lookup_result, response.wire
     if result is None or (result.authority and not result.is_signed) or wire[2] & 0x02:

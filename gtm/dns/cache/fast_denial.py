@@ -42,8 +42,8 @@ class SignedDenials:
     ) -> tuple[bytes, Rcode] | None:
         """Return the response and RCODE for a query with the DO bit, or None to use the slow path.
 
-        The question ends at `question_end`, and the zone's origin starts `origin_offset` bytes into the QNAME. While the
-        signing budget is exhausted, UDP clients get a truncated response and retry over TCP.
+        The question ends at `question_end`, and the zone's origin starts `origin_offset` bytes into the
+        QNAME. While the signing budget is exhausted, UDP clients get a truncated response and retry over TCP.
         """
         signer, signing = self._signer, zone.signing
         assert signing is not None

@@ -26,11 +26,12 @@ _NO_OPTIONS = b"\0\0"
 class QueryShape:
     """A parsed OPT record.
 
-    `normalized_opt` is an equivalent OPT record without options, and `max_size` the maximum response size. `ecs_address` is
-    the ECS address, or None to use the source address. `options_with_scope` and `options_without_scope` are the response's OPT RDLENGTH
-    and options, with and without an ECS scope; they replace the last two bytes of a cached response.
-    `has_valid_cookie` means that a cookie proves the source address. `has_cookie` means that there is a cookie, which
-    expires. A query is not `is_cacheable` if its cookie lifts the size limit that cached responses obey.
+    `normalized_opt` is an equivalent OPT record without options, and `max_size` the maximum response size.
+    `ecs_address` is the ECS address, or None to use the source address. `options_with_scope` and
+    `options_without_scope` are the response's OPT RDLENGTH and options, with and without an ECS scope; they
+    replace the last two bytes of a cached response. `has_valid_cookie` means that a cookie proves the source
+    address. `has_cookie` means that there is a cookie, which expires. A query is not `is_cacheable` if its
+    cookie lifts the size limit that cached responses obey.
     """
 
     normalized_opt: bytes

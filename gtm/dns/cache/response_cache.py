@@ -53,8 +53,8 @@ _ALWAYS_FIRST = cycle((0,)).__next__
 class ResponseCache:
     """One worker's response cache. `random_start` returns a random position in a cycle of a given length.
 
-    The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host. `last_query_had_valid_cookie`
-    means that the last query answered proved its source address.
+    The caller keeps `now` at wall-clock time. `caches` holds the results of `cache_of` by host.
+    `last_query_had_valid_cookie` means that the last query answered proved its source address.
     """
 
     def __init__(

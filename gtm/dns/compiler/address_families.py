@@ -28,9 +28,9 @@ def family_weights(
 ) -> dict[int, Weights]:
     """Return the weights of the clusters that answer each family.
 
-    Unless `answers_partial_family` is set, a family is withheld if its clusters hold at most half of the weight while the
-    other family's clusters hold more. So at least one family always remains. IPv4 also remains while a
-    cluster that has it is ramping, because many clients cannot use IPv6 instead.
+    Unless `answers_partial_family` is set, a family is withheld if its clusters hold at most half of the
+    weight while the other family's clusters hold more. So at least one family always remains. IPv4 also
+    remains while a cluster that has it is ramping, because many clients cannot use IPv6 instead.
     """
     by_family: dict[int, Weights] = {
         rtype: {name: weight for name, weight in weights.items() if records[name].get(rtype)}
@@ -64,8 +64,8 @@ def fail_over_families(
 ) -> tuple[dict[int, Weights], Weights]:
     """Return the weights of each family, and the weights that decide the shares of CNAME targets.
 
-    `failed_families` holds the family that is down, by cluster, and `records` includes those addresses. A CNAME
-    applies to every query type, so it follows IPv4, which more clients depend on.
+    `failed_families` holds the family that is down, by cluster, and `records` includes those addresses. A
+    CNAME applies to every query type, so it follows IPv4, which more clients depend on.
     """
     answered = family_weights(weights, records, route, answers_partial_family=settings.answers_partial_family)
     cname_weights = weights
@@ -106,8 +106,9 @@ def partial_family_warnings(
     answered_weights: Sequence[Mapping[int, Weights]],
     records: ClusterRecords,
 ) -> list[str]:
-    """Describe each family that only some clusters of a route have. `answered_weights` holds each route's result of
-    `family_weights`.
+    """Describe each family that only some clusters of a route have.
+
+    `answered_weights` holds each route's result of `family_weights`.
     """
     if (
         len({(not rdatas.get(Type.A), not rdatas.get(Type.AAAA)) for rdatas in records.values() if rdatas})

@@ -22,7 +22,10 @@ MAX_TOTAL_WEIGHT = 256
 def with_address_weights(
     steered_sets: dict[int, SteeredSet], plan: ServicePlan, flattened_cnames: Mapping[bytes, Outside]
 ) -> dict[int, SteeredSet]:
-    """Return the sets with weights. `flattened_cnames` maps CNAME targets to the addresses that replace them."""
+    """Return the sets with weights.
+
+    `flattened_cnames` maps CNAME targets to the addresses that replace them.
+    """
     weighted = {name: cluster.weights for name, cluster in plan.clusters.items() if cluster.weights}
     if not weighted:
         return steered_sets

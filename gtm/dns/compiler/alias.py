@@ -58,7 +58,9 @@ class ChainEnd(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AliasChains:
-    """Follows CNAME and ALIAS records through the served zones, up to a name that a service has `steered_names`."""
+    """Follows CNAME and ALIAS records through the served zones, up to a name that a service has
+    `steered_names`.
+    """
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]
@@ -98,8 +100,10 @@ class AliasChains:
 
 @dataclass(slots=True)
 class AliasFlattener:
-    """Flattens the ALIAS records of all zones. `steered_names` maps claimed names to services, `locality_count` is the
-    number of client localities, and `external_addresses` holds the addresses of external targets.
+    """Flattens the ALIAS records of all zones.
+
+    `steered_names` maps claimed names to services, `locality_count` is the number of client localities, and
+    `external_addresses` holds the addresses of external targets.
 
     `alias_services` maps each alias of a steered name to that name's service.
     """

@@ -42,8 +42,8 @@ class _Resolution:
 class CnameTargets:
     """Rewrites the steered names of services that have CNAME targets.
 
-    It collects `involved_services`, the services whose plans the result depends on; `external_names`, the names to resolve;
-    and `unresolved_targets`, the targets that could not be flattened at each name.
+    It collects `involved_services`, the services whose plans the result depends on; `external_names`, the
+    names to resolve; and `unresolved_targets`, the targets that could not be flattened at each name.
     """
 
     chains: AliasChains

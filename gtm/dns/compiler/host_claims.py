@@ -33,8 +33,10 @@ _SRV_HEADER = struct.Struct("!HHH")
 
 @dataclass(slots=True)
 class HostClaims:
-    """The names assigned so far. `steered_names` holds steered names, and `headless_names` the names of headless services.
-    `findings` explains each claim that failed.
+    """The names assigned so far.
+
+    `steered_names` holds steered names, and `headless_names` the names of headless services. `findings`
+    explains each claim that failed.
     """
 
     tables: Mapping[bytes, ZoneTable]

@@ -47,7 +47,10 @@ _steering_settings = attrgetter("affinity", "partial_family", "fails_open")
 
 
 class _RouteReasons(NamedTuple):
-    """The reason for steering to each cluster, per route. `distinct` lists the distinct reasons, usually one."""
+    """The reason for steering to each cluster, per route.
+
+    `distinct` lists the distinct reasons, usually one.
+    """
 
     by_route: tuple[Mapping[str, str], ...]
     distinct: tuple[str, ...]
@@ -165,8 +168,10 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
 def service_sets(
     service: str, inputs: TableInputs, replaced_cnames: Mapping[bytes, Outside] | None = None
 ) -> tuple[dict[int, SteeredSet], tuple[str, ...]]:
-    """Return a service's steered sets by type, and warnings. `replaced_cnames` maps CNAME targets to the addresses
-    to answer instead; without addresses, the target is not answered.
+    """Return a service's steered sets by type, and warnings.
+
+    `replaced_cnames` maps CNAME targets to the addresses to answer instead; without addresses, the target is
+    not answered.
 
     There is always an A and an AAAA set, so that a family without addresses answers NODATA. There is a CNAME
     set if a CNAME target has a share. It lists the other clusters too, without records.

@@ -45,8 +45,9 @@ def _increase_serial(soa: RecordSet, days: int) -> RecordSet:
 
 
 def with_keys(zone: Zone, key_sets: KeySets, validity_s: int = VALIDITY_S, serial_increase: int = 0) -> Zone:
-    """Return the zone with these keys and its serial increased by `serial_increase`. Existing DNSSEC records are dropped
-    with a warning.
+    """Return the zone with these keys and its serial increased by `serial_increase`.
+
+    Existing DNSSEC records are dropped with a warning.
     """
     has_dnssec_records = any(not _GENERATED_TYPES.isdisjoint(types) for types in zone.records.values())
     records = {

@@ -17,8 +17,10 @@ from gtm.model.errors import ConfigError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RolloverDelays:
-    """Rollover delays in seconds. `distribution_s` is the time to distribute key files. The TTLs are those of the
-    DNSKEY RRset, any record in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
+    """Rollover delays in seconds.
+
+    `distribution_s` is the time to distribute key files. The TTLs are those of the DNSKEY RRset, any record
+    in the zone and the parent's DS. `margin_s` covers secondary lag and clock skew.
     """
 
     distribution_s: int = 3600

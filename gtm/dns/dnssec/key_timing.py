@@ -16,8 +16,10 @@ from gtm.dns.protocol.key_set import SigningKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyTimes:
-    """Key timing metadata in Unix seconds; None means never. `sync_publish` and `sync_delete` are BIND's SyncPublish
-    and SyncDelete, which control CDS and CDNSKEY. The other fields have BIND's names.
+    """Key timing metadata in Unix seconds; None means never.
+
+    `sync_publish` and `sync_delete` are BIND's SyncPublish and SyncDelete, which control CDS and CDNSKEY. The
+    other fields have BIND's names.
     """
 
     created: int = 0

@@ -123,8 +123,8 @@ class SignatureCache:
 class Signer:
     """Signs RRsets during one time step. `keys` maps DNSKEY RDATA to signing functions.
 
-    `step_start` is wall time. The cache `cache` is shared between steps. `budgets` are the UDP and TCP rate limits
-    for nonexistent names.
+    `step_start` is wall time. The cache `cache` is shared between steps. `budgets` are the UDP and TCP rate
+    limits for nonexistent names.
     """
 
     def __init__(

@@ -18,7 +18,10 @@ _MAPPED = 0xFFFF << 32
 
 @dataclass(frozen=True, slots=True)
 class Intervals:
-    """Maximal address intervals. `starts` ascends from 0, and `locality_indices` holds each interval's locality."""
+    """Maximal address intervals.
+
+    `starts` ascends from 0, and `locality_indices` holds each interval's locality.
+    """
 
     address_bits: int
     starts: tuple[int, ...] = (0,)

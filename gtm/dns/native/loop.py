@@ -133,8 +133,10 @@ def _declare_signatures(library: ctypes.CDLL) -> ctypes.CDLL:
 
 
 class CompiledLoop:
-    """One server's state in C. `seed` is a random hash seed. `table_rejected` means that C rejected the table's
-    format, so Python answers all queries.
+    """One server's state in C.
+
+    `seed` is a random hash seed. `table_rejected` means that C rejected the table's format, so Python answers
+    all queries.
     """
 
     def __init__(self, library: ctypes.CDLL, hash_seed: int, *, cache_bytes: int = CACHE_BYTES) -> None:
@@ -286,8 +288,10 @@ class CompiledLoop:
         self._udp_fds = (ctypes.c_int * len(udp_fds))(*udp_fds)
 
     def wait(self, epoll_fd: int) -> tuple[list[tuple[bytes, Peer]], int]:
-        """Serve until a query or another descriptor of `epoll_fd` needs Python. Return the unhandled queries and
-        their socket. Returns within about 1 s when idle and 100 ms when busy.
+        """Serve until a query or another descriptor of `epoll_fd` needs Python.
+
+        Return the unhandled queries and their socket. Returns within about 1 s when idle and 100 ms when
+        busy.
         """
         count = self._lib.gtm_serve(
             self._server, epoll_fd, self._udp_fds, len(self._udp_fds), _BUSY_S, MAX_QUERIES_PER_CALL,
@@ -334,7 +338,10 @@ class CompiledRateLimiter:
             raise NotBuilt("the compiled loop supports rate limit settings only up to 2,147,483,647")
 
     def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `client_network`. `now` is monotonic."""
+        """Decide whether to send, slip or drop a response about `name` to `client_network`.
+
+        `now` is monotonic.
+        """
         action: int = self._charge(
             client_network, len(client_network), _KINDS.index(kind), name, len(name), int(now)
         )

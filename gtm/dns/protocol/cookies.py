@@ -28,7 +28,10 @@ class CookieSecrets:
 
 @dataclass(frozen=True, slots=True)
 class CookieCheck:
-    """`server_cookie` is the cookie for the response. `is_valid` means that the query's cookie proves its address."""
+    """`server_cookie` is the cookie for the response.
+
+    `is_valid` means that the query's cookie proves its address.
+    """
 
     server_cookie: bytes
     is_valid: bool

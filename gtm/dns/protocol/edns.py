@@ -81,7 +81,10 @@ CAVEATS = {
 
 @dataclass(frozen=True, slots=True)
 class ClientSubnet:
-    """A query's EDNS Client Subnet. `source_prefixlen` is the prefix length, and `address` the bytes as received."""
+    """A query's EDNS Client Subnet.
+
+    `source_prefixlen` is the prefix length, and `address` the bytes as received.
+    """
 
     family: int
     source_prefixlen: int
@@ -102,9 +105,11 @@ class ClientSubnet:
 
 @dataclass(frozen=True, slots=True)
 class Edns:
-    """A query's OPT record. `error` describes a malformed option. `cookie` is the first COOKIE option (RFC
-    7873 section 5.2). `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `is_repeatable`
-    means that there is no option except Client Subnet, so an identical query is likely to follow.
+    """A query's OPT record.
+
+    `error` describes a malformed option. `cookie` is the first COOKIE option (RFC 7873 section 5.2).
+    `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `is_repeatable` means that there
+    is no option except Client Subnet, so an identical query is likely to follow.
     """
 
     udp_size: int

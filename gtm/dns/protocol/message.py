@@ -115,7 +115,10 @@ def read_question(message: bytes) -> Question:
 
 @dataclass(frozen=True, slots=True)
 class RawRecord:
-    """A record that follows a query's question. `has_root_owner` means that its owner is the uncompressed root."""
+    """A record that follows a query's question.
+
+    `has_root_owner` means that its owner is the uncompressed root.
+    """
 
     has_root_owner: bool
     rtype: int

@@ -200,7 +200,10 @@ def steered_shares(
 def choose_addresses(
     shares: Collection[PublishedShare], min_share: float, max_answers: int
 ) -> tuple[bytes, ...]:
-    """Pick up to `max_answers` addresses round-robin, by descending weight and then name. Return them sorted."""
+    """Pick up to `max_answers` addresses round-robin, by descending weight and then name.
+
+    Return them sorted.
+    """
     heaviest = max((share.weight for share in shares), default=0)
     eligible = sorted(
         (share for share in shares if share.weight >= min_share * heaviest),

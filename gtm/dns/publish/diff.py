@@ -41,9 +41,9 @@ class NameChangeKind(StrEnum):
 class NameChange:
     """An atomic change to one name.
 
-    The prerequisites are that the registry records equal `registry_rdatas` and that the `absent_types` types do not
-    exist. `claim` is the new registry record, or None to delete it. `before` and `after` hold only owned
-    types.
+    The prerequisites are that the registry records equal `registry_rdatas` and that the `absent_types` types
+    do not exist. `claim` is the new registry record, or None to delete it. `before` and `after` hold only
+    owned types.
     """
 
     kind: NameChangeKind

@@ -65,9 +65,11 @@ class LookupStep(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SteeredSelection:
-    """The steered set behind an answer, and the selected cluster. `affinity_prefixlen` is the length of the client prefix
-    that shares this answer, or None without affinity. `reasons` explains each cluster's share, by index.
-    `cname_clusters` holds the indices of the clusters that are answered with a CNAME.
+    """The steered set behind an answer, and the selected cluster.
+
+    `affinity_prefixlen` is the length of the client prefix that shares this answer, or None without affinity.
+    `reasons` explains each cluster's share, by index. `cname_clusters` holds the indices of the clusters that
+    are answered with a CNAME.
     """
 
     steered: SteeredSet
@@ -82,11 +84,11 @@ class SteeredSelection:
 class LookupResult:
     """The result of a lookup.
 
-    `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and locality of
-    the final answer, and identifies its rotation counter; `record_count` is the number of records to rotate.
-    `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means that a wildcard or DNAME
-    was used. `caveat` is sent as an extended error. `is_signed` means that the last name's zone, and this
-    result, are signed.
+    `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
+    locality of the final answer, and identifies its rotation counter; `record_count` is the number of records
+    to rotate. `name_exists` means that the QNAME or a CNAME target has a node. `is_synthesized` means that a
+    wildcard or DNAME was used. `caveat` is sent as an extended error. `is_signed` means that the last name's
+    zone, and this result, are signed.
     """
 
     rcode: Rcode = Rcode.NOERROR

@@ -96,7 +96,10 @@ class RateLimiter:
         return len(self._young) + len(self._old)
 
     def charge(self, client_network: bytes, kind: ResponseKind, name: bytes, now: float) -> RateLimitAction:
-        """Decide whether to send, slip or drop a response about `name` to `client_network`. `now` is monotonic."""
+        """Decide whether to send, slip or drop a response about `name` to `client_network`.
+
+        `now` is monotonic.
+        """
         action = self._spend((client_network, kind, name), self._rates[kind], now)
         all_rate = self._rates[ResponseKind.ALL]
         if action is RateLimitAction.SEND and all_rate:

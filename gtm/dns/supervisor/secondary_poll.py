@@ -28,7 +28,10 @@ async def poll_secondary(
     zone_key: bytes,
     sample_index: int,
 ) -> Poll:
-    """Poll the zone `zone_key`. Each `sample_index` compares other names. Raises QueryFailed if there is no response."""
+    """Poll the zone `zone_key`.
+
+    Each `sample_index` compares other names. Raises QueryFailed if there is no response.
+    """
     try:
         soas = await _query_values(server, source_address, zone_key, Type.SOA)
         if not soas:

@@ -29,8 +29,10 @@ _READ_SIZE = 65536
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BenchPlan:
-    """Benchmark settings. Queries cycle through `questions` (name, type) and `subnet_count` /24 client subnets.
-    `max_rate_per_s` limits queries per second (None is unlimited). A query is lost after `timeout_s`.
+    """Benchmark settings.
+
+    Queries cycle through `questions` (name, type) and `subnet_count` /24 client subnets. `max_rate_per_s`
+    limits queries per second (None is unlimited). A query is lost after `timeout_s`.
     """
 
     server: tuple[str, int]

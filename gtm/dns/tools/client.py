@@ -155,13 +155,15 @@ async def query(
     recursion_desired: bool = False,
     source_address: str | None = None,
 ) -> Reply:
-    """Query one server. `recursion_desired` sets the RD flag. `transport` is udp, tcp or auto, which falls back to
-    TCP if the response is truncated. `source_address` is the local address to send from.
+    """Query one server.
+
+    `recursion_desired` sets the RD flag. `transport` is udp, tcp or auto, which falls back to TCP if the
+    response is truncated. `source_address` is the local address to send from.
 
     Raises ConfigError for an invalid query, and QueryFailed if no response arrives within `timeout_s`.
     """
     wire = build_query(
-        name, rtype, message_id=secrets.randbelow(65536), client_subnet=client_subnet, dnssec_ok=dnssec_ok, recursion_desired=recursion_desired
+        name, rtype, message_id=secrets.randbelow(65536), client_subnet=client_subnet, dnssec_ok=dnssec_ok, recursion_desired=recursion_desired,
     )  # fmt: skip
     started_at = time.monotonic()
     try:

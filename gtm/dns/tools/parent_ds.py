@@ -23,8 +23,9 @@ _IN = dns.rdataclass.IN
 async def query_with_dnssec(
     server: Server, name: dns.name.Name, rtype: dns.rdatatype.RdataType, *, recursion_desired: bool = False
 ) -> dns.message.Message:
-    """Send a query with the DO bit, and use TCP if the response is truncated. `recursion_desired` sets RD and CD, so
-    that a resolver recurses without validating. Raises QueryFailed.
+    """Send a query with the DO bit, and use TCP if the response is truncated.
+
+    `recursion_desired` sets RD and CD, so that a resolver recurses without validating. Raises QueryFailed.
     """
     query = dns.message.make_query(name, rtype, want_dnssec=True)
     query.flags = dns.flags.Flag(dns.flags.RD | dns.flags.CD if recursion_desired else 0)

@@ -64,8 +64,8 @@ class ZoneSerials:
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `min_serials` holds the serials that zones must reach. A node whose state is `is_outdated` stays an hour
-        behind the clock, so that secondaries prefer the other nodes.
+        `min_serials` holds the serials that zones must reach. A node whose state is `is_outdated` stays an
+        hour behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}
         for key, zone in table.zones.items():

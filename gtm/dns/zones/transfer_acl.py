@@ -21,7 +21,10 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
     node_serials: bool = False
 
     def allows(self, client: IPAddress, tsig_key_name: bytes) -> bool:
-        """Return whether a client may transfer the zone. `tsig_key_name` names the TSIG key that signed its query."""
+        """Return whether a client may transfer the zone.
+
+        `tsig_key_name` names the TSIG key that signed its query.
+        """
         address = unmapped(client)
         return any(
             (not required_key or required_key == tsig_key_name)

@@ -46,9 +46,11 @@ class ZoneTooLarge(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ZoneRecord:
-    """One parsed record. `location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the
-    32-bit value as written, or None if neither the record nor an earlier line sets one.
-    `inherits_ttl` means that it comes from an earlier record. `comment` is the comment on its last line.
+    """One parsed record.
+
+    `location` is "line 3", "FILE line 3" or empty, and `owner` is lowercase. `ttl` is the 32-bit value as
+    written, or None if neither the record nor an earlier line sets one. `inherits_ttl` means that it comes
+    from an earlier record. `comment` is the comment on its last line.
     """
 
     location: str

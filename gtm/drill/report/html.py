@@ -51,7 +51,8 @@ def page(report: Report) -> str:
     sections = [
         f"<h1>{escape(report.title)}</h1>",
         (
-            f"<p>{verdict}{reason}. {format_start_time(report)}, {report.lasted_s:.0f} s, by {escape(format_owner(report))}: "
+            f"<p>{verdict}{reason}. {format_start_time(report)}, {report.lasted_s:.0f} s, "
+            f"by {escape(format_owner(report))}: "
             f"{escape(report.reason)}. <code>{escape(report.id)}</code></p>"
         ),
         table_section("Expectations", ("expected", "wanted", "measured", "holds"), expectation_rows),

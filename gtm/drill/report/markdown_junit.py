@@ -94,7 +94,8 @@ def markdown(report: Report) -> str:
     sections = [
         f"# {_cell(report.title)}",
         (
-            f"{verdict}. {format_start_time(report)}, {report.lasted_s:.0f} s, by {_cell(format_owner(report))}: "
+            f"{verdict}. {format_start_time(report)}, {report.lasted_s:.0f} s, "
+            f"by {_cell(format_owner(report))}: "
             f"{_cell(report.reason)}. `{report.id}`"
         ),
         _table(

@@ -199,7 +199,9 @@ def by_second(
     mark_times_s: Iterable[float] = (),
     services: Collection[str] = (),
 ) -> tuple[Second, ...]:
-    """Aggregate the requests for charts. No interval spans one of `mark_times_s` (seconds after `started_at`).
+    """Aggregate the requests for charts.
+
+    No interval spans one of `mark_times_s` (seconds after `started_at`).
 
     If `services` are given, `on_target` covers only their requests.
     """

@@ -52,8 +52,8 @@ async def fetch_bundle(
 ) -> Bundle:
     """Fetch the endpoint's current bundle. Raises FetchFailed.
 
-    https_spiffe requires `endpoint_bundle`, the current bundle of the trust domain in the endpoint's SPIFFE ID. `web_context`
-    is the TLS context for https_web; the default uses the system's trust store.
+    https_spiffe requires `endpoint_bundle`, the current bundle of the trust domain in the endpoint's SPIFFE
+    ID. `web_context` is the TLS context for https_web; the default uses the system's trust store.
     """
     context = _context(endpoint, endpoint_bundle, web_context)
     url = endpoint.url

@@ -45,7 +45,8 @@ def wait_s(
 ) -> float:
     """Return the delay before the next fetch, after `failures` failures in a row.
 
-    `random_fraction` in [0, 1) varies the delay by a tenth either way. `retry_after_s` is the endpoint's `Retry-After`.
+    `random_fraction` in [0, 1) varies the delay by a tenth either way. `retry_after_s` is the endpoint's
+    `Retry-After`.
     """
     wait = (
         Backoff(FIRST_RETRY_S, refresh_interval_s, jitter=0).delay_s(failures - 1)

@@ -204,8 +204,8 @@ class Authority:
             raise ConfigError(
                 [
                     (
-                        f"{self._key_store.directory}: the root CA has expired; create a new trust domain with "
-                        "`gtm ca init`"
+                        f"{self._key_store.directory}: the root CA has expired; "
+                        "create a new trust domain with `gtm ca init`"
                     )
                 ]
             )

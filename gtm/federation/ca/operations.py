@@ -128,7 +128,9 @@ def issue_identity(
     ip_addresses: Sequence[str] = (),
     ttl_s: float = DEFAULT_TTL_S,
 ) -> IssuedSvid:
-    """Issue an SVID from the CA in `ca_directory` and write it to `output_directory` (see `identity_request`)."""
+    """Issue an SVID from the CA in `ca_directory` and write it to `output_directory` (see
+    `identity_request`).
+    """
     authority = Authority.open(ca_directory)
     request = identity_request(
         authority.trust_domain,

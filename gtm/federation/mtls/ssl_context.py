@@ -63,8 +63,8 @@ def server_ssl_context(
     """Return an asyncio or aiohttp server context that accepts clients from the local trust domain.
 
     `authorizer` restricts clients further. It runs during the handshake, so a rejected client never reaches a
-    handler. If `require_client_certificate` is false, a client certificate is optional but must be valid if presented.
-    Each handshake uses the current SVID files. Raises ConfigError for invalid files.
+    handler. If `require_client_certificate` is false, a client certificate is optional but must be valid if
+    presented. Each handshake uses the current SVID files. Raises ConfigError for invalid files.
     """
     verify = ssl.CERT_REQUIRED if require_client_certificate else ssl.CERT_OPTIONAL
     return _RotatingContext(

@@ -47,13 +47,15 @@ class StepFailed(GtmError):
 
 @dataclass(kw_only=True)
 class Moves:
-    """Describes how to recognize a fault's effects. `etcd_key_prefixes` are the etcd key prefixes that report it.
+    """Describes how to recognize a fault's effects.
 
-    `removed_addresses` are the addresses that must leave DNS answers for `source`. `left_clusters` are the clusters that its
-    requests must leave, or None if only gateways change. With `had_partly_moved`, some traffic had already left, so
-    the time is that of the first new answer or request after the last old one. With `may_lose_quorum`, DNS
-    nodes may act on their own checks before the report. With `moves_gradually`, only some of the traffic moves at
-    first, so several samples can miss the change.
+    `etcd_key_prefixes` are the etcd key prefixes that report it.
+
+    `removed_addresses` are the addresses that must leave DNS answers for `source`. `left_clusters` are the
+    clusters that its requests must leave, or None if only gateways change. With `had_partly_moved`, some
+    traffic had already left, so the time is that of the first new answer or request after the last old one.
+    With `may_lose_quorum`, DNS nodes may act on their own checks before the report. With `moves_gradually`,
+    only some of the traffic moves at first, so several samples can miss the change.
     """
 
     etcd_key_prefixes: tuple[str, ...]
@@ -233,7 +235,10 @@ class Stage:
     async def until(
         self, description: str, condition: Callable[[], Awaitable[bool]], *, within_s: float = WAIT_S
     ) -> float:
-        """Poll until `condition` is true and return the elapsed seconds. Raise StepFailed after `within_s`."""
+        """Poll until `condition` is true and return the elapsed seconds.
+
+        Raise StepFailed after `within_s`.
+        """
         start = time.monotonic()
         reason = ""
         while time.monotonic() - start < within_s:
@@ -247,7 +252,7 @@ class Stage:
         raise StepFailed(f"timed out after {within_s:.0f} s waiting for: {description}{reason}")
 
     async def until_recorded(self, description: str, condition: Callable[[Sequence[Request]], bool]) -> None:
-        """Wait until `condition` accepts the records of the requests and queries that are sent from now on."""
+        """Wait until `condition` accepts the records of the requests and queries sent from now on."""
         start = time.monotonic()
 
         async def check() -> bool:

@@ -34,7 +34,10 @@ async def _no_undo(_stage: Stage) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoStep:
-    """One demo step. If `is_etcd_healthy` is set, a slow etcd commit during the step counts as a machine stall."""
+    """One demo step.
+
+    If `is_etcd_healthy` is set, a slow etcd commit during the step counts as a machine stall.
+    """
 
     name: str
     run: Act

@@ -21,8 +21,8 @@ _Raw = dict[str, Any]
 def render_documents(topology: Topology, *, with_capacity: bool = False) -> str:
     """Return all resources as one manifest.
 
-    With `with_capacity`, the services declare one, so gtm forecasts their load and plans by demand. Without it,
-    the shares depend only on health, which makes them repeatable.
+    With `with_capacity`, the services declare one, so gtm forecasts their load and plans by demand. Without
+    it, the shares depend only on health, which makes them repeatable.
     """
     limits = {"capacity": {"requestsPerSecondPerEndpoint": ENDPOINT_CAPACITY}} if with_capacity else {}
     documents = [

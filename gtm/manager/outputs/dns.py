@@ -279,7 +279,8 @@ def compile_zones(
     """Return the compiled zones and a finding for each rejected one. Zones fail independently.
 
     If two zones share an origin, the older wins, with ties broken by name. An invalid zone keeps its version
-    from `previous_zones`. `parsed_zones` is a cache that this call updates, so that only changed zones are parsed.
+    from `previous_zones`. `parsed_zones` is a cache that this call updates, so that only changed zones are
+    parsed.
     """
     parsed_zones = {} if parsed_zones is None else parsed_zones
     _parse_changed(world.dns_zones(), parsed_zones)

@@ -38,7 +38,9 @@ async def publish_own_bundle(
 
 
 def must_publish(own_bundle: Bundle, stored_text: str | None, last_published: str | None) -> bool:
-    """Return whether to replace `stored_text` with `own_bundle`. `last_published` is this process's last published or seen copy.
+    """Return whether to replace `stored_text` with `own_bundle`.
+
+    `last_published` is this process's last published or seen copy.
 
     During a CA rotation, managers briefly have different files. Each publishes a change to its own file once,
     and at start publishes only if the stored bundle lacks one of its CAs. So managers never keep overwriting

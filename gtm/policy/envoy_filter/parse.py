@@ -186,7 +186,10 @@ def unpack(wrapper: Message) -> Message | None:
 def child_messages(
     message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[tuple[Path, Message]]:
-    """Yield the unpacked child messages with their paths in proto field names. `only_fields` limits the fields."""
+    """Yield the unpacked child messages with their paths in proto field names.
+
+    `only_fields` limits the fields.
+    """
     for field, value in message.ListFields():
         field_type, field_path = field.message_type, (*path, field.name)
         if (

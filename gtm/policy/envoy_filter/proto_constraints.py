@@ -31,7 +31,10 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 def violations(
     message: Message, path: Path = (), *, only_fields: Collection[str] | None = None
 ) -> Iterator[Violation]:
-    """Yield the violations in a message and its nested messages. `only_fields` limits the top-level fields."""
+    """Yield the violations in a message and its nested messages.
+
+    `only_fields` limits the top-level fields.
+    """
     for names in _required_oneofs(descriptor_of(message)):
         if not any(message.HasField(name) for name in names):
             yield path, f"needs one of {', '.join(names)}"

@@ -198,7 +198,9 @@ def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[Quota
 
 
 def refers_to(reference: str, namespace: str, target: tuple[str, str]) -> bool:
-    """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `namespace`, refers to `target`."""
+    """Return whether `name`, `name.kind` or `name.kind.namespace`, in namespace `namespace`, refers to
+    `target`.
+    """
     name, _, rest = reference.partition(".")
     return (name, rest.partition(".")[2] or namespace) == target
 

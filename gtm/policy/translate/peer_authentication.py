@@ -38,8 +38,8 @@ def effective_mtls(
 ) -> EffectiveMtls | None:
     """Return the effective mTLS mode of a service port, or None if no resource sets one.
 
-    `peer_authentications` must be sorted oldest first. As in Istio, a resource with a selector overrides a namespace-wide
-    one, which overrides a mesh-wide one. At each level only the oldest resource applies.
+    `peer_authentications` must be sorted oldest first. As in Istio, a resource with a selector overrides a
+    namespace-wide one, which overrides a mesh-wide one. At each level only the oldest resource applies.
     """
     for document in _levels(service, peer_authentications):
         for path, mode in _port_modes(service, port, document):

@@ -18,7 +18,9 @@ from gtm.policy.translate.virtual_service import translate_string_match
 def translate_rate_limits(
     document: GlobalService, gateway_count: int, extra_limits: tuple[Limit, ...] = ()
 ) -> ServiceLimits:
-    """Return a service's limits at each of its `gateway_count` gateways, followed by the limits in `extra_limits`."""
+    """Return a service's limits at each of its `gateway_count` gateways, followed by the limits in
+    `extra_limits`.
+    """
     settings = document.spec.rate_limits
     if settings is None:
         return ServiceLimits(limits=extra_limits)

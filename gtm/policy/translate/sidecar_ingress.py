@@ -38,7 +38,10 @@ def inbound_ports(
     request_authentications: Sequence[RequestAuthentication],
     peer_authentications: Sequence[PeerAuthentication],
 ) -> dict[ServiceKey, tuple[InboundPort, ...]]:
-    """Return the inbound ports of the services that have any. `sidecars` and `peer_authentications` must be oldest first."""
+    """Return the inbound ports of the services that have any.
+
+    `sidecars` and `peer_authentications` must be oldest first.
+    """
     policy_index = by_target(policies)
     jwt_index = by_target(request_authentications)
     peer_index = by_target(peer_authentications)

@@ -138,7 +138,10 @@ def check_tcp_and_tls_routes(
     services: Mapping[ServiceKey, GlobalService],
     virtual_service_ports: Mapping[ServicePortKey, object],
 ) -> Iterator[ConnectionRouteFinding | Finding]:
-    """Report unused or conflicting routes and invalid backends. VirtualServices own the ports in `virtual_service_ports`."""
+    """Report unused or conflicting routes and invalid backends.
+
+    VirtualServices own the ports in `virtual_service_ports`.
+    """
     owners: dict[ServicePortKey, ConnectionDocument] = {}
     for document in documents:
         port_keys = [port_key for port_key, _ in _rules(document, host_index, services)]

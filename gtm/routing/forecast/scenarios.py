@@ -68,9 +68,9 @@ def without_links(world: World, links: Iterable[tuple[str, str]]) -> World:
 def mark_links_down(world: World, links: Iterable[tuple[str, str]], *, includes_public: bool = True) -> World:
     """Return the state with these links failed, before any resulting ledger writes.
 
-    If `includes_public` is false, the public listeners stay reachable. The failures are recorded as the clusters'
-    agents would report them. In a large fleet not every agent probes every cluster, but a gateway then
-    detects the failure itself, with the same effect.
+    If `includes_public` is false, the public listeners stay reachable. The failures are recorded as the
+    clusters' agents would report them. In a large fleet not every agent probes every cluster, but a gateway
+    then detects the failure itself, with the same effect.
     """
     down = Withdrawal(at=world.clock)
     ledgers, vantages = world.cluster_ledgers, world.vantages

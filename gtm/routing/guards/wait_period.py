@@ -42,7 +42,9 @@ def check_wait(world: World, ended_ids: Sequence[str], added: Sequence[Override]
 
 
 def check_drill_wait(world: World, only_service: str = "") -> list[str]:
-    """Return why a drill, or a rollout of the service `only_service`, must wait: an override was changed recently."""
+    """Return why a drill, or a rollout of the service `only_service`, must wait: an override was changed
+    recently.
+    """
     waits = {
         service: _remaining_wait(world, last_change_at, period_s)
         for service, period_s in _periods(world)

@@ -134,8 +134,8 @@ def group_uniform_sources(
 ) -> UniformSources | None:
     """Group these sources for the fast path. Returns None if a cluster or source needs the general path.
 
-    `demand` is by row. `costs` has a row per source and a column per cluster of the service. `all_eligible` means
-    that all clusters are fully in rotation. The caller must rule out overrides, residency and panic.
+    `demand` is by row. `costs` has a row per source and a column per cluster of the service. `all_eligible`
+    means that all clusters are fully in rotation. The caller must rule out overrides, residency and panic.
     """
     routing = service.spec.routing
     if not demand or not allows_fast_path(routing) or fleet.failed_links:

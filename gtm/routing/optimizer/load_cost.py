@@ -41,7 +41,10 @@ class LoadLimits:
 def load_limits_of(
     service: ServiceInputs, capacity: CapacityPart, rate_per_endpoint: float, cluster_name: str, percent: int
 ) -> LoadLimits:
-    """Return a cluster's limits at this ramp or drain percentage. `rate_per_endpoint` is requests/s per endpoint."""
+    """Return a cluster's limits at this ramp or drain percentage.
+
+    `rate_per_endpoint` is requests/s per endpoint.
+    """
     counts = service.counts[cluster_name]
     target_rate = rate_per_endpoint * capacity.target_utilisation
     is_forced_up = service.active_overrides[cluster_name].force_up is not None

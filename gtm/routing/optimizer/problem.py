@@ -92,8 +92,8 @@ def build_flow_problem(
 ) -> FlowProblem | None:
     """Build the problem for these sources. Returns None if there is no demand or no cluster can serve.
 
-    `rates_per_endpoint` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a column per
-    cluster of the service.
+    `rates_per_endpoint` holds requests/s per healthy endpoint, by cluster. `costs` has a row per source and a
+    column per cluster of the service.
     """
     cluster_limits = _limits_by_cluster(service, capacity, rates_per_endpoint, sources)
     total = sum([source.demand for source in sources])
@@ -165,7 +165,10 @@ def _local_mask(callers: Sequence[str | None], clusters: tuple[str, ...]) -> Mas
 def optimize_routes(
     problem: FlowProblem, constrained_flows: ConstrainedFlows | None = None
 ) -> dict[int, Route]:
-    """Return routes by row, omitting sources that no cluster may serve. `constrained_flows` holds solved flows."""
+    """Return routes by row, omitting sources that no cluster may serve.
+
+    `constrained_flows` holds solved flows.
+    """
     flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.instance)
     binding_limits = _find_binding_limits(
         problem, flows, constrained_flows.ceilings if constrained_flows is not None else {}

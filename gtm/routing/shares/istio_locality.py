@@ -103,7 +103,9 @@ def matches_locality(locality: Locality, pattern: str) -> bool:
 def distribute_weights(
     rules: Iterable[DistributePart], source: Locality, destinations: Mapping[str, tuple[Locality, int]]
 ) -> dict[str, int] | None:
-    """Return a source's weights by place, or None if no rule matches. `destinations` includes endpoint counts.
+    """Return a source's weights by place, or None if no rule matches.
+
+    `destinations` includes endpoint counts.
 
     Places that match one entry divide its percentage by endpoint count, rounded up as in Istio. A place that
     matches several entries uses the most specific (Istio picks arbitrarily). Unmatched places are omitted.

@@ -22,7 +22,9 @@ def is_in_panic(
     below_half_since: Mapping[str, float],
     endpoints_needed: float | None = None,
 ) -> bool:
-    """Return whether one source is in panic. `below_half_since` holds when each cluster dropped below half healthy.
+    """Return whether one source is in panic.
+
+    `below_half_since` holds when each cluster dropped below half healthy.
 
     `endpoints_needed` is the number of endpoints that the demand needs. None means half of all endpoints.
     """

@@ -156,7 +156,10 @@ def _shares_if_healthy(request: RouteRequest, members: Sequence[CandidateCluster
 
 
 def share_reason(request: RouteRequest, candidate: CandidateCluster, first_choice: str) -> Because:
-    """Return the reason for a cluster's share when no limit binds. `first_choice` is the first-choice cluster."""
+    """Return the reason for a cluster's share when no limit binds.
+
+    `first_choice` is the first-choice cluster.
+    """
     because = candidate.because or request.overridden.get(candidate.cluster)
     return because or STRATEGIES[request.routing.strategy].reason(request, candidate, first_choice)
 

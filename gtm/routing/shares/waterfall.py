@@ -73,7 +73,8 @@ def nearest_route(
 ) -> Route | None:
     """Return the same route as `route_source`, much faster, when `can_use_nearest_route` holds.
 
-    Returns None if no member is in rotation. `fallback_chain` holds the fallbacks to use when `all_eligible` is true.
+    Returns None if no member is in rotation. `fallback_chain` holds the fallbacks to use when `all_eligible`
+    is true.
     """
     if all_eligible:
         first = members[0].cluster
@@ -164,7 +165,8 @@ def by_tier(
 ) -> dict[str, int]:
     """Fill locality tiers in order, like Envoy priorities, and split each tier by endpoint count.
 
-    A tier's health is measured against the endpoints of its members in `counted`, or in `in_rotation` if empty.
+    A tier's health is measured against the endpoints of its members in `counted`, or in `in_rotation` if
+    empty.
     """
     caps = _override_caps(request, in_rotation)
     tiers: dict[int, list[CandidateCluster]] = {}

@@ -49,10 +49,12 @@ async def watch(
     prefix_length: int,
     response_timeout_s: float = ATTEMPT_TIMEOUT_S,
 ) -> AsyncGenerator[Batch, None]:
-    """Yield a batch per revision from `start_revision` on, with `prefix_length` characters removed from the front of keys.
+    """Yield a batch per revision from `start_revision` on, with `prefix_length` characters removed from the
+    front of keys.
 
-    A healthy member gets `response_timeout_s` to send a response that is due. Raises Compacted if `start_revision` was
-    compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it cannot connect.
+    A healthy member gets `response_timeout_s` to send a response that is due. Raises Compacted if
+    `start_revision` was compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it
+    cannot connect.
     """
     index = pool.preferred_index("watch")
     channel = pool.get_channel("watch", index)

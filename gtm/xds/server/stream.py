@@ -101,7 +101,9 @@ class XdsStream:
         self._watch.wake.set()
 
     async def run(self, first_request: Any) -> None:
-        """Serve until the client half-closes or disconnects. `first_request` is the request that was already read.
+        """Serve until the client half-closes or disconnects.
+
+        `first_request` is the request that was already read.
 
         Raises PermissionError if the view is withdrawn.
         """

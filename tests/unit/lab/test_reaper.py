@@ -5,7 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from gtm.lab.process import TOKEN_VARIABLE
+from gtm.lab.process import LAB_ID_VARIABLE
 from gtm.lab.reaper import clean_up_leftovers, data_dir
 
 TOKEN = "0123456789abcdef"
@@ -16,7 +16,7 @@ def test_what_a_dead_lab_left_is_ended_by_its_mark(tmp_path: Path) -> None:
     for each in (folder, data):
         each.mkdir()
     (folder / "mark").write_text(TOKEN)
-    left = subprocess.Popen(["sleep", "60"], env={**os.environ, TOKEN_VARIABLE: TOKEN})
+    left = subprocess.Popen(["sleep", "60"], env={**os.environ, LAB_ID_VARIABLE: TOKEN})
     assert clean_up_leftovers(folder)
     assert left.wait(45) < 0
     assert not folder.exists()
