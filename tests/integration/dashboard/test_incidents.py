@@ -86,7 +86,7 @@ async def check_accessibility(browser):
             await browser.ask("Runtime.evaluate", expression=AXE.read_text())
         await browser.run("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
         assert await browser.run(VIOLATIONS) == []
-    assert browser.faults == []
+    assert browser.console_errors == []
 
 
 async def test_a_gray_failure_shows_in_the_list_the_charts_and_the_graph(screen):
@@ -142,7 +142,7 @@ async def test_a_chart_without_a_time_axis_is_drawn_and_its_names_stay_text(scre
     figure = f"module.lines({json.dumps(spec)})"
     await screen.browser.run(f"import('/dashboard/lines.js').then(module => document.body.append({figure}))")
     await screen.browser.until("document.querySelector('.u-legend').textContent.endsWith('<b>x</b>5 s')")
-    assert screen.browser.faults == []
+    assert screen.browser.console_errors == []
 
 
 async def test_old_data_is_not_called_live(screen):

@@ -132,7 +132,7 @@ class Cluster:
         # Nothing listens at the second address, as after the loss of a gateway.
         gateways = {(self.site.address, self.site.ports["egress"]), (HERE, free_port(HERE))}
         self.registry, discovered = CollectorRegistry(), asyncio.Event()
-        identities = SimpleNamespace(cluster=own, used=[own])
+        identities = SimpleNamespace(cluster=own, in_use=[own])
         server = SidecarXdsServer(settings, "eu", identities, None, lambda: gateways, self.registry)
         discovered.set()
         self.agent = asyncio.create_task(server.run(lambda: self.assignment, discovered))

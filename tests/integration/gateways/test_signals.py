@@ -62,7 +62,7 @@ def counted(site):
     attempts, errors = Counter(), Counter()
     for each in (each for load in site.loads for each in load.attempts):
         attempts[each.service.name, each.subset, each.caller] += (
-            sum(each.latency) + each.failed + each.waiting[0]
+            sum(each.latency_bucket_counts) + each.failed + each.waiting_bucket_counts[0]
         )
         errors[each.service.name, each.subset, each.caller] += each.errors
     return {series: (count, errors[series]) for series, count in attempts.items()}
@@ -73,20 +73,22 @@ def reported(site, name):
 
 
 def successes(site, name):
-    return sum(sum(counts.latency) for counts in reported(site, name))
+    return sum(sum(counts.latency_bucket_counts) for counts in reported(site, name))
 
 
 def statuses(site, name):
-    return sum((Counter(counts.statuses) for counts in reported(site, name)), Counter())
+    return sum((Counter(counts.counts_by_status) for counts in reported(site, name)), Counter())
 
 
 def waiting(site, name):
-    return merge_latency(counts.waiting for counts in reported(site, name))
+    return merge_latency(counts.waiting_bucket_counts for counts in reported(site, name))
 
 
 def slowest_ms(site, name):
     """A busy machine can delay any attempt until it counts as unanswered."""
-    histograms = ([*counts.latency, counts.waiting[0]] for counts in reported(site, name))
+    histograms = (
+        [*counts.latency_bucket_counts, counts.waiting_bucket_counts[0]] for counts in reported(site, name)
+    )
     return latency_quantile_ms(merge_latency(histograms), 1.0)
 
 

@@ -232,7 +232,7 @@ async def test_a_module_that_envoy_rejects_follows_its_fail_strategy(gateways):
     await gateways.until((503, ""))
     await gateways.until((200, "c"), "cart")
     await gateways.eu.envoy.kill()  # a new Envoy asks for all three modules at once
-    gateways.eu.memory = replace(gateways.eu.memory, accepted={}, blamed_parts={})
+    gateways.eu.memory = replace(gateways.eu.memory, acked_resources={}, blamed_parts={})
     await gateways.eu.start_envoy()
     await gateways.eu.envoy.wait_listening("egress")
     await gateways.rejected("a", "b")

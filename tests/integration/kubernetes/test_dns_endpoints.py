@@ -93,7 +93,7 @@ async def installed(cluster):
     issued = await cluster.api.create(path, dict, {"spec": {}})
     config = yaml.safe_load(cluster.plane.kubeconfig().read_text())
     config["users"][0]["user"]["token"] = issued["status"]["token"]
-    kubeconfig = cluster.plane.folder / "manager.kubeconfig"
+    kubeconfig = cluster.plane.directory / "manager.kubeconfig"
     kubeconfig.write_text(yaml.safe_dump(config))
     with pytest.raises(PublishFault) as without_crd:
         await publish(target(cluster.plane.kubeconfig()), BOTH)
@@ -177,7 +177,7 @@ async def test_only_its_own_objects_are_changed_and_deleted(cluster, kubeconfig)
     assert len((await publish(target(kubeconfig), inputs, dry_run=True)).changes) == 1
     assert await objects(cluster) == others
     proposal = await publish(target(kubeconfig), inputs)
-    assert proposal.foreign == (f"DNSEndpoint external-dns/{WEB} has another owner and is not updated",)
+    assert proposal.foreign_names == (f"DNSEndpoint external-dns/{WEB} has another owner and is not updated",)
     assert (await objects(cluster)).keys() - others.keys() == {"corp.api.example.com"}
     await publish(target(kubeconfig), hosts(0), force=True)
     assert await objects(cluster) == others
@@ -197,7 +197,7 @@ async def test_drift_is_repaired_and_other_tools_metadata_is_kept(cluster, kubec
 
 async def test_an_empty_plan_deletes_nothing_until_it_is_forced(cluster, kubeconfig):
     await publish(target(kubeconfig), hosts(12))
-    assert len((await publish(target(kubeconfig), hosts(0))).held) == 12
+    assert len((await publish(target(kubeconfig), hosts(0))).pending_deletions) == 12
     assert len(await objects(cluster)) == 12
     await publish(target(kubeconfig), hosts(0), force=True)
     assert await objects(cluster) == {}
@@ -208,7 +208,10 @@ async def test_an_empty_plan_deletes_nothing_until_it_is_forced(cluster, kubecon
 async def test_an_object_that_changes_after_the_list_is_checked_again(cluster, kubeconfig, inputs, owner):
     await publish(target(kubeconfig), BOTH)
     before = (await objects(cluster))[WEB]["spec"]
-    options = [f"--kubeconfig={cluster.plane.kubeconfig()}", f"--cache-dir={cluster.plane.folder / 'cache'}"]
+    options = [
+        f"--kubeconfig={cluster.plane.kubeconfig()}",
+        f"--cache-dir={cluster.plane.directory / 'cache'}",
+    ]
     edit = ["annotate", "-n", "external-dns", "dnsendpoint", WEB, f"gtm.internal/owner={owner}", "edited=yes"]
     calls = itertools.count()
 

@@ -261,7 +261,7 @@ async def test_the_active_agent_keeps_its_lease_through_an_outage(server, tmp_pa
 
         active, standby = ([agent(number, identity) for number in range(8)] for identity in "ab")
         await asyncio.gather(*(each.wait() for each in active))
-        tasks = [asyncio.create_task(each.keep()) for each in active]
+        tasks = [asyncio.create_task(each.keep_renewing()) for each in active]
         tasks += [asyncio.create_task(each.wait()) for each in standby]
         try:
             await asyncio.wait(tasks, timeout=1)
