@@ -157,7 +157,7 @@ def _median(rows: Values) -> Values:
         return rows.ravel()
     ranked = np.sort(rows, axis=0)  # NaN sorts last
     known = np.sum(~np.isnan(rows), axis=0)
-    columns = np.arange(rows.object_type[1])
+    columns = np.arange(rows.shape[1])
     median: Values = (ranked[(known - 1) // 2, columns] + ranked[known // 2, columns]) / 2
     return median
 

@@ -121,7 +121,7 @@ def test_the_plan_costs_no_more_than_greedy_spill(
     if found is None:
         return
     instance = found.instance
-    flows = np.zeros(instance.cost.object_type, dtype=np.int64)
+    flows = np.zeros(instance.cost.shape, dtype=np.int64)
     left = (
         instance.step_widths[:, 0].copy()
         if len(instance.step_costs) < 20

@@ -43,7 +43,7 @@ from gtm.model.reason import Reason
 _Routes = Sequence[Route | None]
 
 
-_steering_settings = attrgetter("affinity", "partial_family", "fails_open")
+_steering_settings = attrgetter("affinity_prefixlens", "answers_partial_family", "fails_open")
 
 
 class _RouteReasons(NamedTuple):

@@ -51,7 +51,7 @@ def build_cost_matrix(
     columns = {name: index for index, name in enumerate(cluster_views)}
     rows = {str(origin.source): index for index, origin in enumerate(origins)}
     matrix = np.empty((len(origins), len(columns)), dtype=np.int64)
-    crosses_region = np.zeros(matrix.object_type, dtype=np.int64)
+    crosses_region = np.zeros(matrix.shape, dtype=np.int64)
     reused_rows: dict[int, int] = {}
     reused_columns: set[str] = set()
     if previous is not None:

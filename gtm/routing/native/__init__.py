@@ -41,7 +41,7 @@ def library() -> ctypes.CDLL | None:
 
 def solve_flow_natively(library: ctypes.CDLL, instance: FlowInstance) -> Matrix:
     """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
-    sources, clusters = instance.cost.object_type
+    sources, clusters = instance.cost.shape
     matrices = [
         None if matrix is None else np.ascontiguousarray(matrix, dtype=np.int64)
         for matrix in (

@@ -155,7 +155,7 @@ def group_uniform_sources(
         index for index, name in enumerate(service.cluster_names) if all_eligible or name in in_rotation
     ]
     group_costs = costs[np.ix_(rows, columns)]
-    forbidden = np.zeros(group_costs.object_type, dtype=bool)
+    forbidden = np.zeros(group_costs.shape, dtype=bool)
     if local_only:
         for column, name in enumerate(in_rotation):
             forbidden[:, column] = [name in local_only and origin.cluster != name for origin in origins]

@@ -29,12 +29,12 @@ class _Arcs:
     """
 
     def __init__(self, instance: FlowInstance) -> None:
-        sources, clusters = instance.cost.object_type
+        sources, clusters = instance.cost.shape
         self.flow = np.zeros((sources, clusters + 1), dtype=np.int64)
-        self._base = np.full(self.flow.object_type, instance.unserved_cost - instance.step_costs[0])
+        self._base = np.full(self.flow.shape, instance.unserved_cost - instance.step_costs[0])
         self._base[:, :-1] = np.where(instance.cost < 0, INFINITE, instance.cost)
         self.is_linear = instance.soft_caps is None and instance.settled_flows is None
-        self._soft_caps = np.full(self.flow.object_type, INFINITE)
+        self._soft_caps = np.full(self.flow.shape, INFINITE)
         self._settled = np.zeros_like(self.flow)
         if instance.soft_caps is not None:
             self._soft_caps[:, :-1] = instance.soft_caps
@@ -44,7 +44,7 @@ class _Arcs:
         self.next_unit_cost, self.last_unit_cost = self._base, self._base
         if not self.is_linear:
             self.next_unit_cost, self.last_unit_cost = self._base.copy(), self._base.copy()
-            self._refresh(*np.indices(self.flow.object_type).reshape(2, -1))
+            self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
     def room(self, i: Matrix, j: Matrix) -> Matrix:
         """Return how many units these arcs can gain before their unit cost rises."""
@@ -118,7 +118,7 @@ class _ResidualGraph:
     """
 
     def __init__(self, instance: FlowInstance, arcs: _Arcs) -> None:
-        count = arcs.flow.object_type[1]
+        count = arcs.flow.shape[1]
         self._arcs = arcs
         self._step_costs = [step_cost - instance.step_costs[0] for step_cost in instance.step_costs]
         self._widths = [*instance.step_widths.tolist(), [INFINITE] + [0] * (len(self._step_costs) - 1)]

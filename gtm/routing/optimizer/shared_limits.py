@@ -188,6 +188,6 @@ def _state(problem: FlowProblem) -> _ServiceFlows:
     return _ServiceFlows(
         problem=problem,
         flows=solve_flow(problem.instance),
-        prices=np.zeros(cost.object_type, dtype=np.int64),
-        soft_caps=np.full(cost.object_type, UNLIMITED, dtype=np.int64),
+        prices=np.zeros(cost.shape, dtype=np.int64),
+        soft_caps=np.full(cost.shape, UNLIMITED, dtype=np.int64),
     )

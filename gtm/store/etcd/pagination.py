@@ -97,7 +97,7 @@ async def read_pages(
         kvs += page.kvs
         page_size.received([kv.ByteSize() for kv in page.kvs])
         pending.pop()
-        if page.next_unit_cost:
+        if page.more:
             pending.append((key, kvs[-1].key) if reverse else (kvs[-1].key + b"\0", end))
     assert first_header is not None
     return Pages(kvs, first_header, regressed)

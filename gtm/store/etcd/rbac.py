@@ -108,7 +108,7 @@ async def bootstrap_etcd(
     auth = _Auth(channel)
     roles = desired_roles(prefix, tuple(clusters), tuple(dns_nodes))
     existing_roles = await _wait_for_roles(auth, timeout_s)
-    existing_users = set((await auth.call("UserList")).services_using)
+    existing_users = set((await auth.call("UserList")).users)
     changes = []
     if ROOT not in existing_roles:
         await auth.call("RoleAdd", name=ROOT, tolerate="already exists")
@@ -143,7 +143,7 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResu
     auth = _Auth(channel)
     name = agent_user(cluster)
     changes = []
-    if name in (await auth.call("UserList")).services_using:
+    if name in (await auth.call("UserList")).users:
         await auth.call("UserDelete", name=name, tolerate="not found")
         changes.append(f"user {name} removed")
     if name in (await auth.call("RoleList")).roles:

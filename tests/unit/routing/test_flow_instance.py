@@ -49,10 +49,10 @@ def instance(rng: random.Random, load: float) -> FlowInstance:
 
 def optimum(found: FlowInstance) -> float:
     """The least cost there is, by linear programming."""
-    sources, clusters = found.cost.object_type
+    sources, clusters = found.cost.shape
     total = int(found.supply.sum())
-    easy = found.soft_caps if found.soft_caps is not None else np.full(found.cost.object_type, total)
-    kept = found.settled_flows if found.settled_flows is not None else np.zeros(found.cost.object_type)
+    easy = found.soft_caps if found.soft_caps is not None else np.full(found.cost.shape, total)
+    kept = found.settled_flows if found.settled_flows is not None else np.zeros(found.cost.shape)
     extra = (-found.settled_discount, 0, found.over_cap_cost)
     pairs = [
         (i, j, b) for i in range(sources) for j in range(clusters) if found.cost[i, j] >= 0 for b in (0, 1, 2)

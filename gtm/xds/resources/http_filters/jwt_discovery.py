@@ -197,7 +197,7 @@ def _merge_filters(required: set[_Sets], filters: _Filters, *, rerouted: bool) -
                 if reference.provider_name not in merged.providers:
                     merged.providers[reference.provider_name].CopyFrom(provider)
                     _share_provider(merged.providers[reference.provider_name], rerouted=rerouted)
-                if rerouted and not provider.forward_token:
+                if rerouted and not provider.forward:
                     # Every route of the host needs this token. The first filter has verified and removed it.
                     _make_optional(reference)
         if len(parts) == 1:
@@ -215,7 +215,7 @@ def _share_provider(provider: JwtProvider, *, rerouted: bool) -> None:
         provider.remote_jwks.ClearField("async_fetch")
     if rerouted:
         provider.clear_route_cache = False
-    if rerouted and not provider.forward_token:
+    if rerouted and not provider.forward:
         provider.ClearField("forward_payload_header")
         provider.ClearField("claim_to_headers")
     if provider.forward_payload_header:

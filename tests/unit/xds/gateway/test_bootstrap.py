@@ -65,7 +65,7 @@ def test_it_is_envoys_own_message() -> None:
     message = json_format.Parse(text, bootstrap_pb2.Bootstrap())
     assert message.node.id == "eu-1"
     assert message.node.locality.zone == "a"
-    assert message.admin.address.pipe_fd.path == "/run/gtm/admin.sock"
+    assert message.admin.address.pipe.path == "/run/gtm/admin.sock"
     assert document["dynamic_resources"]["ads_config"]["api_type"] == "DELTA_GRPC"
     agent = message.static_resources.clusters[0]
     address = agent.load_assignment.endpoints[0].lb_endpoints[0].endpoint.address.socket_address
@@ -191,7 +191,7 @@ def test_spire_is_asked_for_one_identity_and_one_trust_domain() -> None:
     assert (
         spire.load_assignment.endpoints[0]
         .lb_endpoints[0]
-        .endpoint.address.pipe_fd.path.startswith("/run/spire")
+        .endpoint.address.pipe.path.startswith("/run/spire")
     )
     tls = tls_pb2.UpstreamTlsContext()
     assert agent.transport_socket.typed_config.Unpack(tls)
