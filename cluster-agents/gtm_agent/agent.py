@@ -24,7 +24,7 @@ from gtm.telemetry.process import LoopLag, register_process_metrics
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.registry import WitnessView
-from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets
+from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resource import CLUSTER, XdsSnapshot
@@ -43,11 +43,11 @@ from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.config_merger import ConfigMerger, ManagerConnection
 from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
+from gtm_agent.gateways.local_endpoints import local_endpoints
 from gtm_agent.gateways.log_levels import LogLevelService
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 from gtm_agent.gateways.self_probe import SelfProbe
-from gtm_agent.health.observer import HealthObserver, ObservedService
-from gtm_agent.health.summary import endpoint_locality, labels_of
+from gtm_agent.health.observer import HealthObserver
 from gtm_agent.identities import Identities, identity_sources
 from gtm_agent.kubernetes.import_controller import Importer
 from gtm_agent.probes.prometheus import Prometheus
@@ -125,23 +125,26 @@ class Agent:
             Prometheus(settings.prometheus),
             registry,
         )
-        load_reports = LoadReportService(
-            identify_gateway=self._identify, on_load=self._on_load, registry=registry
-        )
-        client_status = ClientStatusService(list_clients=self._clients, is_authorized=self._may_inspect)
         self._log_levels = LogLevelService(cluster, self._replicas, self._identify)
-        self._server = XdsServer(
-            self._snapshots,
-            view_for_peer=self._identify,
-            on_status=self._on_status,
-            registry=registry,
-            extra_services=(load_reports.register, client_status.register, self._log_levels.register),
-            control_plane_id=f"agent/{cluster}",
-        )
+        self._server = self._open_xds_server()
         self._xds_port: int | None = None
         self._reporter: Reporter | None = None
         self._is_report_scheduled = False
         self._subset_clusters: object = None
+
+    def _open_xds_server(self) -> XdsServer:
+        load_reports = LoadReportService(
+            identify_gateway=self._identify, on_load=self._on_load, registry=self._registry
+        )
+        client_status = ClientStatusService(list_clients=self._clients, is_authorized=self._may_inspect)
+        return XdsServer(
+            self._snapshots,
+            view_for_peer=self._identify,
+            on_status=self._on_status,
+            registry=self._registry,
+            extra_services=(load_reports.register, client_status.register, self._log_levels.register),
+            control_plane_id=f"agent/{self._settings.cluster}",
+        )
 
     def _egress_hosts(self) -> frozenset[str]:
         return frozenset().union(*(replicas.egress_hosts for replicas in self._replicas.values()))
@@ -405,7 +408,7 @@ class Agent:
         cluster = self._settings.cluster
         observed = self._observer.observed_services
         return {
-            key: _local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
+            key: local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
         }
 
     def _gateway_addresses_changed(self) -> None:
@@ -487,18 +490,3 @@ class Agent:
 
     def _is_alive(self) -> bool:
         return not self.supervisor.failing_essential_tasks
-
-
-def _local_endpoints(observed: ObservedService, region: str, cluster: str) -> tuple[LocalEndpoint, ...]:
-    return tuple(
-        LocalEndpoint(
-            address=evaluated.endpoint.address,
-            port=evaluated.endpoint.port,
-            ports=observed.service.target_ports(evaluated.endpoint),
-            locality=endpoint_locality(evaluated.endpoint, region),
-            health=EndpointHealth(evaluated.condition.value),
-            labels=labels_of(evaluated.endpoint, region, cluster),
-        )
-        for evaluated in observed.evaluated_endpoints
-        if not evaluated.endpoint.backing_service
-    )

@@ -115,8 +115,12 @@ async def whatif(
             show_changes(response, console, without or ())
 
     show(response, output, print_table)
-    if not is_sweep:
-        return
+    if is_sweep:
+        _check_sweep(response, total, within)
+
+
+def _check_sweep(response: dict[str, Row], total: int, within: str) -> None:
+    """Exit with 1 if time ran out, or if a loss leaves a service without a target or enough capacity."""
     if len(response) < total:
         message = f"{total - len(response)} of {total} losses were not simulated within {within}"
         fail(

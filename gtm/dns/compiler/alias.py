@@ -58,9 +58,7 @@ class ChainEnd(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AliasChains:
-    """Follows CNAME and ALIAS records through the served zones, up to a name that a service has
-    `steered_names`.
-    """
+    """Follows CNAME and ALIAS records through the served zones, up to a name in `steered_names`."""
 
     tables: Mapping[bytes, ZoneTable]
     zones: Mapping[bytes, Zone]

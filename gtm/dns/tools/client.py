@@ -163,8 +163,13 @@ async def query(
     Raises ConfigError for an invalid query, and QueryFailed if no response arrives within `timeout_s`.
     """
     wire = build_query(
-        name, rtype, message_id=secrets.randbelow(65536), client_subnet=client_subnet, dnssec_ok=dnssec_ok, recursion_desired=recursion_desired,
-    )  # fmt: skip
+        name,
+        rtype,
+        message_id=secrets.randbelow(65536),
+        client_subnet=client_subnet,
+        dnssec_ok=dnssec_ok,
+        recursion_desired=recursion_desired,
+    )
     started_at = time.monotonic()
     try:
         async with asyncio.timeout(timeout_s):

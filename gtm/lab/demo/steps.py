@@ -6,26 +6,33 @@ repeated if it fails while the machine stalls.
 """
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-import msgspec
-
+from gtm.lab.demo._conditions import (
+    RECENT_REQUESTS,
+    answered_by,
+    etcd_connected,
+    eu_share_matches,
+    gateway_addresses,
+    has_liveness,
+    is_successful_web_call,
+    none_served_by_us,
+    served_by,
+    watch_share,
+    withdraws_public_listener,
+)
 from gtm.lab.demo.gray_failure import gray_errors, gray_latency
-from gtm.lab.demo.observer import Seen
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import Moves, Stage, StepFailed
 from gtm.lab.faults.surge import surge
-from gtm.lab.load import Request
 from gtm.lab.topology import RAMP_STEP, ClusterSite
-from gtm.model.ledger import ClusterLedger
 
 Act = Callable[[Stage], Awaitable[StepResult]]
 _DNS_CACHE_S = 4.0
 """How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
-_RECENT_REQUESTS = 100
 
 
 async def _no_undo(_stage: Stage) -> None:
@@ -72,13 +79,13 @@ async def zone_killed(stage: Stage) -> StepResult:
     step = await stage.begin("Half of eu's backends are killed, and part of its traffic spills over to us.")
     stage.mark_fault(step)
     await stage.lab.processes.kill(_eu(stage).backends[0].name)
-    await stage.until("eu spills", lambda: _eu_share_matches(stage, lambda share: 0 < share < 100))
+    await stage.until("eu spills", lambda: eu_share_matches(stage, lambda share: 0 < share < 100))
     await stage.hold(4)
     return stage.finish(
         step,
         Moves(
             etcd_key_prefixes=_EU_REPORT_KEYS,
-            removed_addresses=_gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(stage, "eu"),
             moves_gradually=True,
         ),
     )
@@ -97,14 +104,14 @@ async def all_backends_killed(stage: Stage) -> StepResult:
     )
     stage.mark_fault(step)
     await stage.lab.processes.kill(*stage.lab.names(site="eu", role="backend"))
-    await stage.until("eu is out of rotation", lambda: _eu_share_matches(stage, lambda share: share == 0))
-    await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
+    await stage.until("eu is out of rotation", lambda: eu_share_matches(stage, lambda share: share == 0))
+    await stage.until_dns_omits("eu", gateway_addresses(stage, "eu"))
     await stage.hold(_DNS_CACHE_S)
     return stage.finish(
         step,
         Moves(
             etcd_key_prefixes=_EU_REPORT_KEYS,
-            removed_addresses=_gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(stage, "eu"),
             had_partly_moved=True,
         ),
     )
@@ -114,7 +121,7 @@ async def one_zone_back(stage: Stage) -> None:
     """Undo `all_backends_killed`: back to one dead zone."""
     await stage.lab.start_backend(_eu(stage), _eu(stage).backends[1])
     await stage.until(
-        "eu is partly back in rotation", lambda: _eu_share_matches(stage, lambda share: 60 <= share < 100)
+        "eu is partly back in rotation", lambda: eu_share_matches(stage, lambda share: 60 <= share < 100)
     )
 
 
@@ -126,7 +133,7 @@ async def backends_back(stage: Stage) -> StepResult:
     stage.mark_fault(step)
     for backend in _eu(stage).backends:
         await stage.lab.start_backend(_eu(stage), backend)
-    shares = await _watch_share(stage, "shop/web", "cluster:eu", "eu", lambda share: share == 100)
+    shares = await watch_share(stage, "shop/web", "cluster:eu", "eu", lambda share: share == 100)
     await stage.until("steady state", stage.steady)
     result = stage.finish(step)
     first = next((share for share in shares if share > 0), 0)
@@ -191,7 +198,7 @@ async def agent_stopped(stage: Stage) -> StepResult:
     before = await stage.weights("shop/web", "cluster:eu")
     stage.mark_fault(step)
     await stage.lab.processes.kill("agent-eu")
-    await stage.until("eu is STALE", lambda: _has_liveness(stage, "eu", "STALE"))
+    await stage.until("eu is STALE", lambda: has_liveness(stage, "eu", "STALE"))
     step.result.detect_ms = round((time.monotonic() - step.fault_at) * 1000, 1)
     await stage.hold(4)
     after = await stage.weights("shop/web", "cluster:eu")
@@ -239,23 +246,23 @@ async def etcd_stopped(stage: Stage) -> StepResult:
     eu = _eu(stage)
     stage.mark_fault(step, *(gateway.address for gateway in eu.gateways))
     await stage.lab.processes.kill(*(member.name for member in stage.lab.topology.etcd))
-    await stage.until("managers notice", lambda: _etcd_connected(stage, connected=False))
+    await stage.until("managers notice", lambda: etcd_connected(stage, connected=False))
     await stage.lab.replace_backends(eu, use_replacements=True)
     new_addresses = {address for backend in eu.replacement_backends for address in backend.addresses}
-    await stage.until("eu serves from the new addresses", lambda: _served_by(stage, new_addresses))
+    await stage.until("eu serves from the new addresses", lambda: served_by(stage, new_addresses))
     await stage.lab.processes.kill(*(backend.name for backend in eu.backends))
     for gateway in eu.gateways:
         await stage.lab.processes.stop(gateway.name)
         since = time.monotonic()
         await stage.lab.start_gateway(eu, gateway)
-        has_responded = partial(_answered_by, stage, gateway.address, since)
+        has_responded = partial(answered_by, stage, gateway.address, since)
         await stage.until(f"{gateway.name} serves again", has_responded)
     await stage.hold(2)
     result = stage.finish(step)
     served = {
         request.endpoint
         for request in stage.observations.between(time.monotonic() - 2, time.monotonic())
-        if _is_successful_web_call(request, "eu")
+        if is_successful_web_call(request, "eu")
     }
     result.expect(
         bool(served) and served <= new_addresses, f"eu was served by {sorted(served)}, not the new addresses"
@@ -311,22 +318,22 @@ async def cluster_killed(stage: Stage) -> StepResult:
     """Kill every process in eu. A witness quorum removes it from DNS and the gateways."""
     step = await stage.begin("Every process in eu is killed, and the other sites vote it out of rotation.")
     stage.lab.pause_callers("eu", paused=True)  # They would die with their cluster.
-    stage.mark_fault(step, *_gateway_addresses(stage, "eu"))
+    stage.mark_fault(step, *gateway_addresses(stage, "eu"))
     stage.lost_processes = await stage.lab.kill_site("eu")
-    await stage.until("eu is LOST", lambda: _has_liveness(stage, "eu", "LOST"))
+    await stage.until("eu is LOST", lambda: has_liveness(stage, "eu", "LOST"))
     removed_at = time.monotonic()
-    await stage.until_dns_omits("eu", _gateway_addresses(stage, "eu"))
+    await stage.until_dns_omits("eu", gateway_addresses(stage, "eu"))
     await stage.hold(max(0.0, removed_at + _DNS_CACHE_S - time.monotonic()))
     await stage.until_recorded(
-        "requests after the failover", lambda records: len(records) >= 2 * _RECENT_REQUESTS
+        "requests after the failover", lambda records: len(records) >= 2 * RECENT_REQUESTS
     )
     result = stage.finish(
         step,
         Moves(
             etcd_key_prefixes=("ledger/eu",),
-            removed_addresses=_gateway_addresses(stage, "eu"),
+            removed_addresses=gateway_addresses(stage, "eu"),
             left_clusters=None,
-            is_report=_withdraws_public_listener,
+            is_report=withdraws_public_listener,
             may_lose_quorum=True,
         ),
         may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
@@ -345,7 +352,7 @@ async def cluster_back(stage: Stage) -> StepResult:
         raise StepFailed("eu is running; run cluster-killed before this step")
     eu = _eu(stage)
     processes = stage.lab.processes
-    stage.mark_fault(step, *_gateway_addresses(stage, "eu"))
+    stage.mark_fault(step, *gateway_addresses(stage, "eu"))
     lost = stage.lost_processes
     stage.lost_processes = []
     backends = [name for name in lost if processes.specs[name].role == "backend"]
@@ -365,7 +372,7 @@ async def cluster_back(stage: Stage) -> StepResult:
     await stage.until_recorded(
         "eu serves its callers",
         lambda records: any(
-            request.cluster == "eu" and _is_successful_web_call(request, "eu") for request in records
+            request.cluster == "eu" and is_successful_web_call(request, "eu") for request in records
         ),
     )
     # Clients that were sent to eu before its removal may still be waiting when this step begins.
@@ -383,9 +390,9 @@ async def drained(stage: Stage) -> StepResult:
     async with stage.api() as api:
         body = {"cluster": "us", "action": "drain", "reason": "demo", "step": RAMP_STEP, "every_s": 2.0}
         await api.post("overrides", body)
-    shares = await _watch_share(stage, "shop/web", "cluster:us", "us", lambda share: share == 0)
+    shares = await watch_share(stage, "shop/web", "cluster:us", "us", lambda share: share == 0)
     await stage.until("every manager and DNS node has the plan", stage.settled)
-    await stage.until_recorded("us serves no request", _none_served_by_us)
+    await stage.until_recorded("us serves no request", none_served_by_us)
     drained_at = time.monotonic()
     await stage.expect_dns_shares(step)
     await stage.expect_shares(step, drained_at)
@@ -398,7 +405,7 @@ async def drained(stage: Stage) -> StepResult:
     await undrained(stage)
     moves = Moves(
         etcd_key_prefixes=("overrides/",),
-        removed_addresses=_gateway_addresses(stage, "us"),
+        removed_addresses=gateway_addresses(stage, "us"),
         source="us",
         left_clusters=("us",),
         moves_gradually=True,
@@ -452,69 +459,3 @@ TOUR: tuple[DemoStep, ...] = (
 )
 TOUR_SLACK = 5.0
 """The tour also runs on busy machines, so traffic may take five times as long to follow a report."""
-
-
-def _none_served_by_us(records: Sequence[Request]) -> bool:
-    recent = [request.cluster for request in records if request.kind != "dns"][-_RECENT_REQUESTS:]
-    return len(recent) == _RECENT_REQUESTS and "us" not in recent
-
-
-def _gateway_addresses(stage: Stage, cluster: str) -> set[str]:
-    return {gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways}
-
-
-def _withdraws_public_listener(change: Seen) -> bool:
-    ledger = msgspec.json.decode(change.value, type=ClusterLedger) if change.value else ClusterLedger()
-    return ledger.lost is not None or "public" in ledger.sides
-
-
-async def _eu_share_matches(stage: Stage, accepts: Callable[[int], bool]) -> bool:
-    return accepts((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
-
-
-async def _watch_share(
-    stage: Stage, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
-) -> list[int]:
-    """Poll until `is_final` accepts the share, and return the sequence of distinct shares."""
-    shares: list[int] = []
-
-    async def poll() -> bool:
-        share = (await stage.weights(service, source)).get(cluster, 0)
-        if not shares or shares[-1] != share:
-            shares.append(share)
-        return is_final(share) and len(shares) > 1
-
-    await stage.until(f"{cluster}'s share reaches its target", poll)
-    return shares
-
-
-async def _has_liveness(stage: Stage, cluster: str, liveness: str) -> bool:
-    rows = await stage.api_get("clusters")
-    return any(row["name"] == cluster and row["liveness"] == liveness for row in rows)
-
-
-async def _etcd_connected(stage: Stage, *, connected: bool) -> bool:
-    return all(status["etcd_connected"] is connected for status in await stage.statuses())
-
-
-def _is_successful_web_call(request: Request, source: str) -> bool:
-    return request.kind == "egress" and request.source == source and "web" in request.target and request.ok
-
-
-async def _served_by(stage: Stage, addresses: set[str]) -> bool:
-    now = time.monotonic()
-    served = {
-        request.endpoint
-        for request in stage.observations.between(now - 0.5, now)
-        if _is_successful_web_call(request, "eu")
-    }
-    return bool(served) and served <= addresses
-
-
-async def _answered_by(stage: Stage, gateway_address: str, since: float) -> bool:
-    """Whether the gateway itself has answered a caller since then."""
-    return any(
-        request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
-        for request in stage.observations.between(since, time.monotonic())
-        if request.kind == "egress"
-    )

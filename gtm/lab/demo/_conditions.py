@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The conditions that the demo's steps wait for and check."""
+
+import time
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from gtm.lab.demo.observer import Seen
+from gtm.lab.demo.runner import Stage
+from gtm.lab.load import Request
+from gtm.model.ledger import ClusterLedger
+
+RECENT_REQUESTS = 100
+
+
+def none_served_by_us(records: Sequence[Request]) -> bool:
+    recent = [request.cluster for request in records if request.kind != "dns"][-RECENT_REQUESTS:]
+    return len(recent) == RECENT_REQUESTS and "us" not in recent
+
+
+def gateway_addresses(stage: Stage, cluster: str) -> set[str]:
+    return {gateway.address for gateway in stage.lab.topology.cluster(cluster).gateways}
+
+
+def withdraws_public_listener(change: Seen) -> bool:
+    ledger = msgspec.json.decode(change.value, type=ClusterLedger) if change.value else ClusterLedger()
+    return ledger.lost is not None or "public" in ledger.sides
+
+
+async def eu_share_matches(stage: Stage, accepts: Callable[[int], bool]) -> bool:
+    return accepts((await stage.weights("shop/web", "cluster:eu")).get("eu", 0))
+
+
+async def watch_share(
+    stage: Stage, service: str, source: str, cluster: str, is_final: Callable[[int], bool]
+) -> list[int]:
+    """Poll until `is_final` accepts the share, and return the sequence of distinct shares."""
+    shares: list[int] = []
+
+    async def poll() -> bool:
+        share = (await stage.weights(service, source)).get(cluster, 0)
+        if not shares or shares[-1] != share:
+            shares.append(share)
+        return is_final(share) and len(shares) > 1
+
+    await stage.until(f"{cluster}'s share reaches its target", poll)
+    return shares
+
+
+async def has_liveness(stage: Stage, cluster: str, liveness: str) -> bool:
+    rows = await stage.api_get("clusters")
+    return any(row["name"] == cluster and row["liveness"] == liveness for row in rows)
+
+
+async def etcd_connected(stage: Stage, *, connected: bool) -> bool:
+    return all(status["etcd_connected"] is connected for status in await stage.statuses())
+
+
+def is_successful_web_call(request: Request, source: str) -> bool:
+    return request.kind == "egress" and request.source == source and "web" in request.target and request.ok
+
+
+async def served_by(stage: Stage, addresses: set[str]) -> bool:
+    now = time.monotonic()
+    served = {
+        request.endpoint
+        for request in stage.observations.between(now - 0.5, now)
+        if is_successful_web_call(request, "eu")
+    }
+    return bool(served) and served <= addresses
+
+
+async def answered_by(stage: Stage, gateway_address: str, since: float) -> bool:
+    """Whether the gateway itself has answered a caller since then."""
+    return any(
+        request.ok and request.hops and f"//{gateway_address}:" in request.hops[-1]
+        for request in stage.observations.between(since, time.monotonic())
+        if request.kind == "egress"
+    )
