@@ -1,20 +1,20 @@
 shop/web:
   telemetry:
     client:
-      known:
+      declared_records:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
-      told:
+      enabled_records:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
     server:
-      known:
+      declared_records:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400
-      told:
+      enabled_records:
       - provider: stdout-json
         target: /dev/stdout
         when: response.code >= 400

@@ -1,7 +1,7 @@
 shop/web:
   telemetry:
     client:
-      known:
+      declared_records:
       - collector:
           host: otel.example
           port: 4317
@@ -9,7 +9,7 @@ shop/web:
         target: gtm_access_log
       - provider: stdout-json
         target: /dev/stdout
-      told:
+      enabled_records:
       - collector:
           host: otel.example
           port: 4317
@@ -18,7 +18,7 @@ shop/web:
       - provider: stdout-json
         target: /dev/stdout
     server:
-      known:
+      declared_records:
       - collector:
           host: otel.example
           port: 4317
@@ -26,7 +26,7 @@ shop/web:
         target: gtm_access_log
       - provider: stdout-json
         target: /dev/stdout
-      told:
+      enabled_records:
       - collector:
           host: otel.example
           port: 4317

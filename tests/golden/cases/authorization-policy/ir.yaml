@@ -4,14 +4,14 @@ shop/web:
       security:
         requests:
           deny:
-          - name: shop/web
-            when:
+          - condition:
               All:
-              - key:
+              - attribute: HEADER
+                key:
                 - :method
                 kind: regex
-                of: HEADER
                 text: (?i:POST)
-              - kind: prefix
-                of: PATH
+              - attribute: PATH
+                kind: prefix
                 text: /admin/
+            name: shop/web

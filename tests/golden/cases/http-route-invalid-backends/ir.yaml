@@ -23,5 +23,5 @@ shop/web:
             path:
               kind: segments
               value: /
-          missing: 500
+          missing_destination_status: 500
           name: web/0

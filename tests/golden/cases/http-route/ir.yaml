@@ -14,5 +14,5 @@ shop/web:
               kind: segments
               value: /cart
             public: false
-          missing: 500
+          missing_destination_status: 500
           name: web/0

@@ -1,7 +1,7 @@
 shop/web:
   telemetry:
     client:
-      known:
+      declared_records:
       - metrics:
         - name: REQUEST_COUNT
           tags:
@@ -14,7 +14,7 @@ shop/web:
           - - response_flags
             - ''
         reporter: source
-      told:
+      enabled_records:
       - metrics:
         - name: REQUEST_COUNT
           tags:
@@ -28,14 +28,14 @@ shop/web:
             - ''
         reporter: source
     server:
-      known:
+      declared_records:
       - metrics:
         - name: REQUEST_COUNT
           tags:
           - - response_flags
             - ''
         reporter: destination
-      told:
+      enabled_records:
       - metrics:
         - name: REQUEST_COUNT
           tags:

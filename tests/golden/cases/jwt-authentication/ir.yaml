@@ -3,12 +3,12 @@ shop/web:
     '[0]':
       security:
         requests:
-          tokens:
+          jwt_issuers:
           - audiences:
             - web
             issuer: https://issuer.example
-            keys_url: https://issuer.example/keys
-            lists:
+            jwks_url: https://issuer.example/keys
+            name: shop/web/0
+            space_delimited_claims:
             - permission
             - scope
-            name: shop/web/0

@@ -3,11 +3,11 @@ shop/web:
     limits:
     - burst: 667
       name: all
-      per_s: 3.0
       requests: 2000
-    - burst: 30
-      each:
+      window_s: 3.0
+    - bucket_keys:
       - x-user
+      burst: 30
       name: each-user
-      per_s: 1.0
       requests: 10
+      window_s: 1.0

@@ -26,7 +26,7 @@ pay/api:
       - api.pay.global
       - api.pay.svc.clusterset.local
       rules:
-      - answer:
+      - direct_response:
           status: 418
         name: api/0
     number: 80

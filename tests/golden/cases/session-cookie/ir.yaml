@@ -17,7 +17,7 @@ shop/web:
             path:
               kind: segments
               value: /
-          missing: 500
+          missing_destination_status: 500
           name: web/0
           session:
             max_age_s: 3600

@@ -10,7 +10,7 @@ shop/web:
         - destinations:
           - service: shop/web
           matches:
-          - grpc: true
+          - grpc_only: true
             public: false
           name: web/0
           session:

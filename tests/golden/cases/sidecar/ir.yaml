@@ -11,8 +11,8 @@ shop/web:
       security:
         requests:
           allow:
-          - name: shop/web
-            when:
+          - condition:
+              attribute: IDENTITY
               kind: exact
-              of: IDENTITY
               text: spiffe://cluster.local/ns/shop/sa/orders
+            name: shop/web

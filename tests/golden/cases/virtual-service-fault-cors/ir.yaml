@@ -16,6 +16,6 @@ shop/web:
           destinations:
           - service: shop/web
           fault:
-            abort_parts: 50000
+            abort_per_million: 50000
             abort_status: 503
           name: web/0

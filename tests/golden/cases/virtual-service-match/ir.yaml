@@ -27,7 +27,7 @@ shop/web:
               kind: prefix
               value: /api
           name: web/1
-          request:
+          request_headers:
             set:
             - - x-tier
               - beta

@@ -23,11 +23,11 @@ shop/db:
     security:
       connections:
         allow:
-        - name: shop/db
-          when:
+        - condition:
+            attribute: IDENTITY
             kind: regex
-            of: IDENTITY
             text: spiffe://[^/,]+/ns/shop/sa/[^/,]+
+          name: shop/db
 shop/web:
   callers:
     workload_trust:

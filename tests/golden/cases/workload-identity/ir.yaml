@@ -17,13 +17,13 @@ shop/web:
       security:
         requests:
           allow:
-          - name: shop/web
-            when:
+          - condition:
               AnyOf:
-              - kind: exact
-                of: IDENTITY
+              - attribute: IDENTITY
+                kind: exact
                 text: spiffe://cluster.local/ns/default/sa/order-service
-              - kind: exact
-                of: IDENTITY
+              - attribute: IDENTITY
+                kind: exact
                 text: spiffe://us.cluster.gtm.internal/gtm/gateway/us
-          strict: true
+            name: shop/web
+          strict_mtls: true
