@@ -87,7 +87,7 @@ class Pair:
         self.apis = self.active, self.standby = Api(self.server), Api(self.server)
         first, second = (turn(api, name) for api, name in zip(self.apis, "ab", strict=True))
         await first.wait()
-        self.keeping = asyncio.create_task(first.keep())
+        self.keeping = asyncio.create_task(first.keep_renewing())
         await advance(phase / 2)
         self.waiting = asyncio.create_task(second.wait())
         await advance(3 + phase)

@@ -57,7 +57,7 @@ async def client(token, **settings):
 async def test_a_token_from_windows_works(token, encoding):
     token.write_text("secret\n", encoding=encoding, newline="\r\n")
     async with client(token) as prometheus:
-        assert (await prometheus.ask("up", 90))[0] == 200
+        assert (await prometheus.query("up", 90))[0] == 200
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ async def test_a_query_without_data_raises_no_alert(token):
 async def test_a_bad_ca_file_is_named(token):
     async with client(token, ca_file=token) as prometheus:
         with pytest.raises(ProbeInconclusive, match=r"prometheus\.ca_file .*token: is not a PEM file"):
-            await prometheus.ask("up", 90)
+            await prometheus.query("up", 90)
 
 
 async def test_an_unexpected_exception_is_reported_and_fails_nothing():

@@ -28,7 +28,7 @@ def as_secret(ca, folder):
         ("intermediate.key", "tls.key"),
         ("root.pem", "ca.crt"),
     ):
-        shutil.copy(ca.folder / name, folder / key)
+        shutil.copy(ca.directory / name, folder / key)
     return folder
 
 

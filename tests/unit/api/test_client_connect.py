@@ -48,7 +48,7 @@ async def manager(pki, *, silent_connections):
 async def test_a_change_reaches_a_busy_manager_exactly_once(pki):
     async with (
         manager(pki, silent_connections=1) as (address, requests),
-        ApiClient([address], pki.operator().folder) as client,
+        ApiClient([address], pki.operator().directory) as client,
     ):
         client.connect_s = 0.05
         assert await client.delete("documents", {}) == {}
@@ -58,7 +58,7 @@ async def test_a_change_reaches_a_busy_manager_exactly_once(pki):
 async def test_a_manager_that_stays_silent_is_reported_once(pki):
     async with (
         manager(pki, silent_connections=2) as (address, _),
-        ApiClient([address], pki.operator().folder) as client,
+        ApiClient([address], pki.operator().directory) as client,
     ):
         client.connect_s = client.busy_connect_s = 0.05
         with pytest.raises(ApiUnreachable, match="the request was not sent") as raised:

@@ -30,7 +30,7 @@ def test_writes_need_the_operator_role_except_these():
 
 
 def test_every_handler_above_viewer_checks_the_role():
-    checks = ("actor_of(request", "self._apply, request", "self._wanted(request")
+    checks = ("actor_of(request", "self._apply, request", "self._spec_and_actor(request")
     for route in ROUTES:
         source = inspect.getsource(route.handler)
         assert any(check in source for check in checks) == (route.role is not Role.VIEWER), route.path

@@ -50,7 +50,7 @@ async def test_datagrams_for_other_queries_are_ignored():
         response(rtype="AAAA"),
         wanted[:4] + b"\0\0" + wanted[6:],  # answers without a question
     ]
-    assert await ask_over_udp([*strays, wanted], source="127.0.0.9") == (wanted, ["127.0.0.9"])
+    assert await ask_over_udp([*strays, wanted], source_address="127.0.0.9") == (wanted, ["127.0.0.9"])
 
 
 async def test_an_error_response_needs_no_question():

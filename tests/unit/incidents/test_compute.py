@@ -12,8 +12,7 @@ from rich.console import Console
 from gtm.api.views.fleet import cluster_views
 from gtm.cli.commands.documents import describe_dry_run
 from gtm.cli.commands.status import _print_clusters, _print_incidents
-from gtm.drill.manager_api import ManagerStatus
-from gtm.drill.manager_api import unexplained_alerts as unexplained_alerts
+from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.control_plane import RETIRED_AFTER_S
 from gtm.incidents.facts import ProcessFacts
@@ -348,7 +347,7 @@ def test_a_failing_cluster_that_is_forced_up_is_critical(has_targets):
 
 
 def test_a_rejected_file_says_to_correct_it_and_suggests_no_force():
-    (incident,) = of(scripted(), faults=[f"/etc/gtm.yaml{FILE_REJECTED}line 3: bad"])
+    (incident,) = of(scripted(), errors=[f"/etc/gtm.yaml{FILE_REJECTED}line 3: bad"])
     assert incident.next_step.startswith("Correct /etc/gtm.yaml.")
     refusal = "GlobalService/shop/web: comes from /etc/gtm.yaml; edit that file instead"
     assert describe_dry_run({"refused": [refusal]}, "written") == "would not be written"

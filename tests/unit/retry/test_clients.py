@@ -93,7 +93,7 @@ async def test_oidc_keys_are_fetched_again_only_after_retry_after(server):
 
 
 def polled_federation():
-    follower, election = SimpleNamespace(world=World()), SimpleNamespace(say=lambda *_: None)
+    follower, election = SimpleNamespace(world=World()), SimpleNamespace(publish_notes=lambda *_: None)
     refresh = bundle_refresh.BundleRefresh(None, follower, "us.test", election, CollectorRegistry())
     endpoint = {"url": "https://127.0.0.1:1/", "profile": "https_web"}
     document = {"metadata": {"name": "f"}, "spec": {"trustDomain": "eu.test", "bundleEndpoint": endpoint}}

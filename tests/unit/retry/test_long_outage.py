@@ -246,7 +246,7 @@ async def kubernetes_credential_plugin(outage):
 
 @scenario(cap_s=5)
 async def kubernetes_status_writer(outage):
-    writer = ExportStatusWriter(None, SimpleNamespace(faults={}, faults_by_object=dict), str)
+    writer = ExportStatusWriter(None, SimpleNamespace(errors={}, errors_by_object=dict), str)
     writer._write = outage.raising(ConnectionRefusedError)
     writer.collect_errors()
     await writer.run()
@@ -293,7 +293,7 @@ async def state_saver(outage):
 async def dns_publication(outage):
     election = SimpleNamespace(leading=True)
     document = SimpleNamespace(
-        metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, hosted=None)
+        metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, hosted_provider=None)
     )
     runner = external_dns._Runner(
         document, election, external_dns._Metrics(CollectorRegistry()), lambda: None
@@ -314,7 +314,7 @@ async def dns_answer_table(outage):
 @scenario(cap_s=66)
 async def federation_polling(outage):
     """The one-second scheduler is left out: it would take 60 turns for each failure."""
-    follower, election = SimpleNamespace(world=World()), SimpleNamespace(say=lambda *_: None)
+    follower, election = SimpleNamespace(world=World()), SimpleNamespace(publish_notes=lambda *_: None)
     refresh = bundle_refresh.BundleRefresh(MemoryStore(), follower, "us.test", election, CollectorRegistry())
     refresh._fetch = outage.raising(bundle_refresh.FetchFailed, "refused")
     endpoint = {"url": "https://127.0.0.1:1/", "profile": "https_web"}
@@ -361,7 +361,7 @@ async def dns_worker_supervision(outage):
 @scenario(cap_s=0.03)
 async def dns_table_delivery(outage):
     await WorkerPool._sync_worker(
-        None, SimpleNamespace(order=outage.raising(WorkerUnresponsive)), None, should_load=True
+        None, SimpleNamespace(send_command=outage.raising(WorkerUnresponsive)), None, should_load=True
     )
 
 

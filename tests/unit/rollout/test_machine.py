@@ -177,7 +177,7 @@ def test_an_operators_pause_lasts_until_resume(fleet):
 def test_abort_undoes_a_success_and_other_commands_need_an_active_rollout(fleet):
     with pytest.raises(GuardRefused, match="is progressing"):
         fleet.start()
-    fleet.command(commands.promote, full=True)
+    fleet.command(commands.promote, skip_all_steps=True)
     assert set(fleet.weights.values()) == {100}
     for command in (commands.pause, commands.resume, commands.promote):
         with pytest.raises(GuardRefused, match="has ended"):
@@ -218,7 +218,7 @@ def test_a_success_stays_while_a_virtual_service_names_the_old_subset(fleet):
     fleet.apply(
         "VirtualService", "web", "hosts: [web], http: [{route: [{destination: {host: web, subset: v1}}]}]"
     )
-    fleet.command(commands.promote, full=True)
+    fleet.command(commands.promote, skip_all_steps=True)
     fleet.delete()
     for name in ("ap", "eu", "us"):
         fleet.endpoints(name, v1=0, v2=2)

@@ -104,7 +104,7 @@ def test_a_subset_that_is_removed_from_the_destination_rule_gets_no_traffic():
 @pytest.mark.parametrize("full", [False, True])
 def test_callers_leave_the_only_cluster_with_the_new_subset(action, full):
     fleet = RolloutFleet()
-    fleet.command(commands.promote, full=full)
+    fleet.command(commands.promote, skip_all_steps=full)
     for name in ("ap", "us"):
         fleet.endpoints(name, v1=2, v2=0)
     assert splits(fleet) == [{"v2": 100}]
@@ -117,7 +117,7 @@ def test_a_move_between_clusters_divides_their_traffic_and_leaves_the_rest(kind)
     fleet = RolloutFleet(MOVE + STEPS)
     assert fleet.shares("eu", kind) == fleet.shares("us", kind) == {"eu": 90, "us": 10}
     assert fleet.shares("ap") == {"ap": 100}
-    fleet.command(commands.promote, full=True)
+    fleet.command(commands.promote, skip_all_steps=True)
     assert fleet.shares("eu", kind) == {"us": 100}
     assert [each.cluster for each in fleet.route("eu", kind).fallbacks] == ["ap", "eu"]
 

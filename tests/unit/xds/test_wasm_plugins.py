@@ -97,7 +97,7 @@ def test_mirrors_and_passthrough_cannot_bypass_a_fail_closed_plugin(strategy, cl
     text = plugin("a", IMAGE, failStrategy=strategy) + plugin("unused", IMAGE, "missing")
     text += routes("{route: [{destination: {host: cart}}], mirror: {host: web}}")
     assert any("shop/web" in name for name in host_of(text, "shop/cart").clusters) is not closed
-    connections = catalog_of(text).services[SERVICES[0].service].policy.ports[0].security.connections
+    connections = catalog_of(text).services[SERVICES[0].service].service.ports[0].security.connections
     assert (connections == ServiceSecurity(allow=())) is closed
     messages = "\n".join(each.message for each in analyze(documents_of(text)))
     assert ("aren't mirrored to shop/web" in messages) is closed

@@ -83,7 +83,7 @@ KINDS = {"Service": put_service, "Ingress": put_ingress, "Gateway": put_gateway}
 def test_annotation_replaces_the_status(inventory, kind, address, wanted):
     KINDS[kind](inventory, address)
     assert published(inventory) == wanted
-    assert not inventory.faults
+    assert not inventory.errors
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -110,7 +110,7 @@ def test_typo_on_one_of_two_gateways_keeps_its_address(inventory):
     for typo in ("oops", "again"):
         put_gateway(inventory, typo)
         assert published(inventory) == ["203.0.113.7:80", "203.0.113.8:80"]
-        assert typo in inventory.faults[WEB][0]
+        assert typo in inventory.errors[WEB][0]
 
 
 def test_annotation_on_a_route_is_reported(inventory):
@@ -122,7 +122,7 @@ def test_annotation_on_a_route_is_reported(inventory):
 def test_address_error_is_reported_once_a_service_export_exports_the_ingress(inventory):
     put_ingress(inventory, "oops", labelled=False)
     inventory.services()
-    assert not inventory.faults
+    assert not inventory.errors
     inventory.update_exports(change(ServiceExport))
     inventory.services()
     assert kinds_with_errors(inventory) == ["Ingress"]

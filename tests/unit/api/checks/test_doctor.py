@@ -61,7 +61,7 @@ def world() -> World:
 
 
 def risks(world: World, **more: object) -> list[Risk]:
-    parts = {"now_s": NOW, "beat_s": 5.0, "members": MEMBERS, **more}
+    parts = {"now_s": NOW, "heartbeat_s": 5.0, "etcd_members": MEMBERS, **more}
     return find_risks(DoctorInput(world=world, **parts))
 
 
@@ -101,7 +101,7 @@ def test_no_more_losses_are_planned_for_when_nobody_waits(world: World) -> None:
     services = {key: Map({"eu": reports["eu"]}) for key, reports in world.services.items()}
     alone = world.evolve(services=Map(services))
     assert "capacity" in dict(told(alone))
-    assert "capacity" not in dict(told(alone, is_awaited=lambda: False))
+    assert "capacity" not in dict(told(alone, is_client_waiting=lambda: False))
 
 
 def test_a_loss_that_nobody_could_vote_on(world: World) -> None:
@@ -154,7 +154,7 @@ def test_single_gateways_and_processes_and_their_sites(world: World) -> None:
     ],
 )
 def test_members_of_etcd_on_one_host(world: World, hosts: list[str], finding: str) -> None:
-    found = told(world, members=tuple(Member(str(number), host) for number, host in enumerate(hosts)))
+    found = told(world, etcd_members=tuple(Member(str(number), host) for number, host in enumerate(hosts)))
     assert [rule for rule, _ in found] == (["store"] if finding else [])
     assert not finding or finding in found[0][1]
 
@@ -170,7 +170,7 @@ def test_what_ends_soon_and_what_differs(world: World) -> None:
         "versions differ (0.9.0: us; 1.0.0: "
     )
     alarm = "trust domain eu.test: our last CA expires at 2023-11-15 00:00 UTC. Renew it"
-    assert risks(world, bundles=[alarm])[0].remedy == "Renew it"
+    assert risks(world, trust_bundle_alerts=[alarm])[0].remedy == "Renew it"
 
 
 def test_deletions_that_are_held(world: World) -> None:

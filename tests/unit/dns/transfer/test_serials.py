@@ -93,7 +93,7 @@ def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
     cut_off, connected = ZoneSerials(), ZoneSerials()
     last = assign(cut_off, table(zone=zone), NOW)
     for now in range(NOW + 3600, NOW + 5 * 3600, 3600):
-        before, last = last, assign(cut_off, table(zone=zone), now, outdated=True)
+        before, last = last, assign(cut_off, table(zone=zone), now, is_outdated=True)
         assert before < last < assign(connected, table(zone=zone), now)
 
 

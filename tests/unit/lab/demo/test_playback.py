@@ -36,7 +36,7 @@ async def play(stage, act, **options):
 def step_with(records, **options):
     async def act(stage):
         step = await stage.begin("A step.")
-        stage.seen.requests += records
+        stage.observations.requests += records
         return stage.finish(step, **options)
 
     return act
@@ -67,7 +67,7 @@ async def test_a_step_that_allows_failed_requests_allows_no_failed_query(stage):
 async def test_a_step_that_times_out_reports_its_own_counts(stage, finished):
     async def act(stage):
         step = await stage.begin("A step.")
-        stage.seen.requests += traffic(calls=7, failed_calls=2, queries=4, failed_queries=1)
+        stage.observations.requests += traffic(calls=7, failed_calls=2, queries=4, failed_queries=1)
         if finished:
             stage.finish(step)
         await stage.until("the return", stage.steady, within_s=0)
@@ -82,7 +82,7 @@ async def test_a_step_that_times_out_reports_its_own_counts(stage, finished):
 async def test_a_process_that_dies_ends_the_step(stage, tmp_path):
     async def act(stage):
         await stage.begin("A step.")
-        stage.seen.requests += traffic()
+        stage.observations.requests += traffic()
         await stage.lab.processes.start(shell(tmp_path, "dns-2", "echo Traceback; kill -TERM $$"))
         await asyncio.Event().wait()
 
@@ -98,11 +98,11 @@ async def test_a_process_that_dies_ends_the_step(stage, tmp_path):
 async def test_only_a_failure_during_a_stall_is_repeated(stage, failed_calls, lag_s, repeatable, attempts):
     async def act(stage):
         result = await step_with(traffic(failed_calls=failed_calls))(stage)
-        stage.seen.worst_lag_s = lag_s
+        stage.observations.worst_lag_s = lag_s
         return result
 
-    result = await play(stage, act, repeatable=repeatable)
-    assert len(stage.seen.requests) == attempts * len(traffic())
+    result = await play(stage, act, is_repeatable=repeatable)
+    assert len(stage.observations.requests) == attempts * len(traffic())
     assert any("the first attempt failed: 1 requests" in note for note in result.notes) == (attempts == 2)
 
 

@@ -35,7 +35,7 @@ async def lab():
     with tempfile.TemporaryDirectory() as directory:
         folder, table = LabFolder(root=Path(directory), data=Path(directory)), ProcessTable(directory)
         host = SimpleNamespace(
-            folder=folder,
+            paths=folder,
             processes=table,
             topology=make_topology(lambda _address: 1),
             names=lambda site, role: ["eu-a"] if site in {"", "eu"} and role == "backend" else [],
@@ -51,8 +51,8 @@ async def start_backend(lab, address="127.0.0.1"):
     """Returns a function that requests a path and returns the status, or 0 without a response."""
     endpoint = f"{address}:{FreePorts()(address)}"
     command = [sys.executable, "-m", "gtm.lab.backend", "--cluster", "eu", "--zone", "a", endpoint]
-    command += ["--control", str(lab.folder.backend_control("eu-a"))]
-    log = lab.folder.log("eu-a")
+    command += ["--control", str(lab.paths.backend_control("eu-a"))]
+    log = lab.paths.log("eu-a")
     await lab.processes.start(ProcessSpec(name="eu-a", site="eu", role="backend", command=command, log=log))
 
     async def status(path="/", host="web.shop.global"):
@@ -71,7 +71,7 @@ async def caller(lab):
     """A drill's traffic, whose caller in eu has the same backend as both of its gateways."""
     backend = Backend("eu", "a")
     gateways = (f"127.0.0.1:{await backend.start()}",) * 2
-    root = lab.folder.root
+    root = lab.paths.root
     (root / "ca.pem").write_bytes(Authority.create(root / "ca", "lab.test").bundle().pem())
     idle = EgressCaller(
         source="eu", gateways=gateways, authorities=("a",), per_second=1e-6, paused=f"{root}/no"
@@ -87,7 +87,7 @@ async def caller(lab):
     )
     (root / "load.json").write_bytes(msgspec.json.encode(config))
     traffic = LabTraffic(root / "load.json", {"web.shop.global": "shop/web"}, {})
-    faults = LabFaults(lab.folder.faults, traffic)
+    faults = LabFaults(lab.paths.faults, traffic)
     running = asyncio.create_task(traffic.run())
 
     async def finish():
@@ -102,7 +102,7 @@ async def caller(lab):
 
 
 async def test_backend_faults_combine_and_end_with_the_drill(lab):
-    status, faults = await start_backend(lab), LabFaults(lab.folder.faults)
+    status, faults = await start_backend(lab), LabFaults(lab.paths.faults)
     await faults.inject(fault("fault: backend, path: /a, errorRate: 100%"))
     await faults.inject(fault("fault: backend, cluster: eu, path: /b, errorRate: 100%, status: 500"))
     assert [await status(path) for path in ("/a", "/b", "/")] == [503, 500, 200]
@@ -112,7 +112,7 @@ async def test_backend_faults_combine_and_end_with_the_drill(lab):
 
 async def test_a_fault_can_select_one_version_or_one_service(lab):
     status = await start_backend(lab, lab.topology.backend("eu-a").versions["v2"])
-    faults = LabFaults(lab.folder.faults)
+    faults = LabFaults(lab.paths.faults)
     await faults.inject(fault("fault: backend, subset: v1, errorRate: 100%, status: 501"))
     await faults.inject(fault("fault: backend, service: shop/checkout, errorRate: 100%, status: 502"))
     hosts = ("web.shop.global", "checkout.shop.global", "checkout.shop.example.com")
@@ -123,7 +123,7 @@ async def test_a_fault_can_select_one_version_or_one_service(lab):
 
 
 async def test_a_backend_that_was_killed_during_its_fault_comes_back_healthy(lab):
-    status, faults = await start_backend(lab), LabFaults(lab.folder.faults)
+    status, faults = await start_backend(lab), LabFaults(lab.paths.faults)
     await faults.inject(fault("fault: backend, errorRate: 100%"))
     await faults.inject(fault("fault: kill, process: backend"))
     await faults.lift()
@@ -152,7 +152,7 @@ async def test_load_never_retries_and_checks_the_expected_status(caller, expecte
 
 
 async def test_unknown_clusters_are_rejected_before_anything_changes(lab):
-    faults = LabFaults(lab.folder.faults)
+    faults = LabFaults(lab.paths.faults)
     wanted = ["fault: backend, cluster: us, errorRate: 1%", "fault: load, source: moon, requestsPerSecond: 1"]
     with pytest.raises(GuardRefused, match=r"backend: no backend runs in us\nload: .* called moon"):
         await faults.check([fault(each) for each in wanted])

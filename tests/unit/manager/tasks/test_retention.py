@@ -63,7 +63,7 @@ async def drills(store):
 async def test_a_long_backlog_is_pruned_to_the_count_and_the_rest_verifies():
     store, watch = await pruned_log(6000, 1500)
     assert await numbers(store) == list(range(4501, 6001))
-    assert watch.faults == ()
+    assert watch.chain_errors == ()
     # 0.1.0 expects nothing but the chain below audit/.
     assert (
         audit_log.check_chain([(entry.key, entry.value) for entry in (await store.list("audit/")).entries])
@@ -122,16 +122,16 @@ async def test_tampering_with_a_pruned_log_is_detected_and_blocks_no_change(name
     before = (await store.list("audit/0")).entries
     await transactions.record(store, World(), ANN, "note", {})
     assert (await store.list("audit/0")).entries[:-1] == before, "no record is overwritten"
-    await running.look()
-    assert running.faults
+    await running.check()
+    assert running.chain_errors
 
 
 async def test_an_old_record_of_a_long_log_is_checked_again_within_one_pass():
     store, watch = await pruned_log(2500, 2500)
     await store.commit([], [Put(audit_log.key_of(7), b"{}")])
     for _ in range(3):
-        await watch.look()
-    assert audit_log.key_of(7) in watch.faults[0]
+        await watch.check()
+    assert audit_log.key_of(7) in watch.chain_errors[0]
 
 
 async def test_a_forged_head_does_not_make_retention_delete_the_log():
@@ -155,7 +155,7 @@ async def test_managers_that_prune_beside_a_writer_report_no_fault():
     async def check(watch):
         while not writing.done():
             await watch.step()
-            assert watch.faults == ()
+            assert watch.chain_errors == ()
 
     writing = asyncio.create_task(write())
     await asyncio.gather(writing, *map(check, watches))
