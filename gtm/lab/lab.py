@@ -260,6 +260,7 @@ class Lab:
             envoy_path(),
             *("--config-path", str(bootstrap)),
             *("--concurrency", "1"),
+            "--enable-core-dump",  # a process that changes its group cannot dump core otherwise
             *("--log-level", "warning"),
             "--disable-hot-restart",
             # A gradual drain this short would cut clients off before Envoy asked them to close.

@@ -155,7 +155,7 @@ def _row(parameter: Any) -> str:
     else:
         value = "" if getattr(parameter, "is_flag", False) else f" {metavar or 'VALUE'}"
         name = ", ".join(f"`{flag}{value}`" for flag in parameter.opts)
-    default = "**required**" if parameter.is_required else _default(parameter.default)
+    default = "**required**" if parameter.required else _default(parameter.default)
     return f"| {name} | {default} | {parameter.help or ''} |"
 
 

@@ -16,6 +16,7 @@ from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.xds.gateway.attempt_stats import counts_attempts
 from gtm.xds.gateway.capabilities import adapt_to_extensions
+from gtm.xds.gateway.metadata_pins import MetadataPins
 from gtm.xds.internal_hops import InternalHops
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -67,6 +68,7 @@ class GatewaySession:
         self._target: XdsSnapshot | None = None
         self.extensions: frozenset[str] = frozenset()
         self._hops = InternalHops()
+        self._metadata_pins = MetadataPins()
         self._published: XdsSnapshot | None = None
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
@@ -106,6 +108,8 @@ class GatewaySession:
     def set_target(self, target: XdsSnapshot) -> None:
         """Set the desired configuration, adapted to this Envoy's extensions."""
         self._target = adapt_to_extensions(target, self.extensions, self._hops)
+        if self.extensions:  # only a real Envoy lists them
+            self._target = self._metadata_pins.apply(self._target)
         self._unadapted_target = target
         self._advance_rollout()
         self._update_status()

@@ -50,7 +50,7 @@ def _required_oneofs(descriptor: Descriptor) -> tuple[tuple[str, ...], ...]:
     return tuple(
         tuple(field.name for field in group.fields)
         for group in descriptor.oneofs
-        if group.GetOptions().Extensions[validate_pb2.is_required]
+        if group.GetOptions().Extensions[validate_pb2.required]
     )
 
 
@@ -86,8 +86,8 @@ def _check_field(
         return
     if field.message_type is not None or field.containing_oneof is not None:
         if not message.HasField(field.name):
-            is_required = rules.message.is_required or (
-                kind in {"any", "duration"} and getattr(rules, kind).is_required
+            is_required = rules.message.required or (
+                kind in {"any", "duration"} and getattr(rules, kind).required
             )
             if is_required and field.containing_oneof is None:
                 yield path, "is missing"

@@ -322,9 +322,7 @@ def _instance(
             cost[index, forbidden] = -1
         if _is_distance_only(source):
             continue
-        soft_caps = (
-            soft_caps if soft_caps is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
-        )
+        soft_caps = soft_caps if soft_caps is not None else np.full(cost.shape, UNLIMITED, dtype=np.int64)
         _apply_preferences(source, int(supply[index]), column_of, cost[index], soft_caps[index])
     if soft_caps is not None and (soft_caps >= supply[:, None]).all():
         soft_caps = None

@@ -248,7 +248,6 @@ def test_a_signed_zone_goes_out_with_signatures_and_denials() -> None:
             if rdataset.rdtype != dns.rdatatype.RRSIG and signatures is not None:
                 dns.dnssec.validate((name, rdataset), (name, signatures), keys, now=NOW)
     follows = {
-        name: node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)[0].next
-        for name, node in names.items()
+        name: node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)[0].next for name, node in names.items()
     }
     assert set(follows.values()) == set(follows), "the chain is closed"

@@ -189,9 +189,7 @@ def test_spire_is_asked_for_one_identity_and_one_trust_domain() -> None:
     )
     agent, spire, *_ = json_format.Parse(text, bootstrap_pb2.Bootstrap()).static_resources.clusters
     assert (
-        spire.load_assignment.endpoints[0]
-        .lb_endpoints[0]
-        .endpoint.address.pipe.path.startswith("/run/spire")
+        spire.load_assignment.endpoints[0].lb_endpoints[0].endpoint.address.pipe.path.startswith("/run/spire")
     )
     tls = tls_pb2.UpstreamTlsContext()
     assert agent.transport_socket.typed_config.Unpack(tls)
