@@ -7,6 +7,10 @@ gtm's own programs use only current names. They never read the table, and pay no
 import os
 import sys
 from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from gtm.compat.imports import AliasFinder
 
 SUPPORTED = (
     "gtm.dns.alias:Outside",
@@ -39,8 +43,19 @@ def read_aliases() -> dict[str, str]:
         return dict(row.split() for row in table if not row.startswith("#"))
 
 
-def install(aliases: Mapping[str, str], supported: Collection[str] = ()) -> None:
+def install(aliases: Mapping[str, str], supported: Collection[str] = ()) -> "AliasFinder":
     """Resolve `aliases` in all later imports. The `module:name` paths in `supported` do not warn."""
     from gtm.compat.imports import AliasFinder
 
-    sys.meta_path.insert(0, AliasFinder(aliases, supported))
+    finder = AliasFinder(aliases, supported)
+    sys.meta_path.insert(0, finder)
+    return finder
+
+
+def __getattr__(name: str) -> object:
+    """Export `AliasFinder`. This package loads before the table, so it cannot have a row there."""
+    if name != "AliasFinder":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from gtm.compat.imports import AliasFinder
+
+    return AliasFinder

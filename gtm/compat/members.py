@@ -12,7 +12,7 @@ from typing import Any
 
 
 def add_old_names(module: ModuleType, rows: Iterable[tuple[str, str]]) -> None:
-    """Apply rows such as `Class.old`, `Class.new` and `function(old)`, `function(new)`."""
+    """Apply the member and keyword rows of the alias table. Their paths come without the module."""
     keywords = defaultdict[str, dict[str, str]](dict)
     for old_path, new_path in rows:
         if new_path.endswith(")"):

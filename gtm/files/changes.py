@@ -27,7 +27,7 @@ class WatchedFiles:
     def needs_reload(self) -> bool:
         """Return True at the first call, and then once after each change, when its writer is done.
 
-        A writer can delay that by at most `WRITER_S`, because a revocation must take effect.
+        A writer can delay that by at most `MAX_WRITER_WAIT_S`, because a revocation must take effect.
         """
         stamps = file_stamps(self._paths)
         if stamps == self._last_stamps or (

@@ -124,7 +124,7 @@ class ClockWatch:
     """Advances plan time by the elapsed time, at most 5 s per write, once it has been unchanged for 1 s.
 
     Plan time never goes back. At startup or after an outage it jumps to wall time, but only if most planners'
-    heartbeats agree on the wall time to within `agreement_s`.
+    heartbeats agree on the wall time to within `clock_tolerance_s`.
     """
 
     def __init__(self, interval_s: float = 1.0, clock_tolerance_s: float = 10.0) -> None:
@@ -138,7 +138,7 @@ class ClockWatch:
     def observe(
         self, world: World, monotonic_s: float, connected: bool = True, *, extra_delay_s: float = 0.0
     ) -> ClockAdvance | None:
-        """Propose an advance at most every `standing_s`, waiting `extra_delay_s` longer to let others go
+        """Propose an advance at most every `interval_s`, waiting `extra_delay_s` longer to let others go
         first.
         """
         elapsed_s = self._stopwatch.lap(monotonic_s, connected)

@@ -408,7 +408,7 @@ class Lab:
             return response.status == 200
 
     async def _wait_until_ready(self, component: str, is_ready: Callable[[], Awaitable[bool]]) -> None:
-        """Poll until `is_ready` is true. Raise LabError if a process exits or `ready_s` passes."""
+        """Poll until `is_ready` is true. Raise LabError if a process exits or `ready_timeout_s` passes."""
         reason = ""
         try:
             async with asyncio.timeout(self.ready_timeout_s):

@@ -22,6 +22,7 @@ OUTSIDE_NAMES = frozenset(
         "PreferClose",
         "hatch_build.py",
         "GTM_MAX_REMOVED",
+        "peer_spiffe_id",
     }
 )
 """Names in other projects, such as Envoy's settings and statistics, that only docstrings mention."""

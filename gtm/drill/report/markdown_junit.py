@@ -63,7 +63,7 @@ def request_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
 
 
 def phase_rows(report: Report) -> list[tuple[str, str, str, str, str]]:
-    """Return a row under `PHASE_HEAD` for each period. The rows add up the intervals that charts draw."""
+    """Return a row under `PHASE_HEADERS` for each period. The rows add up the intervals that charts draw."""
     rows = []
     marks = [Event(0.0, "before the fault"), *phase_marks(report.events), Event(inf, "")]
     for mark, following in pairwise(marks):

@@ -49,7 +49,7 @@ class Timeline:
 
 
 def table_rows(result: DemoResult) -> list[list[str]]:
-    """Return one row for each step, with the columns of `TABLE_HEAD`."""
+    """Return one row for each step, with the columns of `TABLE_HEADERS`."""
     rows = []
     for number, step in enumerate(result.steps, start=1):
         times_ms = (step.detect_ms, step.decide_ms, step.dns_ms, step.xds_ms)

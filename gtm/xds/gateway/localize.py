@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Completes a manager's assignment with the data that only the agent has. Pure.
 
-`fill_in` adds the cluster's local endpoints. `for_gateway` then adds one gateway's bind addresses and key
+`add_local_endpoints` adds the local endpoints. `build_gateway_snapshot` then adds one gateway's bind addresses and key
 pairs. Neither changes traffic shares or the order of priorities.
 """
 

@@ -60,7 +60,7 @@ def instance_attributes(cls):
     for base in cls.__mro__:
         names.update(vars(base).get("__annotations__", ()))
         if inspect.isfunction(initializer := vars(base).get("__init__")):
-            instructions = dis.get_instructions(initializer)
+            instructions = dis.get_instructions(inspect.unwrap(initializer))
             names.update(item.argval for item in instructions if item.opname == "STORE_ATTR")
     return names
 
