@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Completes a manager's assignment with the data that only the agent has. Pure.
 
-`add_local_endpoints` adds the local endpoints. `build_gateway_snapshot` then adds one gateway's bind addresses and key
-pairs. Neither changes traffic shares or the order of priorities.
+`add_local_endpoints` adds the local endpoints. `build_gateway_snapshot` then adds one gateway's bind
+addresses and key pairs. Neither changes traffic shares or the order of priorities.
 """
 
 from collections import defaultdict

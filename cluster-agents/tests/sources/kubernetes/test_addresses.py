@@ -34,19 +34,21 @@ def put_service(inventory, address=None, *, kind="LoadBalancer", status=STATUS, 
 def put_ingress(inventory, address=None, *, status=STATUS, **options):
     path = {"backend": {"service": {"name": "web", "port": {"number": 80}}}}
     spec = {"rules": [{"host": "web.example.com", "http": {"paths": [path]}}]}
-    inventory.hosts.update_ingresses(change(Ingress, address=address, spec=spec, status=status, **options))
+    inventory.route_index.update_ingresses(
+        change(Ingress, address=address, spec=spec, status=status, **options)
+    )
 
 
 def put_gateway(inventory, address=None, *, name="edge", on_route=None):
     spec = {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]}
     status = {"addresses": [{"value": "10.0.0.1"}]}
-    inventory.hosts.update_gateways(change(KubeGateway, name, address, spec=spec, status=status))
+    inventory.route_index.update_gateways(change(KubeGateway, name, address, spec=spec, status=status))
     route = {
         "parentRefs": [{"name": "edge"}, {"name": "second"}],
         "hostnames": ["web.example.com"],
         "rules": [{"backendRefs": [{"name": "web", "port": 80}]}],
     }
-    inventory.hosts.update_routes(
+    inventory.route_index.update_routes(
         "HTTPRoute", change(KubeRoute, address=on_route, labelled=False, spec=route)
     )
 
