@@ -43,13 +43,13 @@ from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.config_merger import ConfigMerger, ManagerConnection
 from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
-from gtm_agent.gateways.local_endpoints import local_endpoints
 from gtm_agent.gateways.log_levels import LogLevelService
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.identities import Identities, identity_sources
 from gtm_agent.kubernetes.import_controller import Importer
+from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.prometheus import Prometheus
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.load import LoadTracker
