@@ -146,7 +146,7 @@ def test_notify_spreads_its_attempts_when_the_port_is_closed():
         asyncio.get_running_loop().create_datagram_endpoint = refuse
         notifier = Notifier(CollectorRegistry())
         notifier._soas[b"\0"], notifier._message = None, lambda *_: b""
-        await notifier._tell(b"\0", ("127.0.0.1", 1, b""))
+        await notifier._notify(b"\0", ("127.0.0.1", 1, b""))
 
     run_in_virtual_time(notify())
     gaps = [after - before for before, after in pairwise(times)]

@@ -24,7 +24,7 @@ from tests.support.waiting import until
 class Sleepers:
     """Three processes that sleep, two of them backends of ap."""
 
-    folder: LabFolder
+    paths: LabFolder
     topology: Topology
     processes: ProcessTable
     links: Links

@@ -154,7 +154,7 @@ async def test_load_never_retries_and_checks_the_expected_status(caller, expecte
 async def test_unknown_clusters_are_rejected_before_anything_changes(lab):
     faults = LabFaults(lab.paths.faults)
     wanted = ["fault: backend, cluster: us, errorRate: 1%", "fault: load, source: moon, requestsPerSecond: 1"]
-    with pytest.raises(GuardRefused, match=r"backend: no backend runs in us\nload: .* called moon"):
+    with pytest.raises(GuardRefused, match=r"backend: no backend runs in us\nload: .* named moon"):
         await faults.check([fault(each) for each in wanted])
     await faults.lift()
 

@@ -131,7 +131,7 @@ def test_the_most_specific_match_comes_first_over_all_documents() -> None:
                 "filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: A, "
                 "value: 5%}], add: [{name: b, value: c}], remove: [D]}}], backendRefs: [{name: web}]"
             ),
-            "request",
+            "request_headers",
             HeaderChange(set=(("a", "5%%"),), add=(("b", "c"),), remove=("d",)),
         ),
         (
@@ -202,7 +202,7 @@ def test_calls_are_matched_by_service_and_method() -> None:
         ("rules: [{backendRefs: [{nam: web}]}]", "did you mean name?"),
         (
             "rules: [{backendRefs: [{name: web, filters: [{type: RequestRedirect, requestRedirect: {}}]}]}]",
-            "alone",
+            "RequestRedirect is not supported on a single backend",
         ),
     ],
 )
