@@ -5,10 +5,10 @@ import functools
 import inspect
 import warnings
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from operator import attrgetter
 from types import ModuleType
-from typing import Any
+from typing import cast
 
 
 def add_old_names(module: ModuleType, rows: Iterable[tuple[str, str]]) -> None:
@@ -55,24 +55,26 @@ class _RenamedMember:
         warnings.warn(message, DeprecationWarning, stacklevel=3)
 
 
-def _with_old_keywords(function: Callable[..., Any], new_names: Mapping[str, str]) -> Callable[..., Any]:
+def _with_old_keywords(
+    function: Callable[..., object], new_names: Mapping[str, str]
+) -> Callable[..., object]:
     old_names = frozenset(new_names)
 
-    def rename(keywords: dict[str, Any]) -> None:
+    def rename(keywords: dict[str, object]) -> None:
         for old in old_names.intersection(keywords):
             message = f"{function.__qualname__}({old}=) is deprecated; use {new_names[old]}="
             warnings.warn(message, DeprecationWarning, stacklevel=3)
             # `dataclasses.replace` passes the field's previous value under the new name.
             keywords[new_names[old]] = keywords.pop(old)
 
-    def call(*arguments: Any, **keywords: Any) -> Any:
+    def call(*arguments: object, **keywords: object) -> object:
         if keywords and not old_names.isdisjoint(keywords):
             rename(keywords)
         return function(*arguments, **keywords)
 
-    async def call_async(*arguments: Any, **keywords: Any) -> Any:
+    async def call_async(*arguments: object, **keywords: object) -> object:
         rename(keywords)
-        return await function(*arguments, **keywords)
+        return await cast(Awaitable[object], function(*arguments, **keywords))
 
     wrapper = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
     vars(wrapper)["old_keywords"] = new_names

@@ -212,7 +212,7 @@ def test_a_tool_that_cannot_be_installed_fails_setup_only_in_ci(tmp_path, group,
 
 def test_parallel_test_processes_never_get_the_same_port():
     port = free_port()
-    code = f"from tests.support.ports import free_port; free_port(among=range({port}, {port + 1}))"
+    code = f"from tests.support.ports import free_port; free_port(candidates=range({port}, {port + 1}))"
     other = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=False
     )
