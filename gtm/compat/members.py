@@ -74,7 +74,7 @@ def _with_old_keywords(
 
     async def call_async(*arguments: object, **keywords: object) -> object:
         rename(keywords)
-        return await cast(Awaitable[object], function(*arguments, **keywords))
+        return await cast("Awaitable[object]", function(*arguments, **keywords))
 
     wrapper = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
     vars(wrapper)["old_keywords"] = new_names
