@@ -142,7 +142,8 @@ def _addresses(localities: Iterable[_Json]) -> Iterator[tuple[int, str]]:
         for endpoint in locality.get("lb_endpoints", ()):
             address = endpoint["endpoint"]["address"]
             socket = address.get("socket_address", {})
-            text = f"{socket.get('address')}:{socket.get('port_value')}" if socket else str(address)
+            path = address.get("pipe", {}).get("path", str(address))
+            text = f"{socket.get('address')}:{socket.get('port_value')}" if socket else path
             internal = address.get("envoy_internal_address", {})
             yield locality.get("priority", 0), internal.get("endpoint_id", text)
 

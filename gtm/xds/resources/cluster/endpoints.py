@@ -213,6 +213,8 @@ def local_endpoint(
 def real_address(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
     """Return an endpoint's address and port, even if its requests pass through an internal listener."""
     address = endpoint.endpoint.address
+    if address.HasField("pipe"):
+        return str(address.pipe.path)
     socket = address.socket_address
     return str(address.envoy_internal_address.endpoint_id or f"{socket.address}:{socket.port_value}")
 
