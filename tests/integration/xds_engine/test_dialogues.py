@@ -139,7 +139,7 @@ async def test_any_request_sequence_converges_on_the_subscribed_resources(
 ) -> None:
     async def one(seed: int) -> None:
         # Nothing is sent once more for want of an answer: whatever is forgotten shows.
-        async with running(ack_timeout_s=3600.0) as harness:
+        async with running(patience_s=3600.0) as harness:
             wanderer = Wanderer(harness, variant, type_url, random.Random(seed))
             try:
                 await wanderer.live()

@@ -53,7 +53,7 @@ async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp
 async def test_point_36_renewal_begins_with_a_lifetime() -> None:
     # Nothing else wakes the stream: an answer is waited for as good as for ever.
     async with (
-        running(ack_timeout_s=3600.0) as harness,
+        running(patience_s=3600.0) as harness,
         open_stream(harness.target, delta=True, features=FEATURES) as stream,
     ):
         harness.board.publish(VIEW, snapshot(1, cluster("c1").with_ttl(0.3)))

@@ -276,7 +276,7 @@ async def test_point_40_a_stalled_client_delays_no_other_and_then_gets_the_lates
 
 @both
 async def test_point_43_a_client_that_never_acks_still_gets_the_latest_state(delta: bool) -> None:
-    async with running(ack_timeout_s=0.2) as harness, open_stream(harness.target, delta=delta) as stream:
+    async with running(patience_s=0.2) as harness, open_stream(harness.target, delta=delta) as stream:
         harness.board.publish(VIEW, secrets(1, a="1", b="1"))
         await stream.send(SECRET, ["a", "b"])
         first, again = await stream.receive(), await stream.receive()
