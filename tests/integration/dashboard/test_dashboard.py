@@ -311,7 +311,9 @@ async def test_names_never_become_markup(screen: Screen) -> None:
     await screen.store.commit([], [Put(keys.override("markup"), record)])
     await screen.show("world")
     await screen.browser.until_text("by <img src=x onerror=alert(1)>")
-    assert await screen.browser.run("document.querySelectorAll('main img, main b').length") == 0
+    # The timeline's own steps begin with a bold time.
+    markup = "main img, main b:not(.steps > li > b:first-child)"
+    assert await screen.browser.run(f"document.querySelectorAll('{markup}').length") == 0
     assert screen.browser.console_errors == []
 
 
