@@ -47,12 +47,16 @@ class Partner:
     @property
     def callers(self) -> tuple[str, ...]:
         """The sorted SPIFFE IDs that may call at least one service."""
-        return tuple(sorted({caller for part in self.document.spec.inbound for caller in part.callers}))
+        return tuple(sorted({caller for inbound in self.document.spec.inbound for caller in inbound.callers}))
 
     def outbound(self, cluster: ClusterName) -> OutboundPart | None:
         """Return the outbound settings that apply in `cluster`, or None if it cannot call the partner."""
-        found = self.document.spec.outbound
-        return found if found is not None and (not found.clusters or cluster in found.clusters) else None
+        outbound = self.document.spec.outbound
+        return (
+            outbound
+            if outbound is not None and (not outbound.clusters or cluster in outbound.clusters)
+            else None
+        )
 
 
 def read_partners(documents: Iterable[Federation], anchors: Mapping[str, str]) -> tuple[Partner, ...]:
@@ -66,15 +70,17 @@ def read_partners(documents: Iterable[Federation], anchors: Mapping[str, str]) -
 
 def partner_validators(partners: Iterable[Partner]) -> list[Resource]:
     """Build the validation contexts for each partner's inbound callers and outbound gateways."""
-    found = []
+    validators = []
     for partner in partners:
-        anchors, outbound = {partner.trust_domain: partner.anchors}, partner.document.spec.outbound
+        trust_bundles, outbound = {partner.trust_domain: partner.anchors}, partner.document.spec.outbound
         if partner.callers:
-            found.append(secrets.validator(names.caller_trust(partner.name), anchors, partner.callers))
+            validators.append(
+                secrets.validator(names.caller_trust(partner.name), trust_bundles, partner.callers)
+            )
         if outbound is not None:
-            trust = names.partner_trust(partner.name)
-            found.append(secrets.validator(trust, anchors, [outbound.spiffe_id]))
-    return found
+            validator_name = names.partner_trust(partner.name)
+            validators.append(secrets.validator(validator_name, trust_bundles, [outbound.spiffe_id]))
+    return validators
 
 
 def egress_clusters(partners: Iterable[Partner], cluster: ClusterName, own_domain: str) -> list[Resource]:
@@ -98,11 +104,11 @@ def egress_hosts(partners: Iterable[Partner], cluster: ClusterName, taken: froze
 
 
 def _host(partner: Partner, host: str, remote: RemoteServicePart) -> route_components_pb2.VirtualHost:
-    ways = [_partner_route(partner, remote, port) for port in (*dict.fromkeys(remote.further_ports), 0)]
+    routes = [_partner_route(partner, remote, port) for port in (*dict.fromkeys(remote.further_ports), 0)]
     virtual_host = route_components_pb2.VirtualHost(
         name=host,
         domains=[host],
-        routes=[virtual_hosts.loop_guard(), *ways],
+        routes=[virtual_hosts.loop_guard(), *routes],
         response_headers_to_remove=MARKERS,
         response_headers_to_add=[
             route_actions.header_value_option(names.CLUSTER_HEADER, f"partner:{partner.name}")
@@ -128,8 +134,10 @@ def _partner_route(partner: Partner, remote: RemoteServicePart, port: int) -> ro
     )
     if port:
         route.match.headers.append(route_actions.authority_matcher(f"[^:]+:{port}"))
-        chosen = route_actions.header_value_option(names.SUBSET_HEADER, names.subset_header_value("", port))
-        route.request_headers_to_add.append(chosen)
+        subset_header = route_actions.header_value_option(
+            names.SUBSET_HEADER, names.subset_header_value("", port)
+        )
+        route.request_headers_to_add.append(subset_header)
     return route
 
 
@@ -171,6 +179,6 @@ def _partner_cluster(partner: Partner, outbound: OutboundPart, server_name: str)
     )
     cluster.common_lb_config.healthy_panic_threshold.value = 1.0
     cluster.typed_extension_protocol_options[HTTP_OPTIONS].CopyFrom(pack(options))
-    places = (place.rpartition(":") for place in dict.fromkeys(outbound.gateways))
-    set_endpoints(cluster, [(host.strip("[]"), int(port)) for host, _, port in places])
+    addresses = (gateway.rpartition(":") for gateway in dict.fromkeys(outbound.gateways))
+    set_endpoints(cluster, [(host.strip("[]"), int(port)) for host, _, port in addresses])
     return make_resource(CLUSTER, name, cluster)

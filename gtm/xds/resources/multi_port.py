@@ -19,10 +19,12 @@ LOOP_GUARD_ROUTE = "loop"
 
 def port_header_matcher(port: int, *, plaintext: bool) -> route_components_pb2.HeaderMatcher:
     """Match an additional port at the ingress listener by subset header or, in `plaintext`, by authority."""
-    chosen = names.subset_header_value("", port)
-    either = TextMatch("regex", f"{chosen}.*|{names.PLAINTEXT_MARK}[^:]*:{port}")
+    subset_prefix = names.subset_header_value("", port)
+    subset_or_authority = TextMatch("regex", f"{subset_prefix}.*|{names.PLAINTEXT_MARK}[^:]*:{port}")
     return route_actions.header_matcher(
-        FieldMatch(names.SUBSET_HEADER, either if plaintext else TextMatch("prefix", chosen))
+        FieldMatch(
+            names.SUBSET_HEADER, subset_or_authority if plaintext else TextMatch("prefix", subset_prefix)
+        )
     )
 
 
@@ -40,39 +42,44 @@ def prepend_port_routes(
     for name, config in other.typed_per_filter_config.items() if bare else ():
         if name not in host.typed_per_filter_config:
             host.typed_per_filter_config[name].CopyFrom(config)
-    guarded = bool(host.routes) and host.routes[0].name == LOOP_GUARD_ROUTE
-    added = [route for route in other.routes if not (guarded and route.name == LOOP_GUARD_ROUTE)]
-    for route in added:
+    has_loop_guard = bool(host.routes) and host.routes[0].name == LOOP_GUARD_ROUTE
+    port_routes = [route for route in other.routes if not (has_loop_guard and route.name == LOOP_GUARD_ROUTE)]
+    for route in port_routes:
         route.match.headers.append(only)
         _keep_settings(route, host, other)
-    rest = list(host.routes)
+    host_routes = list(host.routes)
     del host.routes[:]
-    host.routes.extend([*rest[:guarded], *added, *rest[guarded:]])
+    host.routes.extend([*host_routes[:has_loop_guard], *port_routes, *host_routes[has_loop_guard:]])
     _share_settings(host, other)
 
 
 def _keep_settings(
     route: route_components_pb2.Route,
     host: route_components_pb2.VirtualHost,
-    other: route_components_pb2.VirtualHost,
+    port_host: route_components_pb2.VirtualHost,
 ) -> None:
     """Copy the other port's per-filter config to its route where it differs from that of `host`.
 
     Identical config stays on the virtual host, so that all ports share one rate limit bucket.
     """
-    for name, config in other.typed_per_filter_config.items():
-        same = name in host.typed_per_filter_config and host.typed_per_filter_config[name] == config
-        if not same and name not in route.typed_per_filter_config:
+    for name, config in port_host.typed_per_filter_config.items():
+        is_shared = name in host.typed_per_filter_config and host.typed_per_filter_config[name] == config
+        if not is_shared and name not in route.typed_per_filter_config:
             route.typed_per_filter_config[name].CopyFrom(config)
-    if ACCESS_FILTER in host.typed_per_filter_config and ACCESS_FILTER not in other.typed_per_filter_config:
+    if (
+        ACCESS_FILTER in host.typed_per_filter_config
+        and ACCESS_FILTER not in port_host.typed_per_filter_config
+    ):
         route.typed_per_filter_config[ACCESS_FILTER].CopyFrom(pack(rbac_pb2.RBACPerRoute()))
 
 
-def _share_settings(host: route_components_pb2.VirtualHost, other: route_components_pb2.VirtualHost) -> None:
-    if other.HasField("metadata"):
-        host.metadata.MergeFrom(other.metadata)
+def _share_settings(
+    host: route_components_pb2.VirtualHost, port_host: route_components_pb2.VirtualHost
+) -> None:
+    if port_host.HasField("metadata"):
+        host.metadata.MergeFrom(port_host.metadata)
     if not host.virtual_clusters:
-        host.virtual_clusters.extend(other.virtual_clusters)
+        host.virtual_clusters.extend(port_host.virtual_clusters)
     for name in ("request_headers_to_remove", "response_headers_to_remove"):
-        found = getattr(host, name)
-        found.extend(each for each in getattr(other, name) if each not in found)
+        headers = getattr(host, name)
+        headers.extend(header for header in getattr(port_host, name) if header not in headers)

@@ -155,8 +155,8 @@ class ListenerName(StrEnum):
 
 def _name_stem(service: ServiceKey, subset: str, port: int) -> str:
     """Return the name stem for a service, subset and port. `port` is 0 for the first port."""
-    whole = f"{service}{_AT}{port}" if port else str(service)
-    return f"{whole}|{subset}" if subset else whole
+    service_port = f"{service}{_AT}{port}" if port else str(service)
+    return f"{service_port}|{subset}" if subset else service_port
 
 
 def egress_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
@@ -195,8 +195,8 @@ def local_cluster(service: ServiceKey, subset: str = "", port: int = 0) -> str:
 
 
 def local_cluster_for(name: str) -> str:
-    head, bar, rest = name.removesuffix(_EGRESS).removesuffix(_LOCAL).partition("|")
-    return head.partition(_PINNED)[0] + bar + rest + _LOCAL
+    head, separator, rest = name.removesuffix(_EGRESS).removesuffix(_LOCAL).partition("|")
+    return head.partition(_PINNED)[0] + separator + rest + _LOCAL
 
 
 def limiter_listener(name: str) -> str:

@@ -44,8 +44,8 @@ def seconds(value: float) -> duration_pb2.Duration:
 
 def set_seconds(duration: duration_pb2.Duration, value: float) -> None:
     """Set an existing Duration, rounded to the millisecond."""
-    whole, milliseconds = divmod(round(value * 1000), 1000)
-    duration.seconds, duration.nanos = whole, milliseconds * 1_000_000
+    whole_seconds, milliseconds = divmod(round(value * 1000), 1000)
+    duration.seconds, duration.nanos = whole_seconds, milliseconds * 1_000_000
 
 
 def uint32(value: int) -> wrappers_pb2.UInt32Value:

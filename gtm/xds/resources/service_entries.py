@@ -29,28 +29,28 @@ def set_external_endpoints(
     protocols: transport_socket.Protocols,
 ) -> None:
     """Replace EDS with the `sites` that match `labels`. `host` is the SNI to verify if `tls` sets none."""
-    found = [site for site in sites.found if labels.items() <= dict(site.labels).items()]
+    endpoints = [site for site in sites.found if labels.items() <= dict(site.labels).items()]
     cluster.ClearField("eds_cluster_config")
     if tls is not None:
-        asked = tls if tls.sni or host.startswith("*") else tls.model_copy(update={"sni": host})
-        cluster.transport_socket.CopyFrom(transport_socket.endpoint_upstream_socket(asked, protocols))
+        effective_tls = tls if tls.sni or host.startswith("*") else tls.model_copy(update={"sni": host})
+        cluster.transport_socket.CopyFrom(transport_socket.endpoint_upstream_socket(effective_tls, protocols))
     if sites.forwarded_port:
         wildcard_hosts.make_forward_proxy(cluster)
         return
     if cluster.lb_policy in {cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV}:
         # With locality weights, Envoy builds an empty hash ring from endpoints that have no locality.
         cluster.common_lb_config.ClearField("locality_weighted_lb_config")
-    if all(is_address(site.address) for site in found):
+    if all(is_address(site.address) for site in endpoints):
         cluster.type = cluster_pb2.Cluster.STATIC
     else:
         cluster.type = cluster_pb2.Cluster.LOGICAL_DNS if sites.moving else cluster_pb2.Cluster.STRICT_DNS
         # Many hosts have IPv6 addresses that the cluster cannot reach.
         cluster.dns_lookup_family = cluster_pb2.Cluster.V4_PREFERRED
         cluster.respect_dns_ttl = True
-    set_endpoints(cluster, [(site.address, site.port) for site in found])
+    set_endpoints(cluster, [(site.address, site.port) for site in endpoints])
     group = cluster.load_assignment.endpoints[0]
     group.load_balancing_weight.value = 1
-    for endpoint, site in zip(group.lb_endpoints, found, strict=True):
+    for endpoint, site in zip(group.lb_endpoints, endpoints, strict=True):
         endpoint.load_balancing_weight.value = site.weight
 
 
@@ -62,12 +62,12 @@ def strip_internal_headers(
     options: http_protocol_options_pb2.HttpProtocolOptions, *, caller: bool = False
 ) -> None:
     """Remove gtm's internal headers from requests to external hosts. `caller` adds the workload's ID."""
-    internal = (*_INTERNAL_HEADERS, names.WORKLOAD_HEADER) if caller else _INTERNAL_HEADERS
-    taken = [mutation_rules_pb2.HeaderMutation(remove=name) for name in internal]
-    change = header_mutation_pb2.HeaderMutation(
-        mutations=header_mutation_pb2.Mutations(request_mutations=taken)
+    internal_headers = (*_INTERNAL_HEADERS, names.WORKLOAD_HEADER) if caller else _INTERNAL_HEADERS
+    removals = [mutation_rules_pb2.HeaderMutation(remove=name) for name in internal_headers]
+    mutation = header_mutation_pb2.HeaderMutation(
+        mutations=header_mutation_pb2.Mutations(request_mutations=removals)
     )
-    options.http_filters.add(name="envoy.filters.http.header_mutation", typed_config=pack(change))
+    options.http_filters.add(name="envoy.filters.http.header_mutation", typed_config=pack(mutation))
     options.http_filters.add(
         name="envoy.filters.http.upstream_codec", typed_config=pack(upstream_codec_pb2.UpstreamCodec())
     )

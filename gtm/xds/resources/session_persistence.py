@@ -55,7 +55,7 @@ def add_pinned_routes(host: parts.VirtualHost, clusters: Sequence[ClusterName]) 
     host.routes.extend(routes)
     # Istio's metrics look up their destination labels here, by the name of the request's Envoy cluster.
     labels = host.metadata.filter_metadata
-    for name in [each for each in labels if names.egress_service(each)]:
+    for name in [key for key in labels if names.egress_service(key)]:
         for cluster in clusters:
             labels[names.pinned_cluster(name, cluster)].CopyFrom(labels[name])
 
@@ -75,16 +75,16 @@ def _variants(route: parts.Route, clusters: Sequence[ClusterName]) -> Iterator[p
 
 def _pinned_route(original: parts.Route, match: FieldMatch, cluster: ClusterName) -> parts.Route:
     def pinned(name: str) -> str:
-        external = names.is_service_entry_host(names.service_of(name))
-        return name if external else names.pinned_cluster(name, cluster)
+        is_external = names.is_service_entry_host(names.service_of(name))
+        return name if is_external else names.pinned_cluster(name, cluster)
 
     route = parts.Route()
     route.CopyFrom(original)
     route.match.headers.append(route_actions.header_matcher(match))
     if route.route.cluster:
         route.route.cluster = pinned(route.route.cluster)
-    for each in route.route.weighted_clusters.clusters:
-        each.name = pinned(each.name)
+    for weighted_cluster in route.route.weighted_clusters.clusters:
+        weighted_cluster.name = pinned(weighted_cluster.name)
     return route
 
 
@@ -101,8 +101,10 @@ def clusters_keeping_sessions(route: Route | None) -> set[ClusterName]:
     """Return the clusters whose sessions stay. Their share does not matter, but their health does."""
     if route is None:
         return set()
-    return {each.cluster for each in route.targets if each.because.reason is not Reason.IMPAIRED} | {
-        each.cluster for each in route.fallbacks if each.because.reason in HEALTHY_FALLBACK_REASONS
+    return {target.cluster for target in route.targets if target.because.reason is not Reason.IMPAIRED} | {
+        fallback.cluster
+        for fallback in route.fallbacks
+        if fallback.because.reason in HEALTHY_FALLBACK_REASONS
     }
 
 
@@ -132,10 +134,11 @@ def _add_session_values(
     group: endpoint_components_pb2.LocalityLbEndpoints, sessions: Sequence[Session], cluster: ClusterName
 ) -> None:
     values = {
-        _metadata_key(each): _set_cookie(each, cluster) if each.is_cookie else cluster for each in sessions
+        _metadata_key(session): _set_cookie(session, cluster) if session.is_cookie else cluster
+        for session in sessions
     }
     # The local cluster has no endpoints yet. The agent copies the locality's metadata to those that it adds.
-    for metadata in [each.metadata for each in group.lb_endpoints] or [group.metadata]:
+    for metadata in [endpoint.metadata for endpoint in group.lb_endpoints] or [group.metadata]:
         metadata.filter_metadata[_METADATA].update(values)
 
 

@@ -33,9 +33,9 @@ def add_session_persistence(
 
 
 def _sessions_by_destination(groups: tuple[HostRules, ...]) -> dict[ServiceKey, set[Session]]:
-    found: dict[ServiceKey, set[Session]] = {}
+    sessions: dict[ServiceKey, set[Session]] = {}
     for rule in (rule for group in groups for rule in group.rules):
         for destination in rule.destinations:
             if rule.session is not None and destination.service is not None:
-                found.setdefault(destination.service, set()).add(rule.session)
-    return found
+                sessions.setdefault(destination.service, set()).add(rule.session)
+    return sessions

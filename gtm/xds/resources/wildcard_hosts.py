@@ -63,14 +63,15 @@ def restrict_rule(rule: Rule, service: Service, port: Port, *, is_egress: bool) 
     destinations = rule.destinations
     if not destinations and not is_egress and is_wildcard(service.key):
         destinations = (Destination(service=service.key),)
-    if not any(is_wildcard(each.service) for each in destinations) and not rule.mirrors:
+    if not any(is_wildcard(destination.service) for destination in destinations) and not rule.mirrors:
         return rule
     return replace(
         rule,
         destinations=tuple(
-            restrict_destination(each, service, port, is_egress=is_egress) for each in destinations
+            restrict_destination(destination, service, port, is_egress=is_egress)
+            for destination in destinations
         ),
-        mirrors=tuple(each for each in rule.mirrors if not is_wildcard(each.service)),
+        mirrors=tuple(mirror for mirror in rule.mirrors if not is_wildcard(mirror.service)),
     )
 
 
@@ -101,8 +102,8 @@ def require_requested_name(
     tls = port.backend.endpoint_policy(subset).tls
     if is_wildcard(service.key) and tls is not None and tls.mode in {"SIMPLE", "MUTUAL"} and not tls.sni:
         options.upstream_http_protocol_options.auto_sni = True
-        verifies = not (tls.subject_alt_names or tls.insecure_skip_verify)
-        options.upstream_http_protocol_options.auto_san_validation = verifies
+        should_verify_san = not (tls.subject_alt_names or tls.insecure_skip_verify)
+        options.upstream_http_protocol_options.auto_san_validation = should_verify_san
 
 
 def configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
@@ -110,8 +111,8 @@ def configure_virtual_host(host: route_components_pb2.VirtualHost, context: Host
     service, port = context.service, context.port
     if not is_wildcard(service.key):
         return
-    name = r"(?:[a-z0-9_-]+[.])+" + service.key.name.removeprefix("*.").replace(".", "[.]")
-    valid = FieldMatch(":authority", TextMatch("regex", f"(?i:{name})(?::{port.number})?"))
+    name_pattern = r"(?:[a-z0-9_-]+[.])+" + service.key.name.removeprefix("*.").replace(".", "[.]")
+    authority_match = FieldMatch(":authority", TextMatch("regex", f"(?i:{name_pattern})(?::{port.number})?"))
     ports = {
         names.egress_cluster(service.key, subset, port_id): target_port
         for port_id, target_port in service.wildcard_target_ports
@@ -120,12 +121,12 @@ def configure_virtual_host(host: route_components_pb2.VirtualHost, context: Host
     for route in host.routes:
         if not route.HasField("route"):
             continue
-        route.match.headers.append(route_actions.header_matcher(valid))
-        parts = [(part.name, part) for part in route.route.weighted_clusters.clusters]
-        for cluster, target in ((route.route.cluster, route), *parts):
+        route.match.headers.append(route_actions.header_matcher(authority_match))
+        weighted_targets = [(weighted.name, weighted) for weighted in route.route.weighted_clusters.clusters]
+        for cluster, target in ((route.route.cluster, route), *weighted_targets):
             if cluster in ports:
                 target.typed_per_filter_config[_READ_FILTER].CopyFrom(
-                    pack(_read_target(name, ports[cluster]))
+                    pack(_read_target(name_pattern, ports[cluster]))
                 )
                 target.typed_per_filter_config[_SET_FILTER].CopyFrom(pack(_set_target()))
 
@@ -161,7 +162,7 @@ def build_sni_resolver(
 ) -> sni_dynamic_forward_proxy_pb2.FilterConfig | None:
     """Return the filter that resolves a connection's SNI, if the connection goes to the wildcard itself."""
     ports = dict(service.wildcard_target_ports)
-    for destination in (restrict_destination(each, service, port) for each in destinations):
+    for destination in (restrict_destination(original, service, port) for original in destinations):
         if destination.service == service.key and destination.port.number in ports:
             cache = _dns_cache(names.egress_cluster(service.key, destination.subset, destination.port.number))
             return sni_dynamic_forward_proxy_pb2.FilterConfig(

@@ -20,9 +20,9 @@ and the endpoint does the whole work of each. Weighting it keeps the extra reque
 def default_circuit_breakers() -> circuit_breaker_pb2.CircuitBreakers:
     """Return thresholds that normal load never reaches."""
     # Envoy's defaults (1,024 requests and 3 retries) would block the retries that follow a gateway's death.
-    most, breakers = uint32(100_000), circuit_breaker_pb2.CircuitBreakers()
+    limit, breakers = uint32(100_000), circuit_breaker_pb2.CircuitBreakers()
     breakers.thresholds.add(
-        max_connections=most, max_pending_requests=most, max_requests=most, max_retries=most
+        max_connections=limit, max_pending_requests=limit, max_requests=limit, max_retries=limit
     )
     return breakers
 

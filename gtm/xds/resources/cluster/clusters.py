@@ -48,9 +48,9 @@ _UNACKNOWLEDGED_MS = 4000
 def build_egress_and_local_clusters(
     service: Service, port: Port, peers: Sequence[ClusterName], subset: str = ""
 ) -> tuple[Resource, Resource]:
-    base, twin = _base(service, port, subset), cluster_pb2.Cluster()
-    twin.CopyFrom(base)
-    return _egress(base, service, port, peers, subset), _local(twin, service, port, subset)
+    base, base_copy = _base(service, port, subset), cluster_pb2.Cluster()
+    base_copy.CopyFrom(base)
+    return _egress(base, service, port, peers, subset), _local(base_copy, service, port, subset)
 
 
 def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
@@ -72,9 +72,9 @@ def _egress(
     name = names.egress_cluster(service.key, subset, port.id)
     cluster.name = name
     if port.protocol == "http":
-        hedges = port.timeouts.per_try_s is not None
+        has_hedging = port.timeouts.per_try_s is not None
         add_retry_budget(
-            cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), hedges=hedges
+            cluster, port.backend.retry_budget, port.backend.endpoint_policy(subset), hedges=has_hedging
         )
     external_endpoints = port.backend.external_endpoints
     if external_endpoints is not None:
@@ -94,16 +94,18 @@ def _egress(
     host = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
     cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
-    ways = [_peer_socket_match(peer, protocols, host) for peer in peers]
-    return resource_from_bytes(CLUSTER, name, [*ways, cluster.SerializeToString(deterministic=True)])
+    socket_matches = [_peer_socket_match(peer, protocols, host) for peer in peers]
+    return resource_from_bytes(
+        CLUSTER, name, [*socket_matches, cluster.SerializeToString(deterministic=True)]
+    )
 
 
 @lru_cache(maxsize=1 << 8)
 def _local_socket_match(tls: ClientTlsPart | None, protocols: tuple[str, ...], ids: tuple[str, ...]) -> bytes:
     """Serialise a partial cluster with the local endpoints' socket and a default socket that always fails."""
     cluster = cluster_pb2.Cluster(transport_socket=transport_socket.rejecting_upstream_socket())
-    own = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
-    _add_socket_match(cluster, own, names.LOCAL_ZONE, _endpoint_socket(tls, protocols, ids))
+    match_name = "tls" if tls is not None and tls.mode != "DISABLE" else "plaintext"
+    _add_socket_match(cluster, match_name, names.LOCAL_ZONE, _endpoint_socket(tls, protocols, ids))
     return bytes(cluster.SerializeToString())
 
 
@@ -237,16 +239,16 @@ def _base(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     if service.has_multi_port_endpoints:
         # Tell the agent which of the endpoints' ports this cluster uses.
-        told = cluster.metadata.filter_metadata[names.PORT_METADATA].fields
-        told["number"].number_value = port.number
-        told["further"].bool_value = port.is_additional
-    for part in port.backend.traffic_policy.subsets:
-        if part.name == subset:
+        port_fields = cluster.metadata.filter_metadata[names.PORT_METADATA].fields
+        port_fields["number"].number_value = port.number
+        port_fields["further"].bool_value = port.is_additional
+    for subset_policy in port.backend.traffic_policy.subsets:
+        if subset_policy.name == subset:
             # The agent selects the subset's endpoints by these labels.
             metadata = cluster.metadata.filter_metadata[names.SUBSET_METADATA]
             labels = metadata.fields["labels"].struct_value
             labels.SetInParent()
-            for key, value in part.labels:
+            for key, value in subset_policy.labels:
                 labels.fields[key].string_value = value
     return cluster
 

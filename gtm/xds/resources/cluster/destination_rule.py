@@ -72,19 +72,19 @@ def hash_policies(part: ConsistentHashPart | None) -> list[route_components_pb2.
     """Return the route hash policies for consistent hashing, or [] if it is not configured."""
     if part is None:
         return []
-    kind = route_components_pb2.RouteAction.HashPolicy
+    policy_type = route_components_pb2.RouteAction.HashPolicy
     if part.http_header_name is not None:
-        return [kind(header=kind.Header(header_name=part.http_header_name))]
+        return [policy_type(header=policy_type.Header(header_name=part.http_header_name))]
     if part.http_query_parameter_name is not None:
-        return [kind(query_parameter=kind.QueryParameter(name=part.http_query_parameter_name))]
+        return [policy_type(query_parameter=policy_type.QueryParameter(name=part.http_query_parameter_name))]
     if part.http_cookie is not None:
-        cookie = kind.Cookie(name=part.http_cookie.name, path=part.http_cookie.path or "")
+        cookie = policy_type.Cookie(name=part.http_cookie.name, path=part.http_cookie.path or "")
         if part.http_cookie.ttl is not None:
             cookie.ttl.CopyFrom(seconds(part.http_cookie.ttl))
-        for each in part.http_cookie.attributes:
-            cookie.attributes.add(name=each.name, value=each.value)
-        return [kind(cookie=cookie)]
-    return [kind(connection_properties=kind.ConnectionProperties(source_ip=True))]
+        for attribute in part.http_cookie.attributes:
+            cookie.attributes.add(name=attribute.name, value=attribute.value)
+        return [policy_type(cookie=cookie)]
+    return [policy_type(connection_properties=policy_type.ConnectionProperties(source_ip=True))]
 
 
 def speaks_http2(policy: EndpointPolicyPart, otherwise: bool) -> bool:
@@ -98,35 +98,35 @@ def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart)
         _set_consistent_hash(cluster, balancer.consistent_hash)
         return
     cluster.lb_policy = _SIMPLE.get(balancer.simple or "", _Cluster.ROUND_ROBIN)
-    warming = balancer.effective_warmup
-    if warming is None or cluster.lb_policy == _Cluster.RANDOM:
+    warmup = balancer.effective_warmup
+    if warmup is None or cluster.lb_policy == _Cluster.RANDOM:
         return
     config = (
         cluster.least_request_lb_config
         if cluster.lb_policy == _Cluster.LEAST_REQUEST
         else cluster.round_robin_lb_config
     )
-    config.slow_start_config.CopyFrom(_slow_start(warming))
+    config.slow_start_config.CopyFrom(_slow_start(warmup))
 
 
-def _set_consistent_hash(cluster: cluster_pb2.Cluster, part: ConsistentHashPart) -> None:
-    if part.maglev is not None:
+def _set_consistent_hash(cluster: cluster_pb2.Cluster, hashing: ConsistentHashPart) -> None:
+    if hashing.maglev is not None:
         cluster.lb_policy = _Cluster.MAGLEV
-        if part.maglev.table_size is not None:
-            cluster.maglev_lb_config.table_size.value = part.maglev.table_size
+        if hashing.maglev.table_size is not None:
+            cluster.maglev_lb_config.table_size.value = hashing.maglev.table_size
         return
     cluster.lb_policy = _Cluster.RING_HASH
-    ring = part.ring_hash.minimum_ring_size if part.ring_hash is not None else None
-    size = ring or part.minimum_ring_size
+    ring_size = hashing.ring_hash.minimum_ring_size if hashing.ring_hash is not None else None
+    size = ring_size or hashing.minimum_ring_size
     if size is not None:
         cluster.ring_hash_lb_config.minimum_ring_size.value = size
 
 
-def _slow_start(part: WarmupPart) -> cluster_pb2.Cluster.SlowStartConfig:
-    config = _Cluster.SlowStartConfig(slow_start_window=seconds(part.duration))
-    config.min_weight_percent.value = 10.0 if part.minimum_percent is None else part.minimum_percent
-    if part.aggression is not None:
-        aggression = base_pb2.RuntimeDouble(default_value=part.aggression, runtime_key="gtm.warmup")
+def _slow_start(warmup: WarmupPart) -> cluster_pb2.Cluster.SlowStartConfig:
+    config = _Cluster.SlowStartConfig(slow_start_window=seconds(warmup.duration))
+    config.min_weight_percent.value = 10.0 if warmup.minimum_percent is None else warmup.minimum_percent
+    if warmup.aggression is not None:
+        aggression = base_pb2.RuntimeDouble(default_value=warmup.aggression, runtime_key="gtm.warmup")
         config.aggression.CopyFrom(aggression)
     return config
 
@@ -159,39 +159,43 @@ def _set_connection_pool(cluster: cluster_pb2.Cluster, pool: ConnectionPoolPart)
             limits.max_retries.value = http.max_retries
 
 
-def _set_outlier_detection(cluster: cluster_pb2.Cluster, part: OutlierDetectionPart) -> None:
-    found = cluster.outlier_detection
-    if part.split_external_local_origin_errors is not None:
-        found.split_external_local_origin_errors = part.split_external_local_origin_errors
-    if part.consecutive_local_origin_failures:
-        found.consecutive_local_origin_failure.value = part.consecutive_local_origin_failures
+def _set_outlier_detection(cluster: cluster_pb2.Cluster, settings: OutlierDetectionPart) -> None:
+    config = cluster.outlier_detection
+    if settings.split_external_local_origin_errors is not None:
+        config.split_external_local_origin_errors = settings.split_external_local_origin_errors
+    if settings.consecutive_local_origin_failures:
+        config.consecutive_local_origin_failure.value = settings.consecutive_local_origin_failures
     for count, limit, enforcing in (
-        (part.gateway_errors, found.consecutive_gateway_failure, found.enforcing_consecutive_gateway_failure),
-        (part.consecutive5xx_errors, found.consecutive_5xx, found.enforcing_consecutive_5xx),
         (
-            part.failure_percentage_threshold,
-            found.failure_percentage_threshold,
-            found.enforcing_failure_percentage,
+            settings.gateway_errors,
+            config.consecutive_gateway_failure,
+            config.enforcing_consecutive_gateway_failure,
+        ),
+        (settings.consecutive5xx_errors, config.consecutive_5xx, config.enforcing_consecutive_5xx),
+        (
+            settings.failure_percentage_threshold,
+            config.failure_percentage_threshold,
+            config.enforcing_failure_percentage,
         ),
     ):
         if count:
             limit.value, enforcing.value = count, 100
         elif count == 0:
             enforcing.value = 0
-    if part.interval is not None:
-        found.interval.CopyFrom(seconds(part.interval))
-    if part.base_ejection_time is not None:
-        found.base_ejection_time.CopyFrom(seconds(part.base_ejection_time))
-        found.max_ejection_time.CopyFrom(seconds(max(part.base_ejection_time, _LONGEST_EJECTION_S)))
-    if part.max_ejection_percent is not None:
-        found.max_ejection_percent.value = part.max_ejection_percent
-    if part.min_health_percent is not None:
-        cluster.common_lb_config.healthy_panic_threshold.value = part.min_health_percent
+    if settings.interval is not None:
+        config.interval.CopyFrom(seconds(settings.interval))
+    if settings.base_ejection_time is not None:
+        config.base_ejection_time.CopyFrom(seconds(settings.base_ejection_time))
+        config.max_ejection_time.CopyFrom(seconds(max(settings.base_ejection_time, _LONGEST_EJECTION_S)))
+    if settings.max_ejection_percent is not None:
+        config.max_ejection_percent.value = settings.max_ejection_percent
+    if settings.min_health_percent is not None:
+        cluster.common_lb_config.healthy_panic_threshold.value = settings.min_health_percent
 
 
-def _set_retry_budget(cluster: cluster_pb2.Cluster, part: RetryBudgetPart) -> None:
+def _set_retry_budget(cluster: cluster_pb2.Cluster, settings: RetryBudgetPart) -> None:
     budget = cluster.circuit_breakers.thresholds[0].retry_budget
-    budget.budget_percent.value = 20.0 if part.percent is None else part.percent
+    budget.budget_percent.value = 20.0 if settings.percent is None else settings.percent
     budget.min_retry_concurrency.value = (
-        3 if part.min_retry_concurrency is None else part.min_retry_concurrency
+        3 if settings.min_retry_concurrency is None else settings.min_retry_concurrency
     )

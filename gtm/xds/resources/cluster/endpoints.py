@@ -77,30 +77,32 @@ class ClusterLocality:
 
     def group(self, level: int, weight: int, why: ShareReason) -> bytes:
         """Return a serialised partial assignment with this locality at the given priority and weight."""
-        found = self._groups.get((level, weight, why))
-        if found is None:
+        serialised = self._groups.get((level, weight, why))
+        if serialised is None:
             message = endpoint_pb2.ClusterLoadAssignment()
             group = message.endpoints.add()
             group.CopyFrom(self._message)
             group.priority = level
             group.load_balancing_weight.value = weight
             # The local cluster has no endpoints yet. The agent copies this metadata to those that it adds.
-            for metadata in [each.metadata for each in group.lb_endpoints] or [group.metadata]:
+            for metadata in [endpoint.metadata for endpoint in group.lb_endpoints] or [group.metadata]:
                 if why.reason:
                     _add_reason_metadata(metadata, why)
-            found = self._groups[level, weight, why] = message.SerializeToString(deterministic=True)
-        return found
+            serialised = self._groups[level, weight, why] = message.SerializeToString(deterministic=True)
+        return serialised
 
     def without(self, taken: Collection[GatewayAddress]) -> "ClusterLocality | None":
         """Return the locality without the `taken` addresses, or None if no address remains."""
         if self.addresses.isdisjoint(taken):
             return self
-        left = endpoint_components_pb2.LocalityLbEndpoints()
-        left.CopyFrom(self._message)
-        del left.lb_endpoints[:]
-        left.lb_endpoints.extend(each for each in self._message.lb_endpoints if _address(each) not in taken)
+        remaining = endpoint_components_pb2.LocalityLbEndpoints()
+        remaining.CopyFrom(self._message)
+        del remaining.lb_endpoints[:]
+        remaining.lb_endpoints.extend(
+            endpoint for endpoint in self._message.lb_endpoints if _address(endpoint) not in taken
+        )
         addresses = self.addresses.difference(taken)
-        return ClusterLocality(left, addresses) if addresses else None
+        return ClusterLocality(remaining, addresses) if addresses else None
 
 
 class _FallbackCache(dict[int, bytes]):
@@ -110,8 +112,8 @@ class _FallbackCache(dict[int, bytes]):
         self._place = place
 
     def __missing__(self, rank: int) -> bytes:
-        found = self[rank] = self._place.group(rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, rank))
-        return found
+        body = self[rank] = self._place.group(rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, rank))
+        return body
 
 
 class WeightedLocality(NamedTuple):
@@ -156,30 +158,30 @@ def load_assignment(name: str, localities: Sequence[bytes]) -> Resource:
 def serialise_localities(priorities: Sequence[Sequence[WeightedLocality]]) -> list[bytes]:
     """Serialise the localities, skipping empty priorities. Addresses must be unique; see
     `deduplicate_addresses`."""
-    found: list[bytes] = []
+    groups: list[bytes] = []
     level = 0
     for shares in priorities:
-        before = len(found)
-        for weight, place, why in shares:
+        previous_count = len(groups)
+        for weight, locality, reason in shares:
             if weight > 0:
-                found.append(place.group(level, weight, why))
-        level += len(found) > before
-    return found
+                groups.append(locality.group(level, weight, reason))
+        level += len(groups) > previous_count
+    return groups
 
 
 def deduplicate_addresses(priorities: Sequence[Sequence[WeightedLocality]]) -> list[list[WeightedLocality]]:
     """Remove repeated addresses, which Envoy would ignore, and the localities that this leaves empty."""
     seen: set[GatewayAddress] = set()
-    found = []
+    levels = []
     for shares in priorities:
         level = []
         for share in shares:
-            place = share.place.without(seen) if share.weight > 0 else None
-            if place is not None:
-                seen |= place.addresses
-                level.append(WeightedLocality(share.weight, place, share.why))
-        found.append(level)
-    return found
+            locality = share.place.without(seen) if share.weight > 0 else None
+            if locality is not None:
+                seen |= locality.addresses
+                level.append(WeightedLocality(share.weight, locality, share.why))
+        levels.append(level)
+    return levels
 
 
 def empty_assignment(name: str) -> endpoint_pb2.ClusterLoadAssignment:
@@ -221,8 +223,8 @@ def real_address(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
 
 def socket_address(address: str, port: int) -> address_pb2.Address:
     """Build a TCP address. A listener on `::` also accepts IPv4."""
-    found = address_pb2.SocketAddress(address=address, port_value=port, ipv4_compat=address == "::")
-    return address_pb2.Address(socket_address=found)
+    socket = address_pb2.SocketAddress(address=address, port_value=port, ipv4_compat=address == "::")
+    return address_pb2.Address(socket_address=socket)
 
 
 def locality_message(locality: Locality) -> base_pb2.Locality:
@@ -246,8 +248,8 @@ def _peer_endpoint(cluster: ClusterName, gateway: GatewayAddress) -> endpoint_co
 
 
 def _address(endpoint: endpoint_components_pb2.LbEndpoint) -> GatewayAddress:
-    found = endpoint.endpoint.address.socket_address
-    return GatewayAddress(found.address, found.port_value)
+    socket = endpoint.endpoint.address.socket_address
+    return GatewayAddress(socket.address, socket.port_value)
 
 
 def _socket_match_metadata(peer: str) -> base_pb2.Metadata:
@@ -256,12 +258,12 @@ def _socket_match_metadata(peer: str) -> base_pb2.Metadata:
     return metadata
 
 
-def _add_reason_metadata(metadata: base_pb2.Metadata, why: ShareReason) -> None:
+def _add_reason_metadata(metadata: base_pb2.Metadata, share: ShareReason) -> None:
     """Add the routing reason for access logs and spans. Envoy updates it without replacing the endpoint."""
-    if why.reason:
-        metadata.filter_metadata[REASON_METADATA].fields["reason"].string_value = why.reason
-    if why.fallback:
-        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = why.fallback
+    if share.reason:
+        metadata.filter_metadata[REASON_METADATA].fields["reason"].string_value = share.reason
+    if share.fallback:
+        metadata.filter_metadata[REASON_METADATA].fields["fallback"].number_value = share.fallback
 
 
 _POLICY = empty_assignment("").SerializeToString(deterministic=True)

@@ -51,18 +51,18 @@ def is_pool_cluster(name: str) -> bool:
 @lru_cache(maxsize=1 << 12)
 def pool_resources(pool: PeerPool) -> tuple[Resource, ...]:
     """Build the peer's internal listener, which is the same for all of its pools, and the two clusters."""
-    default = PeerPool(pool.peer).name
-    http1 = f"{default}-http1"
+    default_name = PeerPool(pool.peer).name
+    http1_name = f"{default_name}-http1"
     # An external gateway may not support WebSockets over HTTP/2 (RFC 8441).
-    upgrade = internal.route_to(http1)
+    upgrade = internal.route_to(http1_name)
     upgrade.match.headers.add(name="upgrade", present_match=True)
     # On a slow link, a large upload would delay the PINGs and the other requests of a shared connection.
-    upload = internal.route_to(http1)
+    upload = internal.route_to(http1_name)
     size = upload.match.headers.add(name="content-length").range_match
     size.start, size.end = _LARGE_BODY, 1 << 62
     upload.match.headers.add(name="te", present_match=False)  # trailers need HTTP/2
     return (
-        pool_listener(default, pool.peer, [upgrade, upload, internal.route_to(default)]),
+        pool_listener(default_name, pool.peer, [upgrade, upload, internal.route_to(default_name)]),
         _cluster(pool, pool.name, http2=True),
         _cluster(pool, f"{pool.name}-http1", http2=False),
     )

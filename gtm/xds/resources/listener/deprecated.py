@@ -10,13 +10,13 @@ from gtm.xds.resources.listener.drain import undrained_name
 def reuse_chain_names(listener: Resource, held: Resource, *, begins: bool) -> Resource:
     """Reuse the chain names of `held`, a gateway's current listener. Change them if a drain `begins`."""
     chains = listener_pb2.Listener.FromString(held.body).filter_chains
-    current = {undrained_name(chain.name): chain.name for chain in chains}
+    current_names = {undrained_name(chain.name): chain.name for chain in chains}
     message = listener_pb2.Listener.FromString(listener.body)
     for chain in message.filter_chains:
-        plain = undrained_name(chain.name)
-        if plain in current and begins:
-            chain.name = f"drained {plain}" if current[plain] == plain else plain
-        elif plain in current:
-            chain.name = current[plain]
+        base_name = undrained_name(chain.name)
+        if base_name in current_names and begins:
+            chain.name = f"drained {base_name}" if current_names[base_name] == base_name else base_name
+        elif base_name in current_names:
+            chain.name = current_names[base_name]
     is_unchanged = message == listener_pb2.Listener.FromString(listener.body)
     return listener if is_unchanged else make_resource(LISTENER, listener.name, message)

@@ -52,20 +52,20 @@ def build_quic_listener(public: listener_pb2.Listener) -> listener_pb2.Listener:
 def add_alt_svc_header(public: listener_pb2.Listener, port: int) -> None:
     """Add an Alt-Svc header for this UDP port to every response (RFC 9114, 3.1.1)."""
     config = header_mutation_pb2.HeaderMutation()
-    told = config.mutations.response_mutations.add().append
-    told.header.key, told.header.value = "alt-svc", f'h3=":{port}"; ma={ALT_SVC_MAX_AGE_S}'
-    told.append_action = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
-    teller = hcm_pb2.HttpFilter(name="envoy.filters.http.header_mutation", typed_config=pack(config))
+    option = config.mutations.response_mutations.add().append
+    option.header.key, option.header.value = "alt-svc", f'h3=":{port}"; ma={ALT_SVC_MAX_AGE_S}'
+    option.append_action = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
+    alt_svc_filter = hcm_pb2.HttpFilter(name="envoy.filters.http.header_mutation", typed_config=pack(config))
     for chain in _http_chains(public):
         manager = _manager(chain)
-        manager.http_filters.insert(0, teller)
+        manager.http_filters.insert(0, alt_svc_filter)
         chain.filters[-1].typed_config.CopyFrom(pack(manager))
 
 
 def _http_chains(listener: listener_pb2.Listener) -> list[listener_components_pb2.FilterChain]:
     """Return the HTTP filter chains. TCP proxy chains have no HTTP/3 equivalent."""
-    kind = hcm_pb2.HttpConnectionManager.DESCRIPTOR
-    return [chain for chain in listener.filter_chains if chain.filters[-1].typed_config.Is(kind)]
+    descriptor = hcm_pb2.HttpConnectionManager.DESCRIPTOR
+    return [chain for chain in listener.filter_chains if chain.filters[-1].typed_config.Is(descriptor)]
 
 
 def _manager(chain: listener_components_pb2.FilterChain) -> hcm_pb2.HttpConnectionManager:

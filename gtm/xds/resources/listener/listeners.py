@@ -210,11 +210,11 @@ def _manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
 def _service_and_caller_headers() -> extension_pb2.TypedExtensionConfig:
     """Default the service header to the authority, and always set the caller header from the certificate."""
     config = header_mutation_pb2.HeaderMutation()
-    for told in (
+    for header in (
         header_value_option(SERVICE_HEADER, _AUTHORITY, _Append.ADD_IF_ABSENT),
         header_value_option(CALLER_HEADER, "%DOWNSTREAM_PEER_URI_SAN%"),
     ):
-        config.mutations.add().append.CopyFrom(told)
+        config.mutations.add().append.CopyFrom(header)
     return _early_mutation(config)
 
 

@@ -37,7 +37,7 @@ def discover_peers(listener: Resource) -> tuple[Resource, list[Resource]]:
         return listener, []
     message, configs = Listener.FromString(listener.body), dict[str, Resource]()
     deny_all = allow_only_identities(())
-    for network_filter in (part for chain in message.filter_chains for part in chain.filters):
+    for network_filter in (candidate for chain in message.filter_chains for candidate in chain.filters):
         manager, access = HttpConnectionManager(), NETWORK_RBAC()
         if network_filter.typed_config.Unpack(access) and access.stat_prefix == TCP_STAT_PREFIX:
             network_filter.name = _TCP_FILTER
@@ -51,10 +51,10 @@ def discover_peers(listener: Resource) -> tuple[Resource, list[Resource]]:
     return make_resource(LISTENER, listener.name, message), list(configs.values())
 
 
-def _move_config(inline: Filter | HttpFilter, default: Message) -> Resource:
+def _move_config(inline_filter: Filter | HttpFilter, default: Message) -> Resource:
     """Make the filter refer to an extension config of its own name, and return that config."""
-    config = TypedExtensionConfig(name=inline.name, typed_config=inline.typed_config)
-    source = inline.config_discovery
+    config = TypedExtensionConfig(name=inline_filter.name, typed_config=inline_filter.typed_config)
+    source = inline_filter.config_discovery
     source.config_source.CopyFrom(ads_config_source())
     source.default_config.CopyFrom(pack(default))
     source.type_urls.append(source.default_config.type_url)

@@ -119,27 +119,27 @@ def _routing_chains(
     Envoy matches the destination CIDR first and never backtracks, so each CIDR needs chains for every rule
     that can apply to it. Envoy rejects two chains with the same match, so only the first rule is kept.
     """
-    rest = ConnectionRule(destinations=(Destination(service=service.key, port=PortChoice(port.id)),))
-    sided = [
+    default_rule = ConnectionRule(destinations=(Destination(service=service.key, port=PortChoice(port.id)),))
+    listener_rules = [
         rule
         for rule in port.tcp_routes
         if (rule.public if public else rule.egress) or _shares_port(service, port)
     ]
-    found: list[FilterChain] = []
+    chains: list[FilterChain] = []
     has_local_callers = not public or domains == ("",)
-    for block in dict.fromkeys([*(block for rule in sided for block in rule.destination_cidrs), ""]):
+    for cidr in dict.fromkeys([*(cidr for rule in listener_rules for cidr in rule.destination_cidrs), ""]):
         seen: set[tuple[str, str]] = set()
-        for rule in (*sided, rest):
+        for rule in (*listener_rules, default_rule):
             if rule.destination_cidrs and not (
-                block and any(_is_within(block, each) for each in rule.destination_cidrs)
+                cidr and any(_is_within(cidr, rule_cidr) for rule_cidr in rule.destination_cidrs)
             ):
                 continue
-            fit = [name for name in domains if _is_named(name, rule.server_names)]
-            new = [name for name in fit if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
-            seen |= {(name, rule.source_cidr) for name in new}
-            if new:
-                match = _match([name for name in new if name], block, rule.source_cidr)
-                ways = (
+            matched = [name for name in domains if _is_named(name, rule.server_names)]
+            new_names = [name for name in matched if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
+            seen |= {(name, rule.source_cidr) for name in new_names}
+            if new_names:
+                match = _match([name for name in new_names if name], cidr, rule.source_cidr)
+                destinations = (
                     _without_closed_ports(service, rule.destinations)
                     if has_local_callers
                     else rule.destinations
@@ -150,12 +150,12 @@ def _routing_chains(
                         if public
                         else _egress_rbac_filters(service, port, rule.destinations)
                     ),
-                    *_wildcard_filters(service, port, ways),
-                    _proxy_to_destinations(service, port, ways, public=public),
+                    *_wildcard_filters(service, port, destinations),
+                    _proxy_to_destinations(service, port, destinations, public=public),
                 ]
-                name = f"{service.port_label(port)} {len(found)}"
-                found.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
-    return found
+                name = f"{service.port_label(port)} {len(chains)}"
+                chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
+    return chains
 
 
 def _wildcard_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
@@ -168,24 +168,25 @@ def _shares_port(service: Service, port: Port) -> bool:
     return port.protocol == "tcp" and bool(service.hosts.public)
 
 
-def _is_within(block: str, other: str) -> bool:
-    inner, outer = ip_network(block), ip_network(other)
+def _is_within(inner_cidr: str, outer_cidr: str) -> bool:
+    inner, outer = ip_network(inner_cidr), ip_network(outer_cidr)
     if isinstance(inner, IPv4Network) and isinstance(outer, IPv4Network):
         return inner.subnet_of(outer)
     return isinstance(inner, IPv6Network) and isinstance(outer, IPv6Network) and inner.subnet_of(outer)
 
 
-def _is_named(name: str, wanted: Sequence[str]) -> bool:
-    return not wanted or any(
-        name == each or (each.startswith("*") and name.endswith(each.removeprefix("*"))) for each in wanted
+def _is_named(name: str, patterns: Sequence[str]) -> bool:
+    return not patterns or any(
+        name == pattern or (pattern.startswith("*") and name.endswith(pattern.removeprefix("*")))
+        for pattern in patterns
     )
 
 
-def _match(names_asked: Sequence[str], block: str, source: str) -> FilterChainMatch:
-    match = FilterChainMatch(server_names=names_asked, transport_protocol="tls" if names_asked else "")
-    for text, ranges in ((block, match.prefix_ranges), (source, match.source_prefix_ranges)):
-        if text:
-            address, _, length = text.partition("/")
+def _match(server_names: Sequence[str], destination_cidr: str, source_cidr: str) -> FilterChainMatch:
+    match = FilterChainMatch(server_names=server_names, transport_protocol="tls" if server_names else "")
+    for cidr, ranges in ((destination_cidr, match.prefix_ranges), (source_cidr, match.source_prefix_ranges)):
+        if cidr:
+            address, _, length = cidr.partition("/")
             ranges.add(address_prefix=address).prefix_len.value = int(length)
     return match
 
@@ -195,7 +196,7 @@ def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain
     key = service.key
     hosts = (
         *service.hosts.domains,
-        *(f"{key.name}.{key.namespace}.svc{end}" for end in ("", ".cluster.local")),
+        *(f"{key.name}.{key.namespace}.svc{suffix}" for suffix in ("", ".cluster.local")),
     )
     return FilterChain(
         name=f"passthrough {service.port_label(port)}" + (f" {subset}" if subset else ""),
@@ -222,11 +223,11 @@ def wildcard_ingress_chain(callers: tuple[str, ...]) -> bytes:
 
     Only exported services have such a cluster. Any other name closes the connection.
     """
-    chosen = set_filter_state_pb2.Config()
-    state = chosen.on_new_connection.add(object_key="envoy.tcp_proxy.cluster")
+    config = set_filter_state_pb2.Config()
+    state = config.on_new_connection.add(object_key="envoy.tcp_proxy.cluster")
     state.format_string.text_format_source.inline_string = names.local_tcp_name("%REQUESTED_SERVER_NAME%")
     filters = [
-        _filter("set_filter_state", chosen),
+        _filter("set_filter_state", config),
         _filter("tcp_proxy", _proxy("arriving", _BLACKHOLE_CLUSTER)),
     ]
     return _serialise_chains(_from_gateways(f"*.{names.TCP_DOMAIN}", callers, filters)) if callers else b""
@@ -247,8 +248,8 @@ def _rbac_filters(port: Port, *, certified: bool = False) -> list[Filter]:
     """Build the RBAC filter for callers outside the cluster. `certified` callers present a certificate."""
     if not port.security.connections.has_access_policies:
         return []
-    held = port.security.connections if certified else port.security.connections.for_clients()
-    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(held))]
+    security = port.security.connections if certified else port.security.connections.for_clients()
+    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
 def _without_closed_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
@@ -257,25 +258,25 @@ def _without_closed_ports(service: Service, destinations: Sequence[Destination])
     An RBAC filter would still deliver the greeting of a server that speaks first.
     """
     return [
-        replace(each, service=None)
-        if (each.service, each.port.number) in service.destinations.closed_ports
-        else each
-        for each in destinations
+        replace(destination, service=None)
+        if (destination.service, destination.port.number) in service.destinations.closed_ports
+        else destination
+        for destination in destinations
     ]
 
 
 def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
     """Build the caller-independent RBAC filter for local callers, unless a rule routes to another service."""
     if not port.security.connections.has_access_policies or any(
-        each.service is not None and (each.service, each.port.number) != (service.key, port.id)
-        for each in destinations
+        target.service is not None and (target.service, target.port.number) != (service.key, port.id)
+        for target in destinations
     ):
         return []
-    held = port.security.connections.for_unknown_caller(for_connections=True)
+    security = port.security.connections.for_unknown_caller(for_connections=True)
     # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
-    if held.admits_all_of(ServiceSecurity()):
+    if security.admits_all_of(ServiceSecurity()):
         return []
-    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(held))]
+    return [_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
 def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
@@ -286,18 +287,18 @@ def _proxy_to_destinations(
     service: Service, port: Port, destinations: Sequence[Destination], *, public: bool
 ) -> Filter:
     proxy = _proxy(str(service.key), "")
-    side = names.ListenerName.PUBLIC if public else names.ListenerName.EGRESS
+    listener = names.ListenerName.PUBLIC if public else names.ListenerName.EGRESS
     proxy.access_log.extend(
         access_logs_metrics.connection_logs(
-            service.port_label(port), service.telemetry.of(WorkloadMode.CLIENT), side
+            service.port_label(port), service.telemetry.of(WorkloadMode.CLIENT), listener
         )
     )
-    destinations = [wildcard_hosts.restrict_destination(each, service, port) for each in destinations]
-    ways = [(_destination_cluster(each), each.weight) for each in destinations]
-    if len(ways) == 1:
-        proxy.cluster = ways[0][0]
+    destinations = [wildcard_hosts.restrict_destination(target, service, port) for target in destinations]
+    cluster_weights = [(_destination_cluster(target), target.weight) for target in destinations]
+    if len(cluster_weights) == 1:
+        proxy.cluster = cluster_weights[0][0]
     else:
-        for name, weight in ways:
+        for name, weight in cluster_weights:
             proxy.weighted_clusters.clusters.add(name=name, weight=weight)
     pool = port.backend.endpoint_policy().connection_pool
     tcp = pool.tcp if pool is not None else None
@@ -311,10 +312,10 @@ def _proxy_to_destinations(
     return _filter("tcp_proxy", proxy)
 
 
-def _destination_cluster(to: Destination) -> str:
-    if to.service is None:
+def _destination_cluster(destination: Destination) -> str:
+    if destination.service is None:
         return _BLACKHOLE_CLUSTER
-    return names.egress_cluster(to.service, to.subset, to.port.number)
+    return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
 
 def _proxy(name: str, cluster: str) -> tcp_proxy_pb2.TcpProxy:

@@ -79,13 +79,13 @@ def identify_callers(listener: Resource, cluster: ClusterName, trust_domain: str
 
 def forward_caller(routes: Resource, cluster: ClusterName) -> Resource:
     """Make a route configuration send the recorded caller. Envoy applies this after the routes' changes."""
-    added = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER])
+    header_config = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER])
     if routes.name != ListenerName.PUBLIC:
-        added.request_headers_to_add.append(_from_metadata(WORKLOAD_HEADER, names.WORKLOAD_KEY))
+        header_config.request_headers_to_add.append(_from_metadata(WORKLOAD_HEADER, names.WORKLOAD_KEY))
     if routes.name == ListenerName.EGRESS:
-        added.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _VOUCHED, cluster))
+        header_config.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _VOUCHED, cluster))
     return resource_from_bytes(
-        ROUTE, routes.name, [*routes.parts, added.SerializeToString(deterministic=True)]
+        ROUTE, routes.name, [*routes.parts, header_config.SerializeToString(deterministic=True)]
     )
 
 
@@ -113,24 +113,28 @@ def _read_certificate(
 ) -> None:
     """Record the path of the client's SPIFFE ID under the cluster's trust domain, and the gateway's ID."""
     pattern = f"^(?:({_DOMAIN})(;){_DOMAIN}({_PATH})|{_REST})$"
-    gateway = _Rule(header=WORKLOAD_HEADER)
-    gateway.on_header_present.metadata_namespace = CALLER_METADATA
-    gateway.on_header_present.key = names.GATEWAY_KEY
-    gateway.on_header_present.value = names.gateway_id(trust_domain, cluster)
-    rules = [gateway, _extract(_VOUCHED, pattern, r"\2\3"), _extract(names.WORKLOAD_KEY, pattern, r"\1\3")]
+    gateway_rule = _Rule(header=WORKLOAD_HEADER)
+    gateway_rule.on_header_present.metadata_namespace = CALLER_METADATA
+    gateway_rule.on_header_present.key = names.GATEWAY_KEY
+    gateway_rule.on_header_present.value = names.gateway_id(trust_domain, cluster)
+    rules = [
+        gateway_rule,
+        _extract(_VOUCHED, pattern, r"\2\3"),
+        _extract(names.WORKLOAD_KEY, pattern, r"\1\3"),
+    ]
     _record(manager, f"spiffe://{trust_domain};{_PEER}", rules)
 
 
 def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
     """Record the workload that a gateway vouches for, or else the peer itself if it is a workload."""
-    cases = (
+    alternatives = (
         f"[^;]*;/gtm/{_REST}",  # no gateway may vouch for one of gtm's own processes
         f"({_DOMAIN})/gtm/gateway/[a-z0-9-]+ [a-z0-9-]+;({_PATH})",
         f"{_DOMAIN}/gtm/{_REST}",
         f"({_DOMAIN}{_PATH}) {_REST}",
         _REST,
     )
-    pattern = f"^(?:{'|'.join(cases)})$"
+    pattern = f"^(?:{'|'.join(alternatives)})$"
     rules = [
         _extract(_SOURCE, f";{_REST}", "", SOURCE_HEADER),
         _extract(names.WORKLOAD_KEY, pattern, r"\1\2\3"),
@@ -148,13 +152,13 @@ def record_sidecar_caller(manager: hcm_pb2.HttpConnectionManager, gateway: str, 
 
     As at the egress listener, a peer's path is recorded under the cluster's trust domain.
     """
-    cases = (
+    alternatives = (
         f"{re.escape(gateway)} {_DOMAIN} ({_DOMAIN}{_PATH})",
         f"{_DOMAIN}/gtm/{_REST}",
         f"{_DOMAIN}({_PATH}) ({_DOMAIN}) {_REST}",
         _REST,
     )
-    rule = _extract(names.WORKLOAD_KEY, f"^(?:{'|'.join(cases)})$", r"\1\3\2")
+    rule = _extract(names.WORKLOAD_KEY, f"^(?:{'|'.join(alternatives)})$", r"\1\3\2")
     peer = header_value_option(PEER_HEADER, f"peer={_PEER}", _OVERWRITE)
     _record(manager, f"{_PEER} spiffe://{trust_domain} %REQ({WORKLOAD_HEADER})%", [rule], peer)
 
@@ -166,11 +170,11 @@ def _record(
     *headers: base_pb2.HeaderValueOption,
 ) -> None:
     """Overwrite the workload header with `value`, apply the rules to it and remove it, before any filter."""
-    early = early_pb2.HeaderMutation()
+    mutation = early_pb2.HeaderMutation()
     for header in (header_value_option(WORKLOAD_HEADER, value, _OVERWRITE), *headers):
-        early.mutations.add().append.CopyFrom(header)
+        mutation.mutations.add().append.CopyFrom(header)
     manager.early_header_mutation_extensions.add(
-        name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(early)
+        name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)
     )
     config = header_to_metadata_pb2.Config(request_rules=rules)
     config.request_rules[-1].remove = True
@@ -180,9 +184,9 @@ def _record(
 def _extract(key: str, pattern: str, substitution: str, header: str = WORKLOAD_HEADER) -> _Rule:
     """Build a rule that stores a rewritten header value. Envoy stores nothing if the result is empty."""
     rule = _Rule(header=header)
-    stored = rule.on_header_present
-    stored.metadata_namespace, stored.key = CALLER_METADATA, key
-    stored.regex_value_rewrite.pattern.regex, stored.regex_value_rewrite.substitution = pattern, substitution
+    entry = rule.on_header_present
+    entry.metadata_namespace, entry.key = CALLER_METADATA, key
+    entry.regex_value_rewrite.pattern.regex, entry.regex_value_rewrite.substitution = pattern, substitution
     return rule
 
 

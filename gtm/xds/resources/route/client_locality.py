@@ -94,9 +94,9 @@ def read_client_localities(
 
 def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
     """Convert ranges to prefixes by locality, rounding their boundaries until they fit the limit."""
-    for coarse in range(_COARSEST):
+    for coarseness in range(_COARSEST):
         # Try exact boundaries, then IPv4 /24 and IPv6 /56, and then double the block size each time.
-        bits = {4: 7 + coarse, 6: 71 + coarse} if coarse else {4: 0, 6: 0}
+        bits = {4: 7 + coarseness, 6: 71 + coarseness} if coarseness else {4: 0, 6: 0}
         rounded = chain.from_iterable(_rounded(spans[family], bits[family]) for family in spans)
         # Stops reading at the limit, so an attempt that is too fine does not cost a whole pass.
         if all(
@@ -104,11 +104,11 @@ def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
             for count in accumulate(_count_prefixes(*span[:2]) for span in rounded)
         ):
             break
-    owned: dict[str, list[Network]] = {}
+    locality_networks: dict[str, list[Network]] = {}
     for family in spans:
-        for low, high, owner in _rounded(spans[family], bits[family]):
-            owned.setdefault(owner, []).extend(_networks(family, low, high))
-    return tuple((name, tuple(networks)) for name, networks in sorted(owned.items()))
+        for low, high, locality in _rounded(spans[family], bits[family]):
+            locality_networks.setdefault(locality, []).extend(_networks(family, low, high))
+    return tuple((name, tuple(networks)) for name, networks in sorted(locality_networks.items()))
 
 
 def _rounded(spans: Sequence[LocalityRange], bits: int) -> Iterator[LocalityRange]:
@@ -117,23 +117,23 @@ def _rounded(spans: Sequence[LocalityRange], bits: int) -> Iterator[LocalityRang
     A range under half a block is dropped. A locality that has lost more than that gets the next whole block.
     """
     last: LocalityRange | None = None
-    owed: Counter[str] = Counter()
-    size, half, free = 1 << bits, 1 << bits >> 1, 0
-    for low, high, owner in spans:
-        first, end = max(free, (low + half) >> bits << bits), (high + 1 + half) >> bits << bits
-        owed[owner] += high + 1 - low
+    deficit: Counter[str] = Counter()
+    size, half, next_free = 1 << bits, 1 << bits >> 1, 0
+    for low, high, locality in spans:
+        first, end = max(next_free, (low + half) >> bits << bits), (high + 1 + half) >> bits << bits
+        deficit[locality] += high + 1 - low
         if first >= end:
             first = low >> bits << bits
-            if owed[owner] <= half or first < free:
+            if deficit[locality] <= half or first < next_free:
                 continue
             end = first + size
-        owed[owner] -= end - first
-        free = end
-        if last and last[2] == owner and last[1] + 1 == first:
+        deficit[locality] -= end - first
+        next_free = end
+        if last and last[2] == locality and last[1] + 1 == first:
             first = last[0]
         elif last:
             yield last
-        last = (first, end - 1, owner)
+        last = (first, end - 1, locality)
     if last:
         yield last
 
@@ -176,12 +176,14 @@ def build_locality_metadata(localities: Sequence[str]) -> header_to_metadata_pb2
 
 def virtual_clusters(localities: Sequence[str]) -> list[route_components_pb2.VirtualCluster]:
     """Build a virtual cluster for each client locality. The last one counts all remaining requests."""
-    found = [route_components_pb2.VirtualCluster(name=names.clients_statistic(name)) for name in localities]
-    for counter, name in zip(found[:-1], localities, strict=False):
+    counters = [
+        route_components_pb2.VirtualCluster(name=names.clients_statistic(name)) for name in localities
+    ]
+    for counter, name in zip(counters[:-1], localities, strict=False):
         counter.headers.add(name=names.CLIENTS_HEADER).string_match.exact = name
-    if found:
-        found[-1].headers.add(name=":method", present_match=True)
-    return found
+    if counters:
+        counters[-1].headers.add(name=":method", present_match=True)
+    return counters
 
 
 def _range(network: Network) -> address_pb2.CidrRange:
@@ -192,33 +194,33 @@ def _range(network: Network) -> address_pb2.CidrRange:
 
 def _by_prefix(spec: ClientMapSpec) -> LocalityRanges:
     """Return disjoint ranges by longest prefix. Envoy would tag an address with every matching prefix."""
-    found: dict[int, list[LocalityRange]] = {4: [], 6: []}
-    for part in spec.localities:
-        for bits, start, length in map(parse_prefix, part.cidrs):
-            found[4 if bits == 32 else 6].append((start, start + (1 << bits - length) - 1, part.name))
+    ranges: dict[int, list[LocalityRange]] = {4: [], 6: []}
+    for locality in spec.localities:
+        for bits, start, length in map(parse_prefix, locality.cidrs):
+            ranges[4 if bits == 32 else 6].append((start, start + (1 << bits - length) - 1, locality.name))
     # By start, the wider first. One integer sorts faster than a tuple, and the sort blocks all other threads.
     return {
         family: list(_flatten_ranges(sorted(spans, key=lambda span: (span[0] << 129) - span[1])))
-        for family, spans in found.items()
+        for family, spans in ranges.items()
     }
 
 
 def _flatten_ranges(spans: Sequence[LocalityRange]) -> Iterator[LocalityRange]:
     """Flatten nested ranges, sorted by start and widest first. The innermost range wins."""
     open_spans: list[tuple[int, str]] = []
-    at = 0
-    for low, high, owner in spans:
+    cursor = 0
+    for low, high, locality in spans:
         while open_spans and open_spans[-1][0] < low:
             end, inner = open_spans.pop()
-            if at <= end:
-                yield at, end, inner
-            at = end + 1
-        if open_spans and at < low:
-            yield at, low - 1, open_spans[-1][1]
-        at = low
-        open_spans.append((high, owner))
+            if cursor <= end:
+                yield cursor, end, inner
+            cursor = end + 1
+        if open_spans and cursor < low:
+            yield cursor, low - 1, open_spans[-1][1]
+        cursor = low
+        open_spans.append((high, locality))
     while open_spans:
         end, inner = open_spans.pop()
-        if at <= end:
-            yield at, end, inner
-        at = end + 1
+        if cursor <= end:
+            yield cursor, end, inner
+        cursor = end + 1

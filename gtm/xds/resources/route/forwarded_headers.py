@@ -19,9 +19,9 @@ has too few entries. No request can have this many, so the scheme is trusted and
 
 def trust_hops(listener: listener_pb2.Listener, hops: int | None) -> None:
     """Trust `hops` proxies in front of the listener. None keeps an EnvoyFilter's value, if any."""
-    for part in (part for chain in listener.filter_chains for part in chain.filters):
+    for network_filter in (candidate for chain in listener.filter_chains for candidate in chain.filters):
         manager = hcm_pb2.HttpConnectionManager()
-        if not part.typed_config.Unpack(manager) or manager.original_ip_detection_extensions:
+        if not network_filter.typed_config.Unpack(manager) or manager.original_ip_detection_extensions:
             continue
         if hops is not None:
             manager.xff_num_trusted_hops = hops
@@ -31,7 +31,7 @@ def trust_hops(listener: listener_pb2.Listener, hops: int | None) -> None:
             manager.xff_num_trusted_hops = _PROTO_ONLY
         elif not manager.use_remote_address.value:
             _use_first_gateways_client(manager)
-        part.typed_config.CopyFrom(pack(manager))
+        network_filter.typed_config.CopyFrom(pack(manager))
 
 
 def _use_first_gateways_client(manager: hcm_pb2.HttpConnectionManager) -> None:

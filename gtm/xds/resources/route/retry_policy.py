@@ -67,9 +67,9 @@ def ingress_retry_policy(*, marked: bool = False) -> bytes:
 
 @lru_cache(maxsize=1 << 10)
 def _cached_retry_routes(
-    retry: Retry | None, hedge_s: float | None, hedged: frozenset[str], matched: frozenset[str]
+    retry: Retry | None, hedge_s: float | None, hedged_methods: frozenset[str], rule_methods: frozenset[str]
 ) -> tuple[tuple[str, bytes], ...]:
-    routes = _routes(retry, hedge_s, hedged, matched)
+    routes = _routes(retry, hedge_s, hedged_methods, rule_methods)
     return tuple((name, route.SerializeToString()) for name, route in routes)
 
 
@@ -167,11 +167,11 @@ def _is_exact_method(field: FieldMatch) -> bool:
 
 
 def _policy(
-    conditions: Iterable[str], count: int, backoff_s: float, per_try_s: float | None = None
+    conditions: Iterable[str], retries: int, backoff_s: float, per_try_s: float | None = None
 ) -> RetryPolicy:
     policy = RetryPolicy(
         retry_on=",".join(dict.fromkeys(conditions)),
-        num_retries=uint32(count),
+        num_retries=uint32(retries),
         retry_back_off=RetryPolicy.RetryBackOff(
             base_interval=seconds(backoff_s), max_interval=seconds(backoff_s * 10)
         ),

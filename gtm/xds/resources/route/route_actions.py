@@ -40,8 +40,10 @@ def fill_route_match(message: parts.RouteMatch, match: Match) -> None:
     for field in match.query_params:
         message.query_parameters.append(_query(field))
     for claim in match.claims:
-        plain = None if claim.text.kind == "present" else string_match(claim.text)
-        message.dynamic_metadata.append(jwt_authn_rbac.claim_matcher(claim.path, plain, invert=claim.invert))
+        matcher = None if claim.text.kind == "present" else string_match(claim.text)
+        message.dynamic_metadata.append(
+            jwt_authn_rbac.claim_matcher(claim.path, matcher, invert=claim.invert)
+        )
     if match.grpc_only:
         message.grpc.SetInParent()
     if path.kind == "exact":
@@ -99,37 +101,41 @@ def set_route_destinations(
         _set_next_hop_headers(route, found[0], moved=_needs_service_header(rule, found[0], home))
     else:
         action.weighted_clusters.SetInParent()
-        for each in found:
-            part = action.weighted_clusters.clusters.add(name=_cluster(each), weight=uint32(each.weight))
-            _set_next_hop_headers(part, each, moved=_needs_service_header(rule, each, home))
+        for target in found:
+            weighted = action.weighted_clusters.clusters.add(
+                name=_cluster(target), weight=uint32(target.weight)
+            )
+            _set_next_hop_headers(weighted, target, moved=_needs_service_header(rule, target, home))
     if rule.rewrite is not None:
         _rewrite(action, rule.rewrite)
 
 
-def _needs_service_header(rule: Rule, to: Destination, home: ServiceKey | None) -> bool:
-    return to.service != home or (rule.rewrite is not None and rule.rewrite.authority is not None)
+def _needs_service_header(rule: Rule, destination: Destination, host_owner: ServiceKey | None) -> bool:
+    return destination.service != host_owner or (
+        rule.rewrite is not None and rule.rewrite.authority is not None
+    )
 
 
 def _set_next_hop_headers(
-    message: parts.Route | parts.WeightedCluster.ClusterWeight, to: Destination, *, moved: bool
+    message: parts.Route | parts.WeightedCluster.ClusterWeight, destination: Destination, *, moved: bool
 ) -> None:
     """Add the destination's header mutations, then set or remove the service and subset headers."""
-    assert to.service is not None
-    change_headers(message, to.request_headers, to.response_headers)
-    told = {
-        SERVICE_HEADER: names.internal_host(to.service) if moved else "",
-        SUBSET_HEADER: names.subset_header_value(to.subset, to.port.number),
+    assert destination.service is not None
+    change_headers(message, destination.request_headers, destination.response_headers)
+    headers = {
+        SERVICE_HEADER: names.internal_host(destination.service) if moved else "",
+        SUBSET_HEADER: names.subset_header_value(destination.subset, destination.port.number),
     }
-    for name, value in told.items():
+    for name, value in headers.items():
         if value:
             message.request_headers_to_add.append(header_value_option(name, value))
         else:
             message.request_headers_to_remove.append(name)
 
 
-def _cluster(to: Destination) -> str:
-    assert to.service is not None
-    return names.egress_cluster(to.service, to.subset, to.port.number)
+def _cluster(destination: Destination) -> str:
+    assert destination.service is not None
+    return names.egress_cluster(destination.service, destination.subset, destination.port.number)
 
 
 def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
@@ -139,11 +145,11 @@ def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
             default_value=parts_per_million(mirror.per_million)
         ),
     )
-    told = {
+    headers = {
         SERVICE_HEADER: names.internal_host(mirror.service),
         SUBSET_HEADER: names.subset_header_value(mirror.subset, mirror.port.number),
     }
-    for name, value in told.items():
+    for name, value in headers.items():
         if value:
             message.request_headers_mutations.add().append.CopyFrom(header_value_option(name, value))
         else:
@@ -156,12 +162,12 @@ def remove_forbidden_mirrors(
 ) -> None:
     """Remove the request mirrors that `may_copy` forbids for a route's destinations."""
     for route in host.routes:
-        copies, shares = route.route.request_mirror_policies, route.route.weighted_clusters.clusters
-        led = [route.route.cluster] if route.route.cluster else [each.name for each in shares]
-        ways = {names.service_of(name) for name in led}
-        for index in reversed(range(len(copies))):
-            if not may_copy(names.service_of(copies[index].cluster), ways):
-                del copies[index]
+        mirrors, weighted = route.route.request_mirror_policies, route.route.weighted_clusters.clusters
+        clusters = [route.route.cluster] if route.route.cluster else [entry.name for entry in weighted]
+        destinations = {names.service_of(name) for name in clusters}
+        for index in reversed(range(len(mirrors))):
+            if not may_copy(names.service_of(mirrors[index].cluster), destinations):
+                del mirrors[index]
 
 
 def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
@@ -185,23 +191,23 @@ def redirects(found: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], part
     ports = [(f"{port}", port) for port in found.preserved_ports]
     if found.use_scheme_port:
         ports.append(("[0-9]+", {"http": 80, "https": 443}[found.scheme]))
-    for asked, port in ports:
-        yield [authority_matcher(f".*:{asked}")], _redirect(replace(found, port=port))
+    for port_pattern, port in ports:
+        yield [authority_matcher(f".*:{port_pattern}")], _redirect(replace(found, port=port))
     yield [], _redirect(found)
 
 
-def _redirect(found: Redirect) -> parts.RedirectAction:
-    message = parts.RedirectAction(response_code=_CODES[found.code], host_redirect=found.authority)
-    if found.scheme:
-        message.scheme_redirect = found.scheme
-    if found.port is not None:
-        message.port_redirect = found.port
-    if found.path:
-        message.path_redirect = found.path
-    if found.prefix:
-        message.prefix_rewrite = found.prefix
-    if found.regex is not None:
-        message.regex_rewrite.pattern.regex, message.regex_rewrite.substitution = found.regex
+def _redirect(redirect: Redirect) -> parts.RedirectAction:
+    message = parts.RedirectAction(response_code=_CODES[redirect.code], host_redirect=redirect.authority)
+    if redirect.scheme:
+        message.scheme_redirect = redirect.scheme
+    if redirect.port is not None:
+        message.port_redirect = redirect.port
+    if redirect.path:
+        message.path_redirect = redirect.path
+    if redirect.prefix:
+        message.prefix_rewrite = redirect.prefix
+    if redirect.regex is not None:
+        message.regex_rewrite.pattern.regex, message.regex_rewrite.substitution = redirect.regex
     return message
 
 

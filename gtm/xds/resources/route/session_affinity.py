@@ -47,10 +47,10 @@ def configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> Non
 def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None:
     """Hash the first gateway's header if there is one. Other callers get Envoy's own hash policy."""
     for route in host.routes:
-        for _, wanted in _targets(route, service, port):
-            if wanted.HasField("connection_properties") or wanted.cookie.HasField("ttl"):
+        for _, policy in _targets(route, service, port):
+            if policy.HasField("connection_properties") or policy.cookie.HasField("ttl"):
                 route.route.hash_policy.add(header=_Hash.Header(header_name=AFFINITY_HEADER), terminal=True)
-            route.route.hash_policy.append(wanted)
+            route.route.hash_policy.append(policy)
 
 
 def consistent_hash_of(service: Service, port: Port, cluster: str) -> ConsistentHashPart | None:
@@ -64,46 +64,48 @@ def consistent_hash_of(service: Service, port: Port, cluster: str) -> Consistent
 
 def _targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple[_Target, _Hash]]:
     """Yield each destination of a route that uses consistent hashing, with its hash policy."""
-    weighted = [(each, each.name) for each in route.route.weighted_clusters.clusters]
+    weighted = [(cluster, cluster.name) for cluster in route.route.weighted_clusters.clusters]
     for target, cluster in weighted or [(route, route.route.cluster)]:
-        if cluster and (part := consistent_hash_of(service, port, cluster)) is not None:
-            yield target, hash_policies(part)[0]
+        if cluster and (settings := consistent_hash_of(service, port, cluster)) is not None:
+            yield target, hash_policies(settings)[0]
 
 
 def _variants(route: parts.Route, service: Service, port: Port) -> Iterator[parts.Route]:
     """Yield a copy of the route for requests that lack a generated cookie, and then the route itself."""
     cookies = {
-        each.cookie.name: each.cookie
-        for _, each in _targets(route, service, port)
-        if each.cookie.HasField("ttl")
+        policy.cookie.name: policy.cookie
+        for _, policy in _targets(route, service, port)
+        if policy.cookie.HasField("ttl")
     }
     for name, cookie in cookies.items():
-        first = _hashed(route, service, port, new_cookie=name)
-        present = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
-        first.match.headers.append(route_actions.header_matcher(FieldMatch("cookie", present, invert=True)))
-        first.response_headers_to_add.append(
+        first_request = _hashed(route, service, port, new_cookie=name)
+        cookie_match = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
+        first_request.match.headers.append(
+            route_actions.header_matcher(FieldMatch("cookie", cookie_match, invert=True))
+        )
+        first_request.response_headers_to_add.append(
             route_actions.header_value_option(
                 "set-cookie", _set_cookie(cookie), _Append.APPEND_IF_EXISTS_OR_ADD
             )
         )
-        yield first
+        yield first_request
     yield _hashed(route, service, port)
 
 
 def _hashed(original: parts.Route, service: Service, port: Port, new_cookie: str = "") -> parts.Route:
     route = parts.Route()
     route.CopyFrom(original)
-    for target, wanted in _targets(route, service, port):
-        key = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" if wanted.HasField("connection_properties") else ""
-        if new_cookie and wanted.cookie.name == new_cookie:
-            wanted, key = _Hash(header=_Hash.Header(header_name=_REQUEST_ID)), f"%REQ({_REQUEST_ID})%"
-        elif wanted.HasField("cookie"):
-            wanted = _Hash(cookie=_Hash.Cookie(name=wanted.cookie.name))
+    for target, policy in _targets(route, service, port):
+        key = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" if policy.HasField("connection_properties") else ""
+        if new_cookie and policy.cookie.name == new_cookie:
+            policy, key = _Hash(header=_Hash.Header(header_name=_REQUEST_ID)), f"%REQ({_REQUEST_ID})%"
+        elif policy.HasField("cookie"):
+            policy = _Hash(cookie=_Hash.Cookie(name=policy.cookie.name))
         target.request_headers_to_remove.append(AFFINITY_HEADER)
         if key:
             target.request_headers_to_add.append(route_actions.header_value_option(AFFINITY_HEADER, key))
-        if wanted not in route.route.hash_policy:
-            route.route.hash_policy.append(wanted)
+        if policy not in route.route.hash_policy:
+            route.route.hash_policy.append(policy)
     return route
 
 
@@ -112,7 +114,7 @@ def _set_cookie(cookie: parts.RouteAction.HashPolicy.Cookie) -> str:
     attributes = [
         *([f"Max-Age={cookie.ttl.seconds}"] if cookie.ttl.seconds else []),
         *([f"Path={cookie.path}"] if cookie.path else []),
-        *(f"{each.name}={each.value}" if each.value else each.name for each in cookie.attributes),
+        *(f"{item.name}={item.value}" if item.value else item.name for item in cookie.attributes),
         "HttpOnly",
     ]
     name, rest = (_CONTROL.sub("", text).replace("%", "%%") for text in (cookie.name, "; ".join(attributes)))

@@ -51,17 +51,17 @@ _Append = base_pb2.HeaderValueOption
 
 def clusters_of(host: route_components_pb2.VirtualHost) -> list[str]:
     """Return the sorted, unique names of the Envoy clusters that a virtual host routes or mirrors to."""
-    found = set()
+    clusters = set()
     # Slicing makes a list. Iterating over a protobuf container ends with an exception, which is slow.
     for route in host.routes[:]:
         action = route.route
         if name := action.cluster:
-            found.add(name)
+            clusters.add(name)
         elif action.HasField("weighted_clusters"):
-            found.update(part.name for part in action.weighted_clusters.clusters)
+            clusters.update(weighted.name for weighted in action.weighted_clusters.clusters)
         if mirrors := action.request_mirror_policies:
-            found.update(mirror.cluster for mirror in mirrors)
-    return sorted(found - {""})
+            clusters.update(mirror.cluster for mirror in mirrors)
+    return sorted(clusters - {""})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,7 +211,7 @@ def build_egress_routes(
     services: Iterable[VirtualHosts], cluster: ClusterName, partners: Iterable[bytes] = ()
 ) -> Resource:
     """Build the egress route configuration. `partners` holds the serialised virtual hosts of partners."""
-    hosts = [*(one.egress for one in services), *partners]
+    hosts = [*(service.egress for service in services), *partners]
     return _configuration(_outbound_configuration(ListenerName.EGRESS, cluster), hosts)
 
 
@@ -219,7 +219,9 @@ def build_public_routes(services: Iterable[VirtualHosts], cluster: ClusterName) 
     message = _outbound_configuration(ListenerName.PUBLIC, cluster)
     message.request_headers_to_remove.append(CLIENTS_HEADER)
     services = tuple(services)
-    return _configuration(message, [*(one.public for one in services), *(one.guests for one in services)])
+    return _configuration(
+        message, [*(service.public for service in services), *(service.guests for service in services)]
+    )
 
 
 def build_ingress_routes(
@@ -232,7 +234,7 @@ def build_ingress_routes(
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
     message.response_headers_to_add.append(route_actions.header_value_option(CLUSTER_HEADER, cluster))
-    return _configuration(message, [one.ingress for one in services])
+    return _configuration(message, [service.ingress for service in services])
 
 
 def _outbound_configuration(name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
@@ -268,9 +270,9 @@ def _configuration(message: route_pb2.RouteConfiguration, hosts: list[bytes]) ->
     return resource_from_bytes(ROUTE, name, [head, *hosts, rest])
 
 
-def _host(name: str, domains: tuple[str, ...], ways: bytes = b"") -> route_components_pb2.VirtualHost:
-    """Build a virtual host. `ways` is a serialised VirtualHost that holds only routes."""
-    host = route_components_pb2.VirtualHost.FromString(ways)
+def _host(name: str, domains: tuple[str, ...], routes: bytes = b"") -> route_components_pb2.VirtualHost:
+    """Build a virtual host. `routes` is a serialised VirtualHost that holds only routes."""
+    host = route_components_pb2.VirtualHost.FromString(routes)
     host.name = name
     host.domains.extend(domains)
     host.request_body_buffer_limit.value = http_limits.REQUEST_BODY_BUFFER_BYTES
@@ -322,8 +324,8 @@ def _outbound_routes(context: HostContext, groups: _RuleGroups) -> bytes:
     return bytes(host.SerializeToString())
 
 
-def _applies_on_listener(match: Match, side: ListenerName, port: int) -> bool:
-    if side is ListenerName.PUBLIC:
+def _applies_on_listener(match: Match, listener: ListenerName, port: int) -> bool:
+    if listener is ListenerName.PUBLIC:
         return match.public
     return match.egress and (not match.ports or port in match.ports)
 
@@ -397,8 +399,8 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
     longest_s = 0.0 if 0.0 in timeouts_s else max(timeouts_s)
     host = _host(str(service.key), service.hosts.domains)
     host.request_headers_to_remove.extend((SERVICE_HEADER, SUBSET_HEADER))
-    limited = port.backend.adaptive_concurrency is not None
-    if limited:
+    has_limiter = port.backend.adaptive_concurrency is not None
+    if has_limiter:
         # The limiter's internal listener removes the backend's failure headers and adds its own.
         del host.response_headers_to_remove[:]
     # A request for an unknown subset falls through to the whole service.
@@ -406,11 +408,11 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
         route = host.routes.add(name=f"local/{subset}" if subset else "local")
         route.match.prefix = "/"
         if subset:
-            chosen = TextMatch("exact", names.subset_header_value(subset, port.id))
-            route.match.headers.append(route_actions.header_matcher(FieldMatch(SUBSET_HEADER, chosen)))
+            subset_match = TextMatch("exact", names.subset_header_value(subset, port.id))
+            route.match.headers.append(route_actions.header_matcher(FieldMatch(SUBSET_HEADER, subset_match)))
         action = route.route
         action.cluster = local_cluster_name(service, port, subset)
-        action.retry_policy.MergeFromString(retry_policy.ingress_retry_policy(marked=limited))
+        action.retry_policy.MergeFromString(retry_policy.ingress_retry_policy(marked=has_limiter))
         retry_policy.set_route_timeouts(action, longest_s, port.timeouts.idle_s)
     return host
 

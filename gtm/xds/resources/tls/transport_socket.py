@@ -78,23 +78,25 @@ _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 def workload_upstream_socket(ids: Sequence[str], sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
     """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of the expressions `ids`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
-    offered = [*(_ISTIO_PROTOCOLS[each] for each in protocols), *protocols] or ["istio"]
+    offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in protocols), *protocols] or ["istio"]
     common = _allow_tls_1_2(_common(certificate=GATEWAY_CERTIFICATE, trust=None, protocols=offered))
     combined = common.combined_validation_context
     combined.validation_context_sds_secret_config.CopyFrom(_secret(WORKLOAD_TRUST))
     for pattern in ids:
-        name = combined.default_validation_context.match_typed_subject_alt_names.add()
-        name.san_type, name.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
+        san = combined.default_validation_context.match_typed_subject_alt_names.add()
+        san.san_type, san.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
     context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))
     return _socket(context)
 
 
 def _verify(context: common_pb2.CertificateValidationContext, tls: ClientTlsPart) -> None:
     context.trusted_ca.filename = tls.ca_certificates or SYSTEM_CA_BUNDLE
-    kinds = common_pb2.SubjectAltNameMatcher
+    san_types = common_pb2.SubjectAltNameMatcher
     for name in tls.subject_alt_names or ([tls.sni] if tls.sni else []):
-        kind = kinds.URI if "://" in name else kinds.DNS
-        context.match_typed_subject_alt_names.add(san_type=kind, matcher=string_pb2.StringMatcher(exact=name))
+        san_type = san_types.URI if "://" in name else san_types.DNS
+        context.match_typed_subject_alt_names.add(
+            san_type=san_type, matcher=string_pb2.StringMatcher(exact=name)
+        )
 
 
 def rejecting_upstream_socket() -> base_pb2.TransportSocket:
@@ -168,10 +170,10 @@ def _downstream(common: tls_pb2.CommonTlsContext, *, required: bool) -> base_pb2
 
 
 def _common(*, certificate: str, trust: str | None, protocols: Sequence[str]) -> tls_pb2.CommonTlsContext:
-    newest = common_pb2.TlsParameters.TLSv1_3
+    tls_1_3 = common_pb2.TlsParameters.TLSv1_3
     context = tls_pb2.CommonTlsContext(
         tls_params=common_pb2.TlsParameters(
-            tls_minimum_protocol_version=newest, tls_maximum_protocol_version=newest
+            tls_minimum_protocol_version=tls_1_3, tls_maximum_protocol_version=tls_1_3
         ),
         tls_certificate_sds_secret_configs=[_secret(certificate)],
         alpn_protocols=protocols,

@@ -41,36 +41,40 @@ def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
     bundles for one domain, the highest sequence number wins, even if it is a revocation. Ties go to the
     managers' copy, then to the first cluster by name.
     """
-    documents = world.clusters()
+    clusters = world.clusters()
     federated, findings = _federated_bundles(world)
-    foreign = _federated_domains(world.trust)
+    federated_domains = _federated_domains(world.trust)
     sources = [
         (domain, f"trust/{domain}", text)
         for domain, text in sorted(world.trust.items())
-        if domain not in foreign
+        if domain not in federated_domains
     ]
     sources += [
-        (documents[name].spec.trust_domain, f"clusters/{name}/bundle", text)
+        (clusters[name].spec.trust_domain, f"clusters/{name}/bundle", text)
         for name, text in sorted(world.bundles.items())
-        if name in documents
+        if name in clusters
     ]
-    best: dict[str, Bundle] = {}
+    newest: dict[str, Bundle] = {}
     for domain, key, text in sources:
         try:
             bundle = _parse(text, domain)
         except WireError as error:
             findings.append(f"{key}: {error}")
             continue
-        if domain not in best or _sequence(bundle) > _sequence(best[domain]):
-            best[domain] = bundle
+        if domain not in newest or _sequence(bundle) > _sequence(newest[domain]):
+            newest[domain] = bundle
     pem = {
-        domain: _pem(bundle).decode() for domain, bundle in sorted(best.items()) if not bundle.trusts_nobody
+        domain: _pem(bundle).decode() for domain, bundle in sorted(newest.items()) if not bundle.trusts_nobody
     }
     findings += [
         f"trust domain {domain}: its bundle has no keys, so its certificates are rejected"
-        for domain in sorted(set(best) - set(pem))
+        for domain in sorted(set(newest) - set(pem))
     ]
-    domains = {name: doc.spec.trust_domain for name, doc in documents.items() if doc.spec.trust_domain in pem}
+    domains = {
+        name: cluster.spec.trust_domain
+        for name, cluster in clusters.items()
+        if cluster.spec.trust_domain in pem
+    }
     gateways = tuple(names.gateway_id(domain, name) for name, domain in domains.items())
     return GatewayTrustBundles(
         pem=pem, federated=federated, domains=domains, findings=tuple(findings), gateways=gateways
@@ -79,34 +83,34 @@ def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
 
 def _federated_domains(trust: Mapping[str, str]) -> frozenset[str]:
     """Return the trust domains whose stored bundle is federated. Unreadable ones are reported elsewhere."""
-    found = set()
+    domains = set()
     for domain, text in trust.items():
         with suppress(WireError):
             if parse_stored_bundle(text, domain) is not None:
-                found.add(domain)
-    return frozenset(found)
+                domains.add(domain)
+    return frozenset(domains)
 
 
 def _federated_bundles(world: World) -> tuple[dict[str, str], list[str]]:
     """Return the PEM bundles of federated trust domains, and a finding for each domain that has none."""
-    found, findings = {}, []
-    for document in world.federations():
-        domain = document.spec.trust_domain
+    bundles, findings = {}, []
+    for federation in world.federations():
+        domain = federation.spec.trust_domain
         try:
             stored = parse_stored_bundle(world.trust[domain], domain) if domain in world.trust else None
         except WireError:
             continue  # reported with the other unreadable bundles
         if stored is None:
             findings.append(
-                f"{document.key}: no bundle of {domain} is known yet, so its certificates are rejected"
+                f"{federation.key}: no bundle of {domain} is known yet, so its certificates are rejected"
             )
         elif stored.bundle.trusts_nobody:
             findings.append(
-                f"{document.key}: {domain} has revoked all its keys, so its certificates are rejected"
+                f"{federation.key}: {domain} has revoked all its keys, so its certificates are rejected"
             )
         else:
-            found[domain] = _pem(stored.bundle).decode()
-    return found, findings
+            bundles[domain] = _pem(stored.bundle).decode()
+    return bundles, findings
 
 
 def _sequence(bundle: Bundle) -> int:

@@ -33,8 +33,8 @@ def workload_validator(
     document: WorkloadIdentity, anchors: GatewayTrustBundles, cluster: ClusterName
 ) -> Resource:
     """Trust the cluster's own CA and its meshes, but no other cluster."""
-    own = anchors.domains.get(cluster)
-    bundles = {own: anchors.pem[own]} if own else {}
+    own_domain = anchors.domains.get(cluster)
+    bundles = {own_domain: anchors.pem[own_domain]} if own_domain else {}
     for mesh in document.spec.meshes:
         if mesh.covers(cluster):
             bundles[mesh.trust_domain] = f"{bundles.get(mesh.trust_domain, '')}{mesh.trust_bundle.strip()}\n"
@@ -43,8 +43,10 @@ def workload_validator(
 
 def endpoint_id_patterns(tls: ClientTlsPart, namespace: str) -> tuple[str, ...]:
     """Return expressions for an endpoint's SPIFFE ID: `subjectAltNames`, or any account in `namespace`."""
-    local = f"spiffe://{CLUSTER_LOCAL}/"
+    local_prefix = f"spiffe://{CLUSTER_LOCAL}/"
     return tuple(
-        _ANY_DOMAIN + re.escape(name.removeprefix(local)) if name.startswith(local) else re.escape(name)
+        _ANY_DOMAIN + re.escape(name.removeprefix(local_prefix))
+        if name.startswith(local_prefix)
+        else re.escape(name)
         for name in tls.subject_alt_names
     ) or (f"{_ANY_DOMAIN}ns/{re.escape(namespace)}/sa/[^/]+",)
