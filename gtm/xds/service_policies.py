@@ -85,7 +85,8 @@ PORT_PROTOCOLS: Mapping[str, PortProtocol] = {"TCP": "tcp", "TLS": "tls"}
 def count_gateways(world: World) -> int:
     """Count the gateways that enforce rate limits, from the profiles of all active clusters."""
     clusters = (
-        (world.documents.get(DocumentKey("Cluster", "", name)), each) for name, each in world.profiles.items()
+        (world.documents.get(DocumentKey("Cluster", "", name)), profile)
+        for name, profile in world.profiles.items()
     )
     return sum(
         sum(not gateway.is_foreign for gateway in profile.gateways)
@@ -150,16 +151,20 @@ def translate_services(
 ) -> tuple[list[Service], list[str]]:
     """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls."""
     memo = memo or Memo()
-    shelf = DocumentsByKind(world, memo)
-    documents = services_of(shelf, memo)
+    by_kind = DocumentsByKind(world, memo)
+    documents = services_of(by_kind, memo)
     claims = memo.call("", _read_claims, _conflicting_services(documents, memo))
     public = memo.map_items(_public_hosts, documents, claims.public)
-    indexes, shared = _read_documents(world, shelf, localities, memo)
-    own = memo.map_items(_select_resources, documents, indexes)
-    subsets, doors, grants = memo.map_items(_subsets, own), shelf.of(Gateway), shelf.of(ReferenceGrant)
-    directory = index_service_hosts(documents, public, subsets, doors, grants, memo)
-    routed = _read_routes(shelf, documents, directory, memo)
-    services = memo.map_items(_build_service, documents, own, routed, shared, public, claims.taken)
+    indexes, shared = _read_documents(world, by_kind, localities, memo)
+    resources = memo.map_items(_select_resources, documents, indexes)
+    subsets, gateways, grants = (
+        memo.map_items(_subsets, resources),
+        by_kind.of(Gateway),
+        by_kind.of(ReferenceGrant),
+    )
+    host_index = index_service_hosts(documents, public, subsets, gateways, grants, memo)
+    routed = _read_routes(by_kind, documents, host_index, memo)
+    services = memo.map_items(_build_service, documents, resources, routed, shared, public, claims.taken)
     services = memo.map_items(add_destination_settings, services, services)
     services = add_session_persistence(services, routed.traffic, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflicts)
@@ -168,7 +173,7 @@ def translate_services(
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:
     """Return, in order, the services that request a contested host or port."""
     contested = memo.map_items(_contested, memo.map_grouped(_requested_hosts_and_ports, documents))
-    keys = {key for asking in contested.values() for key in asking}
+    keys = {key for claimants in contested.values() for key in claimants}
     return [document for key, document in documents.items() if key in keys]
 
 
@@ -178,61 +183,66 @@ def _requested_hosts_and_ports(document: GlobalService) -> dict[str | int, int]:
     return Counter([*document.inner_hosts, *document.spec.hosts, *ports])
 
 
-def _contested(asking: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] | None:
-    return frozenset(asking) if sum(asking.values()) > 1 else None
+def _contested(claim_counts: Mapping[ServiceKey, int]) -> frozenset[ServiceKey] | None:
+    return frozenset(claim_counts) if sum(claim_counts.values()) > 1 else None
 
 
-def _public_hosts(document: GlobalService, left: Mapping[ServiceKey, tuple[str, ...]]) -> tuple[str, ...]:
-    return left.get(document.service, document.spec.hosts)
+def _public_hosts(document: GlobalService, granted: Mapping[ServiceKey, tuple[str, ...]]) -> tuple[str, ...]:
+    return granted.get(document.service, document.spec.hosts)
 
 
 def _read_claims(documents: Sequence[GlobalService]) -> _Claims:
     """Resolve host and port conflicts, because Envoy rejects a route configuration with a duplicate domain.
     Internal hosts win, then the oldest service, then the first by name."""
-    inner = {host: document for document in documents for host in document.inner_hosts}
-    owners, listening, found = dict(inner), port_owners(documents), _Claims({}, {}, [])
+    internal = {host: document for document in documents for host in document.inner_hosts}
+    owners, listening, claims = dict(internal), port_owners(documents), _Claims({}, {}, [])
     for document in documents:
-        key, asked, hosts = document.service, document.spec.hosts, []
-        for host in asked:
+        key, requested, hosts = document.service, document.spec.hosts, []
+        for host in requested:
             owner = owners.setdefault(host, document)
             if owner is not document:
-                found.conflicts.append(
+                claims.conflicts.append(
                     f"GlobalService/{key}: hosts: {host} is ignored; it belongs to {owner.service}"
                 )
-            elif host not in inner:
+            elif host not in internal:
                 hosts.append(host)
-        found.public[key], found.taken[key] = asked if len(hosts) == len(asked) else tuple(hosts), ()
+        claims.public[key], claims.taken[key] = (
+            requested if len(hosts) == len(requested) else tuple(hosts),
+            (),
+        )
         for _, port, first in conflicting_ports(document, listening) if listening else ():
-            found.taken[key] += (port,)
-            found.conflicts.append(
+            claims.taken[key] += (port,)
+            claims.conflicts.append(
                 f"GlobalService/{key}: gateway port {port} is ignored; it belongs to {first}"
             )
-    return found
+    return claims
 
 
 def _read_documents(
-    world: World, shelf: DocumentsByKind, localities: tuple[str, ...], memo: Memo
+    world: World, by_kind: DocumentsByKind, localities: tuple[str, ...], memo: Memo
 ) -> tuple[_Indexes, _FleetSettings]:
-    access, entrance_access = _index_security_resources(AuthorizationPolicy, shelf, memo)
-    tokens, entrance_tokens = _index_security_resources(RequestAuthentication, shelf, memo)
-    written = shelf.by_key(DestinationRule)
-    rules = memo.call("", index_rules_by_host, written, memo.map_items(rule_index_keys, written))
-    peers = memo.call("peers", by_target, shelf.by_age(PeerAuthentication))
-    telemetries = memo.call("telemetries", by_target, shelf.by_age(Telemetry))
-    mixer = memo.call("", read_mixer, shelf.of(MixerDocument))
+    access, ingress_access = _index_security_resources(AuthorizationPolicy, by_kind, memo)
+    tokens, ingress_tokens = _index_security_resources(RequestAuthentication, by_kind, memo)
+    rule_documents = by_kind.by_key(DestinationRule)
+    rules = memo.call(
+        "", index_rules_by_host, rule_documents, memo.map_items(rule_index_keys, rule_documents)
+    )
+    peers = memo.call("peers", by_target, by_kind.by_age(PeerAuthentication))
+    telemetries = memo.call("telemetries", by_target, by_kind.by_age(Telemetry))
+    mixer = memo.call("", read_mixer, by_kind.of(MixerDocument))
     providers, partners = read_providers(world.telemetry_providers()), world.federations()
     gateways = count_gateways(world)
     identity = read_workload_trust(world.workload_identity(), world.clusters().values())
     return (
         _Indexes(rules, access, tokens, peers, telemetries, mixer),
-        _FleetSettings(localities, gateways, providers, partners, entrance_access, entrance_tokens, identity),
+        _FleetSettings(localities, gateways, providers, partners, ingress_access, ingress_tokens, identity),
     )
 
 
 def _index_security_resources(
-    kind: type[Targeting], shelf: DocumentsByKind, memo: Memo
+    kind: type[Targeting], by_kind: DocumentsByKind, memo: Memo
 ) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
-    documents, name = shelf.by_key(kind), kind.__name__
+    documents, name = by_kind.by_key(kind), kind.__name__
     index = memo.call(name, by_target, documents, memo.map_items(selector_index_keys, documents, name=name))
     return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, name=name))
 
@@ -252,8 +262,8 @@ def _select_resources(document: GlobalService, indexes: _Indexes) -> _ServiceRes
     )
 
 
-def _subsets(own: _ServiceResources) -> frozenset[str] | None:
-    return frozenset(part.name for rule in own.rules for part in rule.spec.subsets or ()) or None
+def _subsets(resources: _ServiceResources) -> frozenset[str] | None:
+    return frozenset(subset.name for rule in resources.rules for subset in rule.spec.subsets or ()) or None
 
 
 def _build_service(
@@ -364,12 +374,12 @@ def services_of(shelf: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, Globa
 
     Services without ports exist only in DNS, and are left out.
     """
-    written, entries = shelf.by_age(GlobalService), shelf.of(ServiceEntry)
-    documents = memo.call("", _by_service, written, memo.map_items(_key, written))
+    declared, entries = shelf.by_age(GlobalService), shelf.of(ServiceEntry)
+    documents = memo.call("", _by_service, declared, memo.map_items(_key, declared))
     if not entries:
         return documents
     labels = memo.call("", first_labels, entries)
-    services = sort_by_rank(memo.map_items(service_if_related, written, labels))
+    services = sort_by_rank(memo.map_items(service_if_related, declared, labels))
     rules = sort_by_rank(memo.map_items(rule_if_related, shelf.by_key(DestinationRule), labels))
     return {**documents, **memo.call("", translate_service_entries, entries, services, rules)}
 
@@ -385,22 +395,24 @@ def _by_service(
 
 
 def _read_routes(
-    shelf: DocumentsByKind, services: Mapping[ServiceKey, GlobalService], directory: HostIndex, memo: Memo
+    by_kind: DocumentsByKind, services: Mapping[ServiceKey, GlobalService], host_index: HostIndex, memo: Memo
 ) -> _TranslatedRoutes:
     """Translate all VirtualServices and Gateway API routes into rules for each service."""
-    written = memo.map_items(
-        remove_egress_hop, shelf.by_age(VirtualService), egress_gateway_names(shelf.of(Gateway))
+    declared = memo.map_items(
+        remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(by_kind.of(Gateway))
     )
-    virtual = memo.map_items(_root, written, index_delegates(memo.map_items(_delegate, written).values()))
-    routed: Mapping[Rank, RouteDocument] = shelf.by_age(HTTPRoute, GRPCRoute)
-    directory = add_unowned_hosts(directory, [virtual, routed], memo)
-    traffic = _read_traffic(virtual, routed, directory, memo)
-    ways = translate_connection_routes(shelf.of(TCPRoute, TLSRoute), directory, services)
-    ways |= connection_rules(sort_by_rank(memo.map_items(_if_tcp_or_tls, written)), directory, services)
-    guests: dict[ServiceKey, dict[str, bool]] = {}
-    for host, home in sorted(directory.unowned_hosts.items()):
-        guests.setdefault(home, {})[host] = host in directory.hosts_without_backend
-    return _TranslatedRoutes(traffic, guests, ways, longest_timeouts(traffic, memo))
+    virtual = memo.map_items(_root, declared, index_delegates(memo.map_items(_delegate, declared).values()))
+    routed: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
+    host_index = add_unowned_hosts(host_index, [virtual, routed], memo)
+    traffic = _read_traffic(virtual, routed, host_index, memo)
+    tcp_routes = translate_connection_routes(by_kind.of(TCPRoute, TLSRoute), host_index, services)
+    tcp_routes |= connection_rules(
+        sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
+    )
+    attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
+    for host, service_key in sorted(host_index.unowned_hosts.items()):
+        attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
+    return _TranslatedRoutes(traffic, attached_hosts, tcp_routes, longest_timeouts(traffic, memo))
 
 
 def _root(
@@ -420,11 +432,14 @@ def _if_tcp_or_tls(document: VirtualService) -> VirtualService | None:
 def _read_traffic(
     virtual: Mapping[Rank, VirtualService],
     routed: Mapping[Rank, RouteDocument],
-    directory: HostIndex,
+    host_index: HostIndex,
     memo: Memo,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:
-    owners = assign_host_owners(virtual, directory, memo)
-    rules, first = host_rules(virtual, directory, owners, memo), route_rules(routed, directory, owners, memo)
+    owners = assign_host_owners(virtual, host_index, memo)
+    rules, first = (
+        host_rules(virtual, host_index, owners, memo),
+        route_rules(routed, host_index, owners, memo),
+    )
     if not (rules and first):
         return rules or first
     # Clients arrive through Gateways, so routes attached to one precede a VirtualService that names none.

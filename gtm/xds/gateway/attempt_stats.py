@@ -46,12 +46,12 @@ _GRPC_SERVER_CODES = "['2', '4', '12', '13', '14', '15']"
 """UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS."""
 # Envoy's own gRPC status filter derives a code from the HTTP status, which would turn a 400 into INTERNAL.
 _GRPC_FAILED = " || ".join(
-    f"('grpc-status' in response.{part} && response.{part}['grpc-status'] in {_GRPC_SERVER_CODES})"
-    for part in ("headers", "trailers")
+    f"('grpc-status' in response.{section} && response.{section}['grpc-status'] in {_GRPC_SERVER_CODES})"
+    for section in ("headers", "trailers")
 )
 _GRPC_NOT_OK = " || ".join(
-    f"('grpc-status' in response.{part} && response.{part}['grpc-status'] != '0')"
-    for part in ("headers", "trailers")
+    f"('grpc-status' in response.{section} && response.{section}['grpc-status'] != '0')"
+    for section in ("headers", "trailers")
 )
 _HEADERS_MS = "%COMMON_DURATION(DS_RX_BEG:US_RX_BEG:ms)%"
 """The time to the response headers, so that downloads and streams do not count as slow."""
@@ -75,9 +75,11 @@ def with_attempt_stats(resource: Resource) -> Resource:
     """Add the loggers to an egress, ingress or public listener. Other listeners are returned unchanged."""
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
-    for part in (part for chain in message.filter_chains for part in chain.filters):
+    for network_filter in (
+        network_filter for chain in message.filter_chains for network_filter in chain.filters
+    ):
         manager, router = hcm_pb2.HttpConnectionManager(), router_pb2.Router()
-        if not part.typed_config.Unpack(manager) or manager.stat_prefix not in _CALLERS:
+        if not network_filter.typed_config.Unpack(manager) or manager.stat_prefix not in _CALLERS:
             continue
         if manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router):
             caller = _CALLERS[manager.stat_prefix]
@@ -87,7 +89,7 @@ def with_attempt_stats(resource: Resource) -> Resource:
             # Only the request's own log shows a route timeout. Its attempt looks cancelled.
             timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
             manager.access_log.append(_logger(caller, timed_out, _counter(caller, ERRORS_STAT)))
-            part.typed_config.CopyFrom(pack(manager))
+            network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
 
@@ -176,9 +178,9 @@ def _grpc_failure(expression: str) -> AccessLogFilter:
 
 
 def _log_type(log_type: int) -> AccessLogFilter:
-    built = AccessLogFilter()
-    built.log_type_filter.types.append(log_type)
-    return built
+    log_filter = AccessLogFilter()
+    log_filter.log_type_filter.types.append(log_type)
+    return log_filter
 
 
 def _any(*filters: AccessLogFilter) -> AccessLogFilter:
@@ -194,15 +196,15 @@ def _all(*filters: AccessLogFilter) -> AccessLogFilter:
 
 
 def _status(operator: int, code: int) -> AccessLogFilter:
-    built = AccessLogFilter()
-    built.status_code_filter.comparison.CopyFrom(_comparison(operator, code))
-    return built
+    log_filter = AccessLogFilter()
+    log_filter.status_code_filter.comparison.CopyFrom(_comparison(operator, code))
+    return log_filter
 
 
 def _duration(operator: int, duration_ms: int) -> AccessLogFilter:
-    built = AccessLogFilter()
-    built.duration_filter.comparison.CopyFrom(_comparison(operator, duration_ms))
-    return built
+    log_filter = AccessLogFilter()
+    log_filter.duration_filter.comparison.CopyFrom(_comparison(operator, duration_ms))
+    return log_filter
 
 
 def _comparison(operator: int, value: int) -> ComparisonFilter:
@@ -212,6 +214,6 @@ def _comparison(operator: int, value: int) -> ComparisonFilter:
 
 
 def _flags(*flags: str) -> AccessLogFilter:
-    built = AccessLogFilter()
-    built.response_flag_filter.flags.extend(flags)
-    return built
+    log_filter = AccessLogFilter()
+    log_filter.response_flag_filter.flags.extend(flags)
+    return log_filter

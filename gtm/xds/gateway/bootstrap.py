@@ -54,7 +54,7 @@ _EXCLUDED_STATS = (
 _STATISTICS: Json = {
     "stats_config": {
         "stats_tags": [{"tag_name": name, "regex": pattern} for name, pattern in _STAT_TAGS.items()],
-        "stats_matcher": {"exclusion_list": {"patterns": [{"contains": part} for part in _EXCLUDED_STATS]}},
+        "stats_matcher": {"exclusion_list": {"patterns": [{"contains": text} for text in _EXCLUDED_STATS]}},
         "histogram_bucket_settings": [LATENCY_BUCKETS],
     },
     "deferred_stat_options": {"enable_deferred_creation_stats": True},
@@ -280,7 +280,9 @@ def render_file_secrets(
 
 def render_secret_files(secrets: Sequence[Json]) -> dict[str, str]:
     """Return one SDS file for each secret, by file name."""
-    return {f"{one['name']}.json": json.dumps({"resources": [one]}, indent=2) + "\n" for one in secrets}
+    return {
+        f"{secret['name']}.json": json.dumps({"resources": [secret]}, indent=2) + "\n" for secret in secrets
+    }
 
 
 def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle: PurePath) -> Json:
@@ -304,13 +306,16 @@ def file_secret_reference(secrets: PurePath, name: str) -> Json:
 
 
 def _static_identity(cluster: ClusterName, trust_domain: str, files: Sequence[str]) -> Json:
-    anchors = {"name": trust_domain, "trust_bundle": {"filename": files[2]}}
+    trust_bundle = {"name": trust_domain, "trust_bundle": {"filename": files[2]}}
     return {
         "tls_certificates": [_key_files(files)],
         "validation_context": {
             "custom_validator_config": {
                 "name": "envoy.tls.cert_validator.spiffe",
-                "typed_config": {"@type": f"{_TLS}.SPIFFECertValidatorConfig", "trust_domains": [anchors]},
+                "typed_config": {
+                    "@type": f"{_TLS}.SPIFFECertValidatorConfig",
+                    "trust_domains": [trust_bundle],
+                },
             },
             "match_typed_subject_alt_names": [_agent_name(cluster, trust_domain)],
         },
@@ -372,5 +377,5 @@ def envoy_address(text: str) -> Json:
     if not (host and colon and port.isdecimal() and 0 <= int(port) < 65536):
         raise ValueError(f"{text!r} is neither host:port nor unix:/path")
     # Listen on all IPv4 addresses too.
-    both = {"ipv4_compat": True} if host == "[::]" else {}
-    return {"socket_address": {"address": _host(text), "port_value": int(port), **both}}
+    dual_stack = {"ipv4_compat": True} if host == "[::]" else {}
+    return {"socket_address": {"address": _host(text), "port_value": int(port), **dual_stack}}

@@ -31,7 +31,7 @@ def adapt_to_extensions(
     """
     snapshot = _without_missing_loggers(snapshot, extensions)
     if counts_attempts(extensions):
-        listeners = {name: with_attempt_stats(each) for name, each in snapshot.of(LISTENER).items()}
+        listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
         snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
     return (hops or InternalHops()).apply(snapshot) if INTERNAL_LISTENERS in extensions else snapshot
 
@@ -41,24 +41,28 @@ def _without_missing_loggers(snapshot: XdsSnapshot, extensions: AbstractSet[str]
     if not extensions or not listeners:
         return snapshot
     known = frozenset(name for name in extensions if name.startswith(_LOGGERS))
-    fitted = {name: _filter_loggers(resource, known) for name, resource in listeners.items()}
-    if all(fitted[name] is listeners[name] for name in listeners):
+    filtered = {name: _filter_loggers(resource, known) for name, resource in listeners.items()}
+    if all(filtered[name] is listeners[name] for name in listeners):
         return snapshot
-    return replace(snapshot, resources={**snapshot.resources, LISTENER: fitted})
+    return replace(snapshot, resources={**snapshot.resources, LISTENER: filtered})
 
 
 @lru_cache(maxsize=1 << 8)
 def _filter_loggers(resource: Resource, known: frozenset[str]) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
-    lacking = False
-    for part in (part for chain in message.filter_chains for part in chain.filters):
+    changed = False
+    for network_filter in (
+        network_filter for chain in message.filter_chains for network_filter in chain.filters
+    ):
         manager = hcm_pb2.HttpConnectionManager()
-        if not part.typed_config.Unpack(manager):
+        if not network_filter.typed_config.Unpack(manager):
             continue
-        kept = [log for log in manager.access_log if log.name in known or not log.name.startswith(_LOGGERS)]
-        if len(kept) < len(manager.access_log):
-            lacking = True
+        supported = [
+            log for log in manager.access_log if log.name in known or not log.name.startswith(_LOGGERS)
+        ]
+        if len(supported) < len(manager.access_log):
+            changed = True
             del manager.access_log[:]
-            manager.access_log.extend(kept)
-            part.typed_config.CopyFrom(pack(manager))
-    return make_resource(LISTENER, resource.name, message) if lacking else resource
+            manager.access_log.extend(supported)
+            network_filter.typed_config.CopyFrom(pack(manager))
+    return make_resource(LISTENER, resource.name, message) if changed else resource

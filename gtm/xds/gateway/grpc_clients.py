@@ -42,11 +42,11 @@ def build_grpc_client_snapshot(
         for host in (_hosts(routing) if routing is not None else ())
         if told is None or host in known or host in held
     ]
-    since = str(assignment.position)
+    stat_prefix = str(assignment.position)
     return XdsSnapshot(
         position=assignment.position,
         resources={
-            LISTENER: {host: known.get(host) or _listener(host, since) for host in hosts},
+            LISTENER: {host: known.get(host) or _listener(host, stat_prefix) for host in hosts},
             ROUTE: {_NAME: _routing()},
             CLUSTER: {_NAME: _cluster()},
             ENDPOINT: {_NAME: _endpoints(tuple(sorted(gateways)))},
@@ -61,15 +61,15 @@ def _hosts(routing: Resource) -> tuple[str, ...]:
     return tuple(name for host in message.virtual_hosts for name in host.domains if "*" not in name)
 
 
-def _listener(host: str, since: str) -> Resource:
+def _listener(host: str, stat_prefix: str) -> Resource:
     manager = http_connection_manager_pb2.HttpConnectionManager(
         # gRPC for Node.js ignores a listener that is removed and added again, unless its content differs.
-        stat_prefix=since,
+        stat_prefix=stat_prefix,
         rds=http_connection_manager_pb2.Rds(route_config_name=_NAME, config_source=ads_config_source()),
     )
     manager.http_filters.add(name="router", typed_config=pack(router_pb2.Router()))
-    answers = api_listener_pb2.ApiListener(api_listener=pack(manager))
-    return make_resource(LISTENER, host, listener_pb2.Listener(name=host, api_listener=answers))
+    api_listener = api_listener_pb2.ApiListener(api_listener=pack(manager))
+    return make_resource(LISTENER, host, listener_pb2.Listener(name=host, api_listener=api_listener))
 
 
 @lru_cache(maxsize=1)

@@ -143,17 +143,17 @@ def add_local_endpoints(
     old = before.assignment.of(ENDPOINT) if before else {}
     known = before.endpoints if before else {}
     selected = before.selections if before else {}
-    same = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
-    selections = selected if same else _selections(assignment)
-    if same and not changed and not removed_names(old, assignment.of(ENDPOINT)):
+    same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
+    selections = selected if same_clusters else _selections(assignment)
+    if same_clusters and not changed and not removed_names(old, assignment.of(ENDPOINT)):
         updates = changed_resources(old, assignment.of(ENDPOINT)).items()
-        filled = {name: _fill(each, _matching(name, services, selections)) for name, each in updates}
+        filled = {name: _fill(resource, _matching(name, services, selections)) for name, resource in updates}
         updated = UpdatedResources(known, filled) if filled else known
         return LocalizedAssignment(assignment=assignment, endpoints=updated, selections=selections)
 
     def stands(name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
-        if name not in known or not (same or selections.get(name) == selected.get(name)):
+        if name not in known or not (same_clusters or selections.get(name) == selected.get(name)):
             return False
         return not changed or names.service_of(name) not in changed
 
@@ -163,22 +163,22 @@ def add_local_endpoints(
         else _fill(resource, _matching(name, services, selections))
         for name, resource in assignment.of(ENDPOINT).items()
     }
-    own = [name for name in assignment.of(CLUSTER) if names.is_local_cluster(name)]
+    local_clusters = [name for name in assignment.of(CLUSTER) if names.is_local_cluster(name)]
     endpoints |= {
         name: known[name] if stands(name) else _local(name, _matching(name, services, selections))
-        for name in own
+        for name in local_clusters
     }
     return LocalizedAssignment(assignment=assignment, endpoints=endpoints, selections=selections)
 
 
 def read_subsets(assignment: XdsSnapshot) -> dict[ServiceKey, dict[str, Mapping[str, str]]]:
     """Return the label selector of each subset, by service and subset name."""
-    found: dict[ServiceKey, dict[str, Mapping[str, str]]] = {}
+    subsets: dict[ServiceKey, dict[str, Mapping[str, str]]] = {}
     for name, selection in sorted(_selections(assignment).items()):
         subset = names.subset_of(name)
         if subset and not names.is_local_cluster(name):
-            found.setdefault(names.service_of(name), {})[subset] = selection.labels
-    return found
+            subsets.setdefault(names.service_of(name), {})[subset] = selection.labels
+    return subsets
 
 
 def has_labels(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
@@ -188,11 +188,11 @@ def has_labels(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
 
 def _selections(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
     """Return `LocalizedAssignment.selections`. Envoy clusters without a subset or port are not parsed."""
-    told = names.PORT_METADATA.encode()
+    port_marker = names.PORT_METADATA.encode()
     return {
         name: endpoint_selector_of(resource.body)
         for name, resource in assignment.of(CLUSTER).items()
-        if names.subset_of(name) or told in resource.body
+        if names.subset_of(name) or port_marker in resource.body
     }
 
 
@@ -200,20 +200,20 @@ def _matching(
     name: str, services: Services, selections: Mapping[str, EndpointSelector]
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
-    found = services.get(names.service_of(name), ())
-    wanted = selections.get(name)
-    if wanted is None:
-        return found
-    fit = (one for one in found if has_labels(one.labels, wanted.labels))
-    return tuple(placed for one in fit if (placed := _at_port(one, wanted)) is not None)
+    endpoints = services.get(names.service_of(name), ())
+    selector = selections.get(name)
+    if selector is None:
+        return endpoints
+    matching = (endpoint for endpoint in endpoints if has_labels(endpoint.labels, selector.labels))
+    return tuple(at_port for endpoint in matching if (at_port := _at_port(endpoint, selector)) is not None)
 
 
-def _at_port(endpoint: LocalEndpoint, wanted: EndpointSelector) -> LocalEndpoint | None:
+def _at_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> LocalEndpoint | None:
     """Return the endpoint with the target of the selected service port, or None if it has no such port.
 
     The service's first port matches even if this cluster gives it a different number.
     """
-    port = endpoint.ports.get(wanted.port, 0 if wanted.further else endpoint.port)
+    port = endpoint.ports.get(selector.port, 0 if selector.further else endpoint.port)
     if port == endpoint.port:
         return endpoint
     return replace(endpoint, port=port) if port else None
@@ -224,20 +224,22 @@ def build_gateway_snapshot(
 ) -> XdsSnapshot:
     """Build one gateway's snapshot. It has the assignment's position and no marker."""
     assignment = filled.assignment
-    trusted = {name: one for name, one in assignment.of(SECRET).items() if name not in names.AGENT_SECRETS}
+    trusted = {
+        name: secret for name, secret in assignment.of(SECRET).items() if name not in names.AGENT_SECRETS
+    }
     has_key_pair = keys.public_certificate_chain is not None and keys.public_private_key is not None
-    sides = _bind(assignment, gateway, public_tls=has_key_pair or bool(gateway.public_secret))
+    listeners = _bind(assignment, gateway, public_tls=has_key_pair or bool(gateway.public_secret))
     return XdsSnapshot(
         position=assignment.position,
         resources={
             SECRET: trusted | {resource.name: resource for resource in _key_pairs(keys)},
             CLUSTER: assignment.of(CLUSTER),
             ENDPOINT: filled.endpoints,
-            LISTENER: {listener.name: listener for listener, _, _ in sides}
+            LISTENER: {listener.name: listener for listener, _, _ in listeners}
             | _bind_ports(assignment, gateway)
             | _patch_listeners(assignment, gateway),
-            ROUTE: {routes.name: routes for _, routes, _ in sides},
-            EXTENSION_CONFIG: {config.name: config for _, _, configs in sides for config in configs},
+            ROUTE: {routes.name: routes for _, routes, _ in listeners},
+            EXTENSION_CONFIG: {config.name: config for _, _, configs in listeners for config in configs},
         },
     )
 
@@ -254,7 +256,7 @@ def _bind(
     assignment: XdsSnapshot, gateway: LocalGateway, *, public_tls: bool
 ) -> list[tuple[Resource, Resource, list[Resource]]]:
     """Return the gateway's enabled listeners, each with its route configuration and extension configs."""
-    sides: list[tuple[Resource, Resource, list[Resource]]] = []
+    listeners: list[tuple[Resource, Resource, list[Resource]]] = []
     ports = {
         ListenerName.EGRESS: gateway.egress,
         ListenerName.INGRESS: gateway.ingress,
@@ -266,8 +268,8 @@ def _bind(
             resource, routes, configs = discover_providers(resource, routes)
             resource, peers = discover_peers(resource)
             bound = _bind_listener(resource, gateway, port, public_tls=public_tls)
-            sides += [(listener, routes, [*configs, *peers]) for listener in bound]
-    return sides
+            listeners += [(listener, routes, [*configs, *peers]) for listener in bound]
+    return listeners
 
 
 @lru_cache(maxsize=1 << 8)
@@ -275,7 +277,7 @@ def _bind_listener(
     resource: Resource, gateway: LocalGateway, port: int, *, public_tls: bool
 ) -> tuple[Resource, ...]:
     """Bind one listener, and add its HTTP/3 listener if enabled. Endpoint changes reuse the cached result."""
-    listener, beside = listener_pb2.Listener.FromString(resource.body), []
+    listener, quic_listeners = listener_pb2.Listener.FromString(resource.body), []
     listener.address.CopyFrom(socket_address(gateway.address, port))
     hops: dict[str, int | None] = {
         ListenerName.EGRESS: gateway.egress_trusted_hops,
@@ -288,9 +290,11 @@ def _bind_listener(
         for chain in listener.filter_chains:
             chain.ClearField("transport_socket")
     elif resource.name == ListenerName.PUBLIC and gateway.http3:
-        beside.append(make_resource(LISTENER, http3.LISTENER_NAME, http3.build_quic_listener(listener)))
+        quic_listeners.append(
+            make_resource(LISTENER, http3.LISTENER_NAME, http3.build_quic_listener(listener))
+        )
         http3.add_alt_svc_header(listener, port)
-    return (*beside, make_resource(LISTENER, resource.name, listener))
+    return (*quic_listeners, make_resource(LISTENER, resource.name, listener))
 
 
 def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
@@ -307,8 +311,8 @@ def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str
 
 def ports_taken(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ...]:
     """Return the service ports that the gateway cannot bind because a built-in listener uses them."""
-    sides = {gateway.egress, gateway.ingress, gateway.public}
-    return tuple(port for port, _ in _ports(assignment, gateway) if port in sides)
+    built_in_ports = {gateway.egress, gateway.ingress, gateway.public}
+    return tuple(port for port, _ in _ports(assignment, gateway) if port in built_in_ports)
 
 
 def _ports(assignment: XdsSnapshot, gateway: LocalGateway) -> Iterator[tuple[int, Resource]]:
@@ -340,21 +344,23 @@ def _bind_port(resource: Resource, address: str, port: int) -> Resource:
     return make_resource(LISTENER, resource.name, listener)
 
 
-def _zones(found: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
+def _zones(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
     """Group the endpoints by locality, sorted and without duplicate addresses.
 
     Weights count healthy endpoints, so that each gets equal traffic. If none is healthy, they count all.
     """
     unique: dict[tuple[str, int], LocalEndpoint] = {}
-    for endpoint in sorted(found, key=lambda one: (one.address, one.port, one.locality)):
+    for endpoint in sorted(
+        endpoints, key=lambda endpoint: (endpoint.address, endpoint.port, endpoint.locality)
+    ):
         if is_valid_endpoint(endpoint.address, endpoint.port):
             unique.setdefault((endpoint.address, endpoint.port), endpoint)
     grouped: dict[Locality, list[LocalEndpoint]] = defaultdict(list)
     for endpoint in unique.values():
         grouped[endpoint.locality].append(endpoint)
-    any_fit = _count_healthy(unique.values()) > 0
+    any_healthy = _count_healthy(unique.values()) > 0
     return tuple(
-        _Zone(locality, tuple(group), _count_healthy(group) if any_fit else len(group))
+        _Zone(locality, tuple(group), _count_healthy(group) if any_healthy else len(group))
         for locality, group in sorted(grouped.items())
     )
 
@@ -368,12 +374,12 @@ def _fill(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     if not any(_is_placeholder(group) for group in message.endpoints):
         return resource
-    own = _zones(endpoints)
+    zones = _zones(endpoints)
     levels: dict[int, list[endpoint_components_pb2.LocalityLbEndpoints]] = defaultdict(list)
     for group in message.endpoints:
         levels[group.priority].append(group)
     filled = empty_assignment(resource.name)
-    filled_levels = (_fill_level(groups, own) for _, groups in sorted(levels.items()))
+    filled_levels = (_fill_level(groups, zones) for _, groups in sorted(levels.items()))
     for level, groups in enumerate(groups for groups in filled_levels if groups):
         for group in groups:
             group.priority = level
@@ -382,17 +388,17 @@ def _fill(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
 
 
 def _fill_level(
-    groups: list[endpoint_components_pb2.LocalityLbEndpoints], own: tuple[_Zone, ...]
+    groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
-    divide = any(_is_placeholder(group) for group in groups) and bool(own)
-    factor = sum(zone.weight for zone in own) if divide else 1
+    divide = any(_is_placeholder(group) for group in groups) and bool(zones)
+    factor = sum(zone.weight for zone in zones) if divide else 1
     filled = []
     for group in groups:
         share = group.load_balancing_weight.value
         if _is_placeholder(group):
-            why = group.metadata if group.HasField("metadata") else None
-            filled += [_zone_group(zone, share, why) for zone in own]
+            metadata = group.metadata if group.HasField("metadata") else None
+            filled += [_zone_group(zone, share, metadata) for zone in zones]
         else:
             group.load_balancing_weight.value = share * factor
             filled.append(group)
@@ -404,13 +410,16 @@ def _is_placeholder(group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
 
 
 def _zone_group(
-    zone: _Zone, share: int, why: base_pb2.Metadata | None = None
+    zone: _Zone, share: int, metadata: base_pb2.Metadata | None = None
 ) -> endpoint_components_pb2.LocalityLbEndpoints:
     # A zone without healthy endpoints stays listed. Its weight has no effect while it is unhealthy.
     return endpoint_components_pb2.LocalityLbEndpoints(
         locality=locality_message(zone.locality),
         load_balancing_weight=uint32(share * max(zone.weight, 1)),
-        lb_endpoints=[local_endpoint(one.address, one.port, one.health, why) for one in zone.endpoints],
+        lb_endpoints=[
+            local_endpoint(endpoint.address, endpoint.port, endpoint.health, metadata)
+            for endpoint in zone.endpoints
+        ],
     )
 
 

@@ -13,12 +13,14 @@ from gtm.routing.eligibility import drain_percent
 
 def fully_drained_clusters(world: World, now: float) -> frozenset[ClusterName]:
     """Return the clusters whose drain is complete at plan time `now`. Per-service drains do not count."""
-    drains = {each.cluster for each in world.overrides.values() if each.action is Action.DRAIN}
+    drains = {override.cluster for override in world.overrides.values() if override.action is Action.DRAIN}
     return frozenset(
         name
         for name in drains
         if not drain_percent(
-            resolve_overrides([each for each in world.overrides.items() if each[1].cluster == name], "", now),
+            resolve_overrides(
+                [entry for entry in world.overrides.items() if entry[1].cluster == name], "", now
+            ),
             now,
         )
     )

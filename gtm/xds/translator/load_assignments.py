@@ -22,13 +22,15 @@ def load_assignments(
     edition: TranslationInput, cluster: ClusterName, before: TranslationInput | None, old: Named
 ) -> Named:
     """Return the load assignments by Envoy cluster. `old` came from `before`, and is returned if current."""
-    ways = before.ways if before else {}
-    dirty = [key for key, found in edition.ways.items() if ways.get(key) is not found]
+    old_peers = before.ways if before else {}
+    dirty = [key for key, peers in edition.ways.items() if old_peers.get(key) is not peers]
     changed = changed_load_assignments(edition, cluster, dirty, old)
     if before is not None and before.catalog is not edition.catalog:
-        keys = [*dirty, *(ways.keys() - edition.ways.keys())]
-        if left := _assigned(before, keys) - _assigned(edition, keys):
-            return UpdatedResources({name: one for name, one in old.items() if name not in left}, changed)
+        keys = [*dirty, *(old_peers.keys() - edition.ways.keys())]
+        if removed := _assigned(before, keys) - _assigned(edition, keys):
+            return UpdatedResources(
+                {name: resource for name, resource in old.items() if name not in removed}, changed
+            )
     return UpdatedResources(old, changed) if changed else old
 
 
@@ -44,48 +46,48 @@ def changed_load_assignments(
     }
 
 
-def _assigned(edition: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
+def _assigned(inputs: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
     """Return the names of these services' Envoy clusters that have load assignments."""
-    services = [edition.catalog.services[key] for key in keys if key in edition.ways]
+    services = [inputs.catalog.services[key] for key in keys if key in inputs.ways]
     return {
-        each.name
+        cluster.name
         for parts in services
-        for each in (parts.egress, *parts.pinned, *(one.egress for one in parts.narrower))
+        for cluster in (parts.egress, *parts.pinned, *(variant.egress for variant in parts.narrower))
     }
 
 
 def _service_assignments(
-    edition: TranslationInput, cluster: ClusterName, key: ServiceKey
+    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    found, service = _planned_assignments(edition, cluster, key), edition.catalog.services[key].service
+    assignments, service = _planned_assignments(inputs, cluster, key), inputs.catalog.services[key].service
     if not service.session_persistence.sessions:
-        return found
-    planned = edition.ways[key].planned
+        return assignments
+    planned = inputs.ways[key].planned
     route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
-    keeping = session_persistence.clusters_keeping_sessions(route)
+    session_clusters = session_persistence.clusters_keeping_sessions(route)
     return (
         copy
-        for each in found
-        for copy in session_persistence.session_assignments(each, service, cluster, keeping)
+        for assignment in assignments
+        for copy in session_persistence.session_assignments(assignment, service, cluster, session_clusters)
     )
 
 
 def _planned_assignments(
-    edition: TranslationInput, cluster: ClusterName, key: ServiceKey
+    inputs: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterator[Resource]:
     """Yield the load assignments of a service, its subsets and its additional ports.
 
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
-    places, ways, parts = edition.catalog.places, edition.ways[key], edition.catalog.services[key]
-    every = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
-    whole = serialised_localities(ways, cluster, places, all_fallbacks=every)
-    yield _shared_load_assignment(names.egress_cluster(key), tuple(whole))
-    for one in parts.narrower:
-        fit = (
-            serialised_localities(ways, cluster, places, one.unfit, all_fallbacks=every)
-            if one.unfit
-            else whole
+    localities, peers, parts = inputs.catalog.places, inputs.ways[key], inputs.catalog.services[key]
+    all_fallbacks = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
+    all_localities = serialised_localities(peers, cluster, localities, all_fallbacks=all_fallbacks)
+    yield _shared_load_assignment(names.egress_cluster(key), tuple(all_localities))
+    for variant in parts.narrower:
+        eligible_localities = (
+            serialised_localities(peers, cluster, localities, variant.unfit, all_fallbacks=all_fallbacks)
+            if variant.unfit
+            else all_localities
         )
-        yield _shared_load_assignment(one.egress.name, tuple(fit))
+        yield _shared_load_assignment(variant.egress.name, tuple(eligible_localities))

@@ -18,19 +18,19 @@ def patch_findings(
     documents: Iterable[Document], created: Mapping[DocumentKey, int] | None = None
 ) -> list[Finding]:
     """Report rejected patches as errors, and patches that have no effect as warnings."""
-    found = {document.key: document for document in documents}
-    if not any(isinstance(document, EnvoyFilter) for document in found.values()):
+    by_key = {document.key: document for document in documents}
+    if not any(isinstance(document, EnvoyFilter) for document in by_key.values()):
         return []
     from gtm.xds.translator.shared_resources import read_catalog  # slow to import
 
-    catalog = read_catalog(World(documents=Map(found), created=Map(created or {})))
+    catalog = read_catalog(World(documents=Map(by_key), created=Map(created or {})))
     return [
         Finding(
-            severity=Severity.ERROR if each.is_rejected else Severity.WARNING,
-            document=str(each.document),
-            path=each.path,
-            message=each.message,
+            severity=Severity.ERROR if problem.is_rejected else Severity.WARNING,
+            document=str(problem.document),
+            path=problem.path,
+            message=problem.message,
             rule="patch-unfit",
         )
-        for each in catalog.outcomes
+        for problem in catalog.outcomes
     ]

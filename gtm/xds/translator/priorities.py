@@ -73,13 +73,13 @@ def resolve_service_peers(
     """Resolve a service's peers, for all callers. `proved` lists the clusters that can be authenticated."""
     peers = {}
     for name in proved:
-        part = planned.clusters.get(name) if planned is not None else None
-        place = part and behind(name, part.ingress_gateways)
-        if place:
-            peers[name] = place
-    addresses = [place.addresses for place in peers.values()]
-    repeated = len(frozenset[GatewayAddress]().union(*addresses)) < sum(map(len, addresses))
-    return ServicePeers(planned=planned, peers=peers, shares_doors=repeated, routing=routing)
+        cluster_plan = planned.clusters.get(name) if planned is not None else None
+        peer = cluster_plan and behind(name, cluster_plan.ingress_gateways)
+        if peer:
+            peers[name] = peer
+    addresses = [peer.addresses for peer in peers.values()]
+    has_duplicates = len(frozenset[GatewayAddress]().union(*addresses)) < sum(map(len, addresses))
+    return ServicePeers(planned=planned, peers=peers, shares_doors=has_duplicates, routing=routing)
 
 
 def serialised_localities(
@@ -93,24 +93,24 @@ def serialised_localities(
     """Return a service's serialised localities for callers in `cluster`, without the `unfit` peers."""
     region = places.get(cluster, Locality()).region
     route = ways.planned.route(Source(SourceKind.CLUSTER, cluster)) if ways.planned else None
-    reached = (
-        {name: one for name, one in ways.peers.items() if name not in unfit} if unfit else {**ways.peers}
+    reachable = (
+        {name: peer for name, peer in ways.peers.items() if name not in unfit} if unfit else {**ways.peers}
     )
-    reached[cluster] = local_cluster_locality(region)
+    reachable[cluster] = local_cluster_locality(region)
     if not _may_serve_locally(ways.routing, route, cluster, region):
-        del reached[cluster]
+        del reachable[cluster]
     if route is None:
         return serialise_localities(
-            [[WeightedLocality(FULL_WEIGHT, reached[cluster])]] if cluster in reached else []
+            [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
     if unfit:
-        route = _replace_unfit_targets(route, reached.keys() - unfit)
+        route = _replace_unfit_targets(route, reachable.keys() - unfit)
     if not all_fallbacks:
-        route = _limit_fallbacks(route, ways.routing, cluster, reached, places)
-    found = _priorities_fast_path(route, cluster, reached) if not ways.shares_doors else None
-    if found is not None:
-        return found
-    levels = _priorities(route, cluster, reached)
+        route = _limit_fallbacks(route, ways.routing, cluster, reachable, places)
+    serialised = _priorities_fast_path(route, cluster, reachable) if not ways.shares_doors else None
+    if serialised is not None:
+        return serialised
+    levels = _priorities(route, cluster, reachable)
     return serialise_localities(deduplicate_addresses(levels) if ways.shares_doors else levels)
 
 
@@ -125,11 +125,17 @@ def _may_serve_locally(routing: Routing, route: Route | None, cluster: ClusterNa
     ):
         return False
     exclusions = route.excluded if route is not None else ()
-    return not any(item.cluster == cluster and item.because.reason in _NEVER_SERVES for item in exclusions)
+    return not any(
+        exclusion.cluster == cluster and exclusion.because.reason in _NEVER_SERVES for exclusion in exclusions
+    )
 
 
 def _limit_fallbacks(
-    route: Route, routing: Routing, cluster: ClusterName, reached: Collection[ClusterName], places: Places
+    route: Route,
+    routing: Routing,
+    cluster: ClusterName,
+    reachable: Collection[ClusterName],
+    localities: Places,
 ) -> Route:
     """Keep the local cluster and `routing.maxFallbacks` peers, in the plan's order.
 
@@ -140,79 +146,94 @@ def _limit_fallbacks(
     limit = routing.max_fallbacks or MAX_FALLBACKS
     if len(route.fallbacks) <= limit:
         return route
-    peers = [item for item in route.fallbacks if item.cluster in reached and item.cluster != cluster]
+    peers = [
+        fallback
+        for fallback in route.fallbacks
+        if fallback.cluster in reachable and fallback.cluster != cluster
+    ]
     healthy = [peer.cluster for peer in peers if peer.because.reason in HEALTHY_FALLBACK_REASONS]
     listed = [name for name in routing.order if name in healthy]
     by_region: dict[str, ClusterName] = {}
     for name in healthy:
-        by_region.setdefault(places[name].region if name in places else "", name)
+        by_region.setdefault(localities[name].region if name in localities else "", name)
     preferred = dict.fromkeys((*listed, *healthy[:_FIRST_FALLBACKS], *by_region.values(), *healthy))
     if len(preferred) < limit:
         preferred |= dict.fromkeys(peer.cluster for peer in peers)
-    kept = {cluster, *islice(preferred, limit)}
-    return replace(route, fallbacks=tuple([item for item in route.fallbacks if item.cluster in kept]))
+    selected = {cluster, *islice(preferred, limit)}
+    return replace(route, fallbacks=tuple([peer for peer in route.fallbacks if peer.cluster in selected]))
 
 
-def _replace_unfit_targets(route: Route, fit: Collection[ClusterName]) -> Route:
+def _replace_unfit_targets(route: Route, eligible: Collection[ClusterName]) -> Route:
     """Give the first fallback the share of the targets that lack a subset, if only impaired targets have it.
 
     Otherwise a cluster that keeps a trickle would get all of the subset's traffic.
     """
-    left = [each for each in route.targets if each.cluster in fit]
-    if not left or any(each.because.reason is not Reason.IMPAIRED for each in left):
+    remaining = [target for target in route.targets if target.cluster in eligible]
+    if not remaining or any(target.because.reason is not Reason.IMPAIRED for target in remaining):
         return route
-    spare = 100 - sum(each.weight for each in left)
-    heir = next((e for e in route.fallbacks if e.cluster in fit and e.because.reason is _FALLBACK), None)
-    if heir is None or spare <= 0:
+    spare_weight = 100 - sum(target.weight for target in remaining)
+    replacement = next(
+        (
+            fallback
+            for fallback in route.fallbacks
+            if fallback.cluster in eligible and fallback.because.reason is _FALLBACK
+        ),
+        None,
+    )
+    if replacement is None or spare_weight <= 0:
         return route
-    because = Because(Reason.SPILL, {"cluster": heir.cluster})
+    because = Because(Reason.SPILL, {"cluster": replacement.cluster})
     return replace(
         route,
-        targets=(Target(cluster=heir.cluster, weight=spare, because=because), *left),
-        fallbacks=tuple(each for each in route.fallbacks if each is not heir),
+        targets=(Target(cluster=replacement.cluster, weight=spare_weight, because=because), *remaining),
+        fallbacks=tuple(fallback for fallback in route.fallbacks if fallback is not replacement),
     )
 
 
 def _priorities_fast_path(
-    route: Route, cluster: ClusterName, reached: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable: Mapping[ClusterName, ClusterLocality]
 ) -> list[bytes] | None:
     """A fast path for `_priorities`, for routes whose clusters are all reachable and have plain fallbacks.
 
     Nearly all routes in a large fleet qualify. Return None for the others.
     """
-    names = [each.cluster for each in route.fallbacks if each.because.reason is _FALLBACK]
+    names = [fallback.cluster for fallback in route.fallbacks if fallback.because.reason is _FALLBACK]
     if not route.targets or len(names) < len(route.fallbacks) or len(names) >= _MAX_LEVELS:
         return None
-    first = [(each.cluster, each.weight, ShareReason(each.because.reason.value)) for each in route.targets]
+    targets = [
+        (target.cluster, target.weight, ShareReason(target.because.reason.value)) for target in route.targets
+    ]
     try:
-        found = [reached[name].group(0, weight, why) for name, weight, why in first]
-        found += [reached[name].in_turn[rank] for rank, name in enumerate(names, start=1)]
+        groups = [reachable[name].group(0, weight, reason) for name, weight, reason in targets]
+        groups += [reachable[name].in_turn[rank] for rank, name in enumerate(names, start=1)]
     except KeyError:
         return None
-    listed = cluster in names or cluster in [name for name, _, _ in first]
-    if not listed and cluster in reached:
-        found.append(reached[cluster].group(len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster)))
-    return found
+    listed = cluster in names or cluster in [name for name, _, _ in targets]
+    if not listed and cluster in reachable:
+        groups.append(
+            reachable[cluster].group(len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster))
+        )
+    return groups
 
 
 def _priorities(
-    route: Route, cluster: ClusterName, reached: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable: Mapping[ClusterName, ClusterLocality]
 ) -> Priorities:
-    own = reached.get(cluster)
-    first = [
-        WeightedLocality(each.weight, reached[each.cluster], ShareReason(each.because.reason.value))
-        for each in route.targets
-        if each.cluster in reached
+    local = reachable.get(cluster)
+    targets = [
+        WeightedLocality(target.weight, reachable[target.cluster], ShareReason(target.because.reason.value))
+        for target in route.targets
+        if target.cluster in reachable
     ]
-    levels: list[Sequence[WeightedLocality]] = [first] if first else []
+    levels: list[Sequence[WeightedLocality]] = [targets] if targets else []
     levels += [
-        (WeightedLocality(FULL_WEIGHT, reached[each.cluster], _why(each.because.reason, rank)),)
-        for rank, each in enumerate(route.fallbacks, start=1)
-        if each.cluster in reached
+        (WeightedLocality(FULL_WEIGHT, reachable[fallback.cluster], _why(fallback.because.reason, rank)),)
+        for rank, fallback in enumerate(route.fallbacks, start=1)
+        if fallback.cluster in reachable
     ]
     del levels[_MAX_LEVELS:]
-    if own is not None and own not in [share.place for level in levels for share in level]:
-        levels.append((WeightedLocality(FULL_WEIGHT, own, _exclusion_reason(route, cluster)),))
+    if local is not None and local not in [share.place for level in levels for share in level]:
+        levels.append((WeightedLocality(FULL_WEIGHT, local, _exclusion_reason(route, cluster)),))
     return levels
 
 
@@ -250,9 +271,11 @@ def make_peer_lookup(places: Places, doors: GatewaysByCluster) -> Peers:
 
     @cache
     def behind(cluster: ClusterName, serving: tuple[str, ...]) -> ClusterLocality | None:
-        edge, at = doors.get(cluster, ()), places.get(cluster) or Locality()
-        gateways = tuple(address for name, addresses in edge if name in serving for address in addresses)
-        return peer_cluster_locality(cluster, at.region, at.zone, gateways) if gateways else None
+        cluster_gateways, locality = doors.get(cluster, ()), places.get(cluster) or Locality()
+        gateways = tuple(
+            address for name, addresses in cluster_gateways if name in serving for address in addresses
+        )
+        return peer_cluster_locality(cluster, locality.region, locality.zone, gateways) if gateways else None
 
     return behind
 
@@ -260,6 +283,10 @@ def make_peer_lookup(places: Places, doors: GatewaysByCluster) -> Peers:
 def _exclusion_reason(route: Route, cluster: ClusterName) -> ShareReason:
     """Return the reason why the plan excludes a cluster, which then gets the lowest priority."""
     return next(
-        (ShareReason(each.because.reason.value) for each in route.excluded if each.cluster == cluster),
+        (
+            ShareReason(exclusion.because.reason.value)
+            for exclusion in route.excluded
+            if exclusion.cluster == cluster
+        ),
         ShareReason(),
     )

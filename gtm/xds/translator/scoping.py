@@ -50,25 +50,25 @@ class Scopes:
     def restricted(self) -> dict[ClusterName, ClusterScope]:
         """The scopes of the clusters that may not see everything."""
         egress = read_egress_hosts(self.world.documents_of(Sidecar).values())
-        scopes = (cluster_scope(each, egress) for each in self.world.clusters().values())
-        is_private = any("~" in (each.spec.export_to or ()) for each in self.with_export_to)
-        return {each.name: each for each in scopes if each.is_restricted or is_private}
+        scopes = (cluster_scope(cluster, egress) for cluster in self.world.clusters().values())
+        is_private = any("~" in (document.spec.export_to or ()) for document in self.with_export_to)
+        return {scope.name: scope for scope in scopes if scope.is_restricted or is_private}
 
     @cached_property
     def with_export_to(self) -> list[GlobalService | ServiceEntry | Rule]:
         kinds = (GlobalService, ServiceEntry, VirtualService, DestinationRule)
-        found = self.world.documents_of(*kinds).values()
-        return [each for each in found if isinstance(each, kinds) and each.spec.export_to]
+        documents = self.world.documents_of(*kinds).values()
+        return [document for document in documents if isinstance(document, kinds) and document.spec.export_to]
 
     @cached_property
     def documents(self) -> dict[ServiceKey, GlobalService]:
-        found = self.world.documents_of(GlobalService).values()
-        return {each.service: each for each in found if isinstance(each, GlobalService)}
+        documents = self.world.documents_of(GlobalService).values()
+        return {document.service: document for document in documents if isinstance(document, GlobalService)}
 
     @cached_property
     def declarations(self) -> dict[ServiceKey, list[Declaration]]:
         entries = self.world.documents_of(ServiceEntry).values()
-        external = entry_declarations(each for each in entries if isinstance(each, ServiceEntry))
+        external = entry_declarations(entry for entry in entries if isinstance(entry, ServiceEntry))
         return {
             key: [service_declaration(self.documents[key])] if key in self.documents else external[key.name]
             for key in self.catalog.services
@@ -78,11 +78,13 @@ class Scopes:
     def used_by_patches(self) -> frozenset[ServiceKey]:
         """The services that EnvoyFilters call, such as an external authorizer."""
         values = (patch.value for patch in self.catalog.shared.patches.ordered if patch.value is not None)
-        text = b" ".join(each.SerializeToString() for each in values)
-        found = {name.decode() for name in _EGRESS_CLUSTER.findall(text)}
+        text = b" ".join(value.SerializeToString() for value in values)
+        called_names = {name.decode() for name in _EGRESS_CLUSTER.findall(text)}
         # The length byte before a serialised string may look like its first character.
         return frozenset(
-            key for key, parts in self.catalog.services.items() if any(n.endswith(parts.name) for n in found)
+            key
+            for key, parts in self.catalog.services.items()
+            if any(name.endswith(parts.name) for name in called_names)
         )
 
 
@@ -136,117 +138,132 @@ def scope_catalog(
     visible = frozenset(
         key
         for key, declared in scopes.declarations.items()
-        if not all(scope.why_hidden(each, is_exporter=key in exported) for each in declared)
+        if not all(scope.why_hidden(declaration, is_exporter=key in exported) for declaration in declared)
     )
-    seen, public = _catalog_for_callers(scopes, scope, visible, before), _public_services(scopes, scope)
+    for_callers, public = (
+        _catalog_for_callers(scopes, scope, visible, before),
+        _public_services(scopes, scope),
+    )
     findings = whole.findings
-    if conflict := _conflict(whole, seen):
-        why = f"it would change the protocol or session persistence of {conflict}"
-        seen, findings = whole, (*findings, f"{cluster}: exportTo of rules is ignored, because {why}")
+    if conflict := _conflict(whole, for_callers):
+        reason = f"it would change the protocol or session persistence of {conflict}"
+        for_callers, findings = (
+            whole,
+            (*findings, f"{cluster}: exportTo of rules is ignored, because {reason}"),
+        )
     for_clients = public.union(*(_destinations(whole.services[key].service) for key in public))
     needed = for_clients.union(
-        exported, visible, scopes.used_by_patches, *(_destinations(seen.services[k].service) for k in visible)
+        exported,
+        visible,
+        scopes.used_by_patches,
+        *(_destinations(for_callers.services[k].service) for k in visible),
     )
     split = splits.hosts_in(cluster) if splits else {}
-    seen_split = split if seen is whole else read_subset_splits(seen, plan, None).hosts_in(cluster)
+    caller_split = (
+        split if for_callers is whole else read_subset_splits(for_callers, plan, None).hosts_in(cluster)
+    )
     services = {}
     for key, parts in whole.services.items():
         if key in needed:
-            inner = seen.services[key]
+            caller_parts = for_callers.services[key]
             hosts = _routes(
                 split.get(key, parts.hosts),
-                seen_split.get(key, inner.hosts) if key in visible else None,
+                caller_split.get(key, caller_parts.hosts) if key in visible else None,
                 is_public=key in public,
             )
-            entrances = tuple(
-                _entrance(own, theirs if key in visible else None, is_public=key in public)
-                for own, theirs in zip(parts.entrances, inner.entrances, strict=True)
+            tcp_listeners = tuple(
+                _entrance(listener, caller_listener if key in visible else None, is_public=key in public)
+                for listener, caller_listener in zip(parts.entrances, caller_parts.entrances, strict=True)
             )
             # Public clients share the egress clusters with local callers, and keep every DestinationRule.
-            shared = parts if key in for_clients else _with_egress_clusters(parts, inner)
-            services[key] = replace(shared, hosts=hosts, entrances=entrances)
+            shared = parts if key in for_clients else _with_egress_clusters(parts, caller_parts)
+            services[key] = replace(shared, hosts=hosts, entrances=tcp_listeners)
     return ScopedCatalog(
         catalog=replace(_with_services(whole, services), findings=findings),
         scope=scope,
         visible=visible,
-        for_callers=seen,
+        for_callers=for_callers,
         reports=scopes.world.services,
         scopes=scopes,
         splits=splits,
     )
 
 
-def _with_services(whole: Catalog, services: Mapping[ServiceKey, ServiceParts]) -> Catalog:
+def _with_services(catalog: Catalog, services: Mapping[ServiceKey, ServiceParts]) -> Catalog:
     """Return a catalog with these services, and only their telemetry and WasmPlugins."""
     telemetries = tuple(dict.fromkeys(parts.service.telemetry for parts in services.values()))
-    plugins = whole.plugins
-    by_service = {key: own for key, own in plugins.by_service.items() if key in services}
+    plugins = catalog.plugins
+    by_service = {key: selected for key, selected in plugins.by_service.items() if key in services}
     if len(by_service) < len(plugins.by_service):
         used = plugins.public.union(*by_service.values())
-        ordered = tuple(each for each in plugins.ordered if each[1] in used)
+        ordered = tuple(entry for entry in plugins.ordered if entry[1] in used)
         plugins = replace(plugins, ordered=ordered, by_service=by_service)
-    telemetry = replace(whole.telemetry, services=telemetries)
-    return replace(whole, services=services, telemetry=telemetry, plugins=plugins)
+    telemetry = replace(catalog.telemetry, services=telemetries)
+    return replace(catalog, services=services, telemetry=telemetry, plugins=plugins)
 
 
 def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
-    found = {key for key, parts in services.items() if parts.hosts.guests}
+    public = {key for key, parts in services.items() if parts.hosts.guests}
     with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
         spec = scopes.documents[key].spec
-        named = (*spec.routing.order, *spec.routing.weights, *(each.cluster for each in spec.targets or ()))
+        named = (
+            *spec.routing.order,
+            *spec.routing.weights,
+            *(target.cluster for target in spec.targets or ()),
+        )
         if scope.imports_namespace(key.namespace) or scope.name in {*services[key].exporters, *named}:
-            found.add(key)
+            public.add(key)
     # Otherwise a wildcard would route a missing host's clients to the wrong service.
     served = (
-        host for key in found for host in (*with_hosts.get(key, ()), *services[key].service.hosts.attached)
+        host for key in public for host in (*with_hosts.get(key, ()), *services[key].service.hosts.attached)
     )
     wildcards = [host for host in served if "*" in host]
-    return found | {key for key, own in with_hosts.items() if matches_host(wildcards, own)}
+    return public | {key for key, hosts in with_hosts.items() if matches_host(wildcards, hosts)}
 
 
 def _destinations(service: Service) -> Iterator[ServiceKey]:
     """Yield the services that a service's rules route or mirror to."""
     for rule in service.http_rules:
-        yield from (each.service for each in rule.destinations if each.service)
-        yield from (each.service for each in rule.mirrors)
+        yield from (destination.service for destination in rule.destinations if destination.service)
+        yield from (mirror.service for mirror in rule.mirrors)
     for port in service.ports:
         for tcp_rule in port.tcp_routes:
             yield from (destination.service for destination in tcp_rule.destinations if destination.service)
 
 
-def _routes(own: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool) -> VirtualHosts:
+def _routes(hosts: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool) -> VirtualHosts:
     egress = for_callers.egress if for_callers else b""
-    return replace(own, egress=egress, public=own.public if is_public else b"")
+    return replace(hosts, egress=egress, public=hosts.public if is_public else b"")
 
 
 def _entrance(
-    own: TcpListenerParts, for_callers: TcpListenerParts | None, *, is_public: bool
+    listener: TcpListenerParts, for_callers: TcpListenerParts | None, *, is_public: bool
 ) -> TcpListenerParts:
-    inner = for_callers or TcpListenerParts()
+    caller_parts = for_callers or TcpListenerParts()
     if is_public:
-        return replace(own, egress=inner.egress)
-    return replace(own, egress=inner.egress, public=b"", listener=inner.listener)
+        return replace(listener, egress=caller_parts.egress)
+    return replace(listener, egress=caller_parts.egress, public=b"", listener=caller_parts.listener)
 
 
 def _with_egress_clusters(parts: ServiceParts, source: ServiceParts) -> ServiceParts:
     if source is parts:
         return parts
-    egress = {each.egress.name: each.egress for each in source.narrower}
-    narrower = tuple(
-        replace(each, egress=egress.get(each.egress.name, each.egress)) for each in parts.narrower
+    egress = {variant.egress.name: variant.egress for variant in source.narrower}
+    variants = tuple(
+        replace(variant, egress=egress.get(variant.egress.name, variant.egress)) for variant in parts.narrower
     )
-    return replace(parts, egress=source.egress, narrower=narrower)
+    return replace(parts, egress=source.egress, narrower=variants)
 
 
 def _catalog_for_callers(
     scopes: Scopes, scope: ClusterScope, visible: Collection[ServiceKey], before: ScopedCatalog | None
 ) -> Catalog:
     """Return the catalog without the rules that `exportTo` hides from the cluster's callers."""
-    rules = (each for each in scopes.with_export_to if isinstance(each, Rule) and scope.hides_rule(each))
+    rules = (rule for rule in scopes.with_export_to if isinstance(rule, Rule) and scope.hides_rule(rule))
     # Hiding the rules of a service that the cluster does not get would only cost time.
     unused = {
         name
@@ -266,11 +283,13 @@ def _catalog_for_callers(
     return scopes.without_rules[keys]
 
 
-def _conflict(whole: Catalog, seen: Catalog) -> ServiceKey | None:
+def _conflict(whole: Catalog, for_callers: Catalog) -> ServiceKey | None:
     """Return a service that would need other listeners or pinned clusters without the hidden rules."""
-    for key, parts in whole.services.items() if seen is not whole else ():
-        other = seen.services[key]
-        if len(other.entrances) != len(parts.entrances) or len(other.pinned) > len(parts.pinned):
+    for key, parts in whole.services.items() if for_callers is not whole else ():
+        caller_parts = for_callers.services[key]
+        if len(caller_parts.entrances) != len(parts.entrances) or len(caller_parts.pinned) > len(
+            parts.pinned
+        ):
             return key
     return None
 
@@ -288,7 +307,9 @@ def _without_rules(world: World, hidden: Mapping[DocumentKey, Rule]) -> World:
         if isinstance(rule, VirtualService):
             documents = documents.delete(key)
             continue
-        subsets = tuple(each.model_copy(update={"traffic_policy": None}) for each in rule.spec.subsets or ())
+        subsets = tuple(
+            subset.model_copy(update={"traffic_policy": None}) for subset in rule.spec.subsets or ()
+        )
         spec = rule.spec.model_copy(
             update={"traffic_policy": TrafficPolicyPart(), "subsets": subsets or None}
         )

@@ -64,41 +64,41 @@ def next_imports(
     The export of a lost or forbidden cluster stays in effect, but its directly reached endpoints are removed.
     """
     profiles = world.profiles
-    same = (declared, lost) == (before.declared, before.lost) and profiles is before.profiles
-    bases: dict[ServiceKey, _ImportInputs] = {}
+    same_clusters = (declared, lost) == (before.declared, before.lost) and profiles is before.profiles
+    inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
-    if same and services is before.services and world.endpoints is before.endpoints:
+    if same_clusters and services is before.services and world.endpoints is before.endpoints:
         changed = changed_keys(world.services, before.reports)
         if all(key in world.services for key in changed):
-            keys, bases, resources = changed, dict(before.bases), dict(before.resources)
+            keys, inputs_by_service, resources = changed, dict(before.bases), dict(before.resources)
     for key in keys:
         reports = world.services[key]
         shards, policy = world.endpoints.get(key, _NO_SHARDS), services.get(key)
         forbidden = frozenset(cluster for cluster in reports if forbids(key, cluster))
-        basis = before.bases.get(key)
-        known = before.resources.get(basis.name) if basis else None
+        inputs = before.bases.get(key)
+        resource = before.resources.get(inputs.name) if inputs else None
         if (
-            not same
-            or basis is None
-            or not (basis.reports is reports and basis.shards is shards and basis.service is policy)
-            or basis.forbidden != forbidden
+            not same_clusters
+            or inputs is None
+            or not (inputs.reports is reports and inputs.shards is shards and inputs.service is policy)
+            or inputs.forbidden != forbidden
         ):
-            basis = _ImportInputs(str(key), reports, shards, policy, forbidden)
-            made = _import(key, basis, declared, lost, profiles)
-            known = made if made is None or known != made else known
-        bases[key] = basis
-        if known is not None:
-            resources[known.name] = known
+            inputs = _ImportInputs(str(key), reports, shards, policy, forbidden)
+            rebuilt = _import(key, inputs, declared, lost, profiles)
+            resource = rebuilt if rebuilt is None or resource != rebuilt else resource
+        inputs_by_service[key] = inputs
+        if resource is not None:
+            resources[resource.name] = resource
         else:
-            resources.pop(basis.name, None)
+            resources.pop(inputs.name, None)
     unchanged = resources == before.resources
     return Imports(
         resources=before.resources if unchanged else resources,
         profiles=profiles,
         declared=declared,
         lost=lost,
-        bases=bases,
+        bases=inputs_by_service,
         services=services,
         reports=world.services,
         endpoints=world.endpoints,
@@ -107,47 +107,47 @@ def next_imports(
 
 def _import(
     key: ServiceKey,
-    basis: _ImportInputs,
+    inputs: _ImportInputs,
     declared: frozenset[ClusterName],
     lost: frozenset[ClusterName],
     profiles: Mapping[ClusterName, ClusterProfile],
 ) -> Resource | None:
     exports = {
-        name: one.export
-        for name, one in basis.reports.items()
-        if isinstance(one.export, Export) and name in declared
+        name: report.export
+        for name, report in inputs.reports.items()
+        if isinstance(report.export, Export) and name in declared
     }
     if not exports:
         return None
     merged = merge_exports(exports)
-    places = dict(_gateway_ports(basis.service)) if basis.service else {}
+    gateway_ports = dict(_gateway_ports(inputs.service)) if inputs.service else {}
     ports = tuple(
         ImportedPort(
             port=port.port,
             name=port.name,
             transport=port.transport,
             app_protocol=port.app_protocol,
-            at=places.get(port.port) if port.transport == "TCP" else None,
+            at=gateway_ports.get(port.port) if port.transport == "TCP" else None,
         )
         for port in merged.ports
     )
-    first = merged.oldest
-    public = basis.service is not None and basis.service.hosts.public
-    told = Import(
+    oldest = merged.oldest
+    public = inputs.service is not None and inputs.service.hosts.public
+    service_import = Import(
         clusters=merged.clusters,
         ports=ports,
-        headless=first.headless,
-        affinity_s=first.affinity_s,
-        labels=first.labels,
-        annotations=first.annotations,
-        ip_families=merged.ip_families if first.headless else (),
-        internal_traffic_policy=first.internal_traffic_policy,
-        traffic_distribution=first.traffic_distribution,
+        headless=oldest.headless,
+        affinity_s=oldest.affinity_s,
+        labels=oldest.labels,
+        annotations=oldest.annotations,
+        ip_families=merged.ip_families if oldest.headless else (),
+        internal_traffic_policy=oldest.internal_traffic_policy,
+        traffic_distribution=oldest.traffic_distribution,
         conflicts=merged.conflicts,
-        direct=dict(_direct(basis, exports, lost | basis.forbidden)) if first.headless else {},
+        direct=dict(_direct(inputs, exports, lost | inputs.forbidden)) if oldest.headless else {},
         public=dict(_public(exports.keys() - lost, profiles)) if public else {},
     )
-    return make_import(key, told)
+    return make_import(key, service_import)
 
 
 def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
@@ -160,17 +160,17 @@ def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
 
 
 def _direct(
-    basis: _ImportInputs, exports: Mapping[ClusterName, Export], lost: frozenset[ClusterName]
+    inputs: _ImportInputs, exports: Mapping[ClusterName, Export], lost: frozenset[ClusterName]
 ) -> Iterator[tuple[str, DirectEndpoints]]:
     for cluster in sorted(exports.keys() - lost):
-        found = {
+        endpoints = {
             (endpoint.hostname, endpoint.address)
-            for (name, _), shard in basis.shards.items()
+            for (name, _), shard in inputs.shards.items()
             if name == cluster
             for endpoint in shard.endpoints
         }
-        numbers = {port.name: port.target or port.port for port in exports[cluster].ports}
-        yield cluster, DirectEndpoints(ports=numbers, endpoints=tuple(sorted(found)))
+        target_ports = {port.name: port.target or port.port for port in exports[cluster].ports}
+        yield cluster, DirectEndpoints(ports=target_ports, endpoints=tuple(sorted(endpoints)))
 
 
 def _public(
@@ -178,15 +178,19 @@ def _public(
 ) -> Iterator[tuple[str, tuple[PublicGatewayPort, ...]]]:
     """Yield each cluster's public gateway addresses. Invalid ones are skipped to protect other clusters."""
     for cluster in sorted(clusters):
-        found: dict[int, set[str]] = {}
+        addresses_by_port: dict[int, set[str]] = {}
         for gateway in profiles[cluster].gateways if cluster in profiles else ():
             port = gateway.ports.public
-            addresses = [one for one in gateway.addresses if is_valid_endpoint(one, port) and "%" not in one]
+            addresses = [
+                address
+                for address in gateway.addresses
+                if is_valid_endpoint(address, port) and "%" not in address
+            ]
             if addresses and not gateway.is_foreign:
-                found.setdefault(port, set()).update(addresses)
-        if found:
-            doors = (
-                PublicGatewayPort(port=port, addresses=tuple(sorted(each)))
-                for port, each in sorted(found.items())
+                addresses_by_port.setdefault(port, set()).update(addresses)
+        if addresses_by_port:
+            public_ports = (
+                PublicGatewayPort(port=port, addresses=tuple(sorted(port_addresses)))
+                for port, port_addresses in sorted(addresses_by_port.items())
             )
-            yield cluster, tuple(doors)
+            yield cluster, tuple(public_ports)

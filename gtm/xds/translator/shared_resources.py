@@ -149,7 +149,11 @@ class CatalogInputs:
 
 def _dns_only_clusters(world: World) -> frozenset[ClusterName]:
     """Return the clusters that are known to have no gateway of gtm's, and so need no trust bundle."""
-    external = (name for name, each in world.profiles.items() if all(one.is_foreign for one in each.gateways))
+    external = (
+        name
+        for name, profile in world.profiles.items()
+        if all(gateway.is_foreign for gateway in profile.gateways)
+    )
     return world.agentless_clusters().union(external)
 
 
@@ -191,35 +195,42 @@ def read_catalog(
 def _rebuild_catalog(
     world: World,
     sources: CatalogInputs,
-    territory: ClientAddressRanges | None,
+    client_ranges: ClientAddressRanges | None,
     before: Catalog | None,
     changed: set[ServiceKey],
 ) -> Catalog:
     """Rebuild the catalog. `changed` lists the services whose exports differ from `before`."""
-    memo, anchors = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
-    partners = read_partners(world.federations(), anchors.federated)
-    clients = read_client_localities(world.client_map(), territory, before.clients if before else None)
+    memo, bundles = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
+    partners = read_partners(world.federations(), bundles.federated)
+    clients = read_client_localities(world.client_map(), client_ranges, before.clients if before else None)
     ir_services, conflicts = translate_services(world, clients.localities, memo)
-    silent = [
-        name for name in world.clusters() if name not in anchors.domains and name not in sources.dns_only
+    untrusted = [
+        name for name in world.clusters() if name not in bundles.domains and name not in sources.dns_only
     ]
-    unproved = [f"{name}: excluded from all routes because it has no trust bundle" for name in silent]
+    trust_findings = [
+        f"{name}: excluded from all routes because it has no trust bundle" for name in untrusted
+    ]
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
     services = _all_parts(
-        map(plugins.close_passthrough, ir_services), patches, world, anchors, before, changed
+        map(plugins.close_passthrough, ir_services), patches, world, bundles, before, changed
     )
-    secured = [held for parts in services.values() for held in parts.secured]
-    entered = [held for parts in services.values() for held in parts.entered]
-    shared = patch_shared_resources(patches, ir_services, secured, entered, memo)
+    jwt_policies = [security for parts in services.values() for security in parts.secured]
+    public_jwt = [security for parts in services.values() for security in parts.entered]
+    shared = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
     return Catalog(
         services=services,
         places={name: _place(document) for name, document in world.clusters().items()},
-        anchors=anchors,
-        secrets=memo.call("", _validators, anchors, partners),
-        callers=anchors.gateways,
+        anchors=bundles,
+        secrets=memo.call("", _validators, bundles, partners),
+        callers=bundles.gateways,
         partners=partners,
-        findings=(*anchors.findings, *conflicts, *unproved, *([clients.finding] if clients.finding else [])),
+        findings=(
+            *bundles.findings,
+            *conflicts,
+            *trust_findings,
+            *([clients.finding] if clients.finding else []),
+        ),
         clients=clients,
         idle=_idle(services),
         shared=shared,
@@ -263,7 +274,10 @@ def _all_parts(
 
 def _idle(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
     return tuple(
-        f"{key}: {part}" for key, parts in services.items() if parts.narrower for part in _missing(parts)
+        f"{key}: {message}"
+        for key, parts in services.items()
+        if parts.narrower
+        for message in _missing(parts)
     )
 
 
@@ -271,10 +285,10 @@ def _outcomes(shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]
     return patch_problems(shared.patches, [shared.tally, *(parts.tally for parts in services.values())])
 
 
-def _same_inputs(before: Catalog, sources: CatalogInputs, territory: ClientAddressRanges | None) -> bool:
+def _same_inputs(before: Catalog, sources: CatalogInputs, ranges: ClientAddressRanges | None) -> bool:
     """Return whether documents, bundles and the gateway count are unchanged. Exporters are not compared."""
     old = before.sources
-    same = before.clients.territory is territory and old.gateways == sources.gateways
+    same = before.clients.territory is ranges and old.gateways == sources.gateways
     return (
         same
         and old.trust == sources.trust
@@ -294,9 +308,9 @@ def _read_telemetry(world: World, services: Iterable[Service]) -> FleetTelemetry
 
 def _missing(parts: ServiceParts) -> Iterator[str]:
     """Yield a message for each subset or port of the service that no cluster has."""
-    for part in parts.narrower:
-        if lack := _lack(part.subset, part.port, part.unfit, parts.exporters):
-            yield lack
+    for variant in parts.narrower:
+        if message := _lack(variant.subset, variant.port, variant.unfit, parts.exporters):
+            yield message
 
 
 def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> str:
@@ -312,13 +326,18 @@ def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: froz
     return f"no cluster's endpoints have port {port}"
 
 
-def _services_with_changed_exports(before: Catalog, seen: Reports, now: Reports) -> Iterator[ServiceKey]:
+def _services_with_changed_exports(
+    before: Catalog, previous: Reports, current: Reports
+) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
-    for key in changed_keys(now, seen) if seen else before.services:
-        parts, reports = before.services.get(key), now.get(key)
+    for key in changed_keys(current, previous) if previous else before.services:
+        parts, reports = before.services.get(key), current.get(key)
         if parts is not None and (
             parts.exporters != frozenset(reports or ())
-            or any(part.unfit != _unfit(part.subset, part.port, reports or {}) for part in parts.narrower)
+            or any(
+                variant.unfit != _unfit(variant.subset, variant.port, reports or {})
+                for variant in parts.narrower
+            )
             or parts.service.has_multi_port_endpoints != _has_several_ports(parts.service, reports or {})
         ):
             yield key
@@ -337,12 +356,12 @@ def _unfit(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport])
 
 
 def _is_idle(subset: str, report: ServiceReport) -> bool:
-    found = [part.healthy for part in report.localities if part.subset == subset]
-    return bool(found) and not any(found)
+    healthy_counts = [locality.healthy for locality in report.localities if locality.subset == subset]
+    return bool(healthy_counts) and not any(healthy_counts)
 
 
 def _lacks(port: int, report: ServiceReport) -> bool:
-    return bool(report.ports) and all(each.port != port for each in report.ports)
+    return bool(report.ports) and all(reported.port != port for reported in report.ports)
 
 
 def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceReport]) -> bool:
@@ -366,10 +385,10 @@ def _parts(
     )
     peers = tuple(sorted(anchors.domains.keys() & exporters))
     unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _subsets_and_ports(service)}
-    own = patches.of(service.key)
-    if before is not None and before.service == service and before.patches == own:
+    own_patches = patches.of(service.key)
+    if before is not None and before.service == service and before.patches == own_patches:
         same = before.exporters == exporters and before.peers == peers
-        if same and {(part.subset, part.port): part.unfit for part in before.narrower} == unfit:
+        if same and {(variant.subset, variant.port): variant.unfit for variant in before.narrower} == unfit:
             return before
     if before is not None and before.service == service and not before.patches:
         hosts = before.hosts
@@ -395,16 +414,16 @@ def _parts(
         ),
         narrower=tuple(_narrower_parts(service, peers, unfit)),
     )
-    parts = _patched(parts, own, patches.targets[service.key]) if own else parts
+    parts = _patched(parts, own_patches, patches.targets[service.key]) if own_patches else parts
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
     originals, fleet = (
-        (parts.egress, *(each.egress for each in parts.narrower)),
+        (parts.egress, *(variant.egress for variant in parts.narrower)),
         parts.service.session_persistence.clusters,
     )
-    pinned = (copy for each in originals for copy in session_persistence.pinned_clusters(each, fleet))
+    pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
     return replace(parts, pinned=tuple(pinned))
 
 
@@ -428,46 +447,50 @@ def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
             yield subset, port.id
 
 
-def _patched(parts: ServiceParts, patches: tuple[Patch, ...], subject: PatchTarget) -> ServiceParts:
-    tally = PatchResults()
+def _patched(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
+    results = PatchResults()
 
     def amended(resource: Resource, port: int = 0) -> Resource:
-        return patch_cluster(resource, subject.for_port(port or subject.port), patches, tally)
+        return patch_cluster(resource, target.for_port(port or target.port), patches, results)
 
     # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
-    first = subject.for_port(subject.port)
-    on_hosts = tuple(patch for patch in patches if patch.covers(first))
+    first_port = target.for_port(target.port)
+    on_hosts = tuple(patch for patch in patches if patch.covers(first_port))
 
     return replace(
         parts,
         egress=amended(parts.egress),
         local=amended(parts.local),
-        hosts=patch_virtual_hosts(parts.hosts, first, on_hosts, tally),
+        hosts=patch_virtual_hosts(parts.hosts, first_port, on_hosts, results),
         narrower=tuple(
-            replace(each, egress=amended(each.egress, each.port), local=amended(each.local, each.port))
-            for each in parts.narrower
+            replace(
+                variant,
+                egress=amended(variant.egress, variant.port),
+                local=amended(variant.local, variant.port),
+            )
+            for variant in parts.narrower
         ),
         patches=patches,
-        tally=tally,
+        tally=results,
     )
 
 
 def _place(document: Cluster) -> Locality:
-    part = document.spec.locality
-    return Locality(part.region, part.zone, part.sub_zone)
+    locality = document.spec.locality
+    return Locality(locality.region, locality.zone, locality.sub_zone)
 
 
 def _validators(anchors: GatewayTrustBundles, partners: Iterable[Partner]) -> dict[str, Resource]:
-    found = [
+    validators = [
         secrets.validator(
             names.peer_trust(name), {domain: anchors.pem[domain]}, [names.gateway_id(domain, name)]
         )
         for name, domain in anchors.domains.items()
     ]
     if anchors.pem:
-        found.append(secrets.validator(names.INGRESS_TRUST, anchors.pem))
+        validators.append(secrets.validator(names.INGRESS_TRUST, anchors.pem))
     if anchors.domains:
         gateways = {domain: anchors.pem[domain] for domain in anchors.domains.values()}
-        found.append(secrets.validator(names.GATEWAY_TRUST, gateways, anchors.gateways))
-    found += partner_validators(partners)
-    return {resource.name: resource for resource in found}
+        validators.append(secrets.validator(names.GATEWAY_TRUST, gateways, anchors.gateways))
+    validators += partner_validators(partners)
+    return {resource.name: resource for resource in validators}

@@ -41,7 +41,7 @@ class FleetSidecars:
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
             mesh_trust_domains=tuple(
-                each.trust_domain for each in self.identity.spec.meshes if each.covers(cluster)
+                mesh.trust_domain for mesh in self.identity.spec.meshes if mesh.covers(cluster)
             ),
             fleet_trust=self.trust,
         )
@@ -56,7 +56,11 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecars | None:
     """Return the fleet's inbound ports, or None without a WorkloadIdentity or without any `ingress`."""
     identity, documents = world.workload_identity(), DocumentsByKind(world, memo)
     trust = read_workload_trust(identity, world.clusters().values())
-    if identity is None or trust is None or not any(each.spec.ingress for each in documents.of(Sidecar)):
+    if (
+        identity is None
+        or trust is None
+        or not any(sidecar.spec.ingress for sidecar in documents.of(Sidecar))
+    ):
         return None
     ports = memo.call(
         "",

@@ -36,7 +36,7 @@ class SubsetSplits:
 
     def hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
-        found = {}
+        hosts = {}
         for key, targets in self.affected.items():
             weights = tuple(
                 (target, split.old, split.new, split.weights[cluster])
@@ -46,8 +46,8 @@ class SubsetSplits:
             if weights:
                 if (key, weights) not in self._built:
                     self._built[key, weights] = _build(self.catalog, self.catalog.services[key], weights)
-                found[key] = self._built[key, weights]
-        return found
+                hosts[key] = self._built[key, weights]
+        return hosts
 
 
 def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits | None) -> SubsetSplits:
@@ -90,10 +90,10 @@ def _build(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHo
     )
     if not parts.patches:
         return hosts
-    subject = catalog.shared.patches.targets[service.key]
-    first = subject.for_port(subject.port)
-    patches = [patch for patch in parts.patches if patch.covers(first)]
-    return patch_virtual_hosts(hosts, first, patches, PatchResults())
+    target = catalog.shared.patches.targets[service.key]
+    first_port = target.for_port(target.port)
+    patches = [patch for patch in parts.patches if patch.covers(first_port)]
+    return patch_virtual_hosts(hosts, first_port, patches, PatchResults())
 
 
 def _split_port(service: Service, port: Port, weights: Weights) -> Port:
@@ -109,12 +109,14 @@ def _split_port(service: Service, port: Port, weights: Weights) -> Port:
 def _split_rule(rule: Rule, service: Service, port: Port, weights: Weights) -> Rule:
     if rule.redirect is not None or rule.direct_response is not None:
         return rule
-    written = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
-    split = [part for each in written for part in _split_destination(each, weights)]
-    if [each.subset for each in split] == [each.subset for each in written]:
+    original = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
+    split = [share for destination in original for share in _split_destination(destination, weights)]
+    if [share.subset for share in split] == [share.subset for share in original]:
         return rule
-    divisor = 1 + sum(each.weight for each in split) // (_MAX_TOTAL_WEIGHT - len(split))
-    return replace(rule, destinations=tuple(replace(d, weight=max(1, d.weight // divisor)) for d in split))
+    divisor = 1 + sum(share.weight for share in split) // (_MAX_TOTAL_WEIGHT - len(split))
+    return replace(
+        rule, destinations=tuple(replace(share, weight=max(1, share.weight // divisor)) for share in split)
+    )
 
 
 def _split_destination(destination: Destination, weights: Weights) -> Iterator[Destination]:

@@ -83,7 +83,7 @@ def prepare_translation(
 
     `territory` is the result of a file-based client map.
     """
-    doors = (
+    gateways = (
         before.doors
         if before and before.plan.clusters == plan.clusters
         else gateway_addresses_by_cluster(plan)
@@ -91,13 +91,13 @@ def prepare_translation(
     catalog = read_catalog(
         world, before.catalog if before else None, before.reports if before else {}, territory
     )
-    doors = before.doors if before and before.doors == doors else doors
+    gateways = before.doors if before and before.doors == gateways else gateways
     return TranslationInput(
         catalog=catalog,
         reports=world.services,
         plan=plan,
-        doors=doors,
-        ways=_resolve_peers(catalog, plan, doors, before),
+        doors=gateways,
+        ways=_resolve_peers(catalog, plan, gateways, before),
         drained=fully_drained_clusters(world, plan.plan_time),
         splits=read_subset_splits(catalog, plan, before.splits if before else None),
         scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
@@ -107,7 +107,7 @@ def prepare_translation(
             if before and before.catalog is catalog
             else {key: parts.service for key, parts in catalog.services.items()},
             frozenset(catalog.places),
-            frozenset(name for name, one in plan.clusters.items() if one.liveness is Liveness.LOST),
+            frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
             before.imports if before else Imports(),
             catalog.forbids,
         ),
@@ -118,43 +118,45 @@ def _resolve_peers(
     catalog: Catalog, plan: RoutingPlan, doors: GatewaysByCluster, before: TranslationInput | None
 ) -> dict[ServiceKey, ServicePeers]:
     """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
-    same = before if before is not None and before.catalog.places == catalog.places else None
-    old, known = (same.ways, same.catalog.services) if same is not None else ({}, {})
+    reusable = before if before is not None and before.catalog.places == catalog.places else None
+    old, known = (reusable.ways, reusable.catalog.services) if reusable is not None else ({}, {})
     moved: set[ClusterName] = set()
-    if same is not None and same.doors is not doors:
-        moved = {name for name in {*same.doors, *doors} if same.doors.get(name) != doors.get(name)}
-    found, behind = {}, make_peer_lookup(catalog.places, doors)
+    if reusable is not None and reusable.doors is not doors:
+        moved = {name for name in {*reusable.doors, *doors} if reusable.doors.get(name) != doors.get(name)}
+    peers, find_peer = {}, make_peer_lookup(catalog.places, doors)
     keys: Iterable[ServiceKey] = catalog.services
-    if same is not None and same.catalog is catalog and not moved:
-        found, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, same.plan.services))
+    if reusable is not None and reusable.catalog is catalog and not moved:
+        peers, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, reusable.plan.services))
     for key in keys:
         parts = catalog.services.get(key)
         if parts is None or parts.service.is_external:
             continue
-        planned, was = plan.services.get(parts.name), old.get(key)
+        planned, previous = plan.services.get(parts.name), old.get(key)
         routing = catalog.routing.get(key, DEFAULT_ROUTING)
         if (
-            was is None
-            or was.planned is not planned
+            previous is None
+            or previous.planned is not planned
             or known.get(key) is not parts
-            or (was.routing is not routing and was.routing != routing)
+            or (previous.routing is not routing and previous.routing != routing)
             or (moved and not moved.isdisjoint(parts.peers))
         ):
-            was = None
-        found[key] = was or resolve_service_peers(planned, parts.peers, behind, routing)
-    return found
+            previous = None
+        peers[key] = previous or resolve_service_peers(planned, parts.peers, find_peer, routing)
+    return peers
 
 
 def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInput) -> frozenset[ClusterName]:
     """Return the clusters whose routes lost a target. They get their new assignments first."""
-    found = set()
+    sources = set()
     for key in changed_keys(after.ways, before.ways):
-        old, ways = before.ways.get(key), after.ways.get(key)
-        if old is None or ways is None or old.planned is None or ways.planned is None:
+        old, new = before.ways.get(key), after.ways.get(key)
+        if old is None or new is None or old.planned is None or new.planned is None:
             continue
-        for was, now in zip(old.planned.routes, ways.planned.routes, strict=False):
-            if was.targets is now.targets or was.source != now.source:
+        for old_route, new_route in zip(old.planned.routes, new.planned.routes, strict=False):
+            if old_route.targets is new_route.targets or old_route.source != new_route.source:
                 continue
-            if {each.cluster for each in was.targets} - {each.cluster for each in now.targets}:
-                found.add(now.source)
-    return frozenset(source.name for source in found if source.kind is SourceKind.CLUSTER)
+            if {target.cluster for target in old_route.targets} - {
+                target.cluster for target in new_route.targets
+            }:
+                sources.add(new_route.source)
+    return frozenset(source.name for source in sources if source.kind is SourceKind.CLUSTER)

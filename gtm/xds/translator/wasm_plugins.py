@@ -63,7 +63,7 @@ class WasmPlugins:
         if not self.by_service:
             return resource
         enabled = self._enabled_parts[resource.name == ListenerName.PUBLIC]
-        return resource_from_bytes(ROUTE, resource.name, [enabled[part] for part in resource.parts])
+        return resource_from_bytes(ROUTE, resource.name, [enabled[chunk] for chunk in resource.parts])
 
     def close_passthrough(self, service: Service) -> Service:
         """Deny TLS passthrough to the HTTP ports of a service, if it would bypass a fail-closed plugin."""
@@ -87,7 +87,10 @@ class WasmPlugins:
     @cached_property
     def _enabled_parts(self) -> tuple[SizeBoundedMemo[bytes], ...]:
         """Caches for the parts of the other route configurations, and for those of the public one."""
-        return tuple(SizeBoundedMemo(partial(_enable_in_part, self, on)) for on in (_NONE, self.public))
+        return tuple(
+            SizeBoundedMemo(partial(_enable_in_part, self, always_enabled))
+            for always_enabled in (_NONE, self.public)
+        )
 
 
 _NO_PLUGINS = WasmPlugins()
@@ -97,29 +100,33 @@ def read_wasm_plugins(world: World, memo: Memo) -> WasmPlugins:
     """Order the plugins by phase, then highest priority, then name, and match them to services."""
     if not world.documents_of(WasmPlugin):
         return _NO_PLUGINS
-    shelf = DocumentsByKind(world, memo)
-    documents = memo.call("", _in_order, shelf.of(WasmPlugin))
+    by_kind = DocumentsByKind(world, memo)
+    documents = memo.call("", _in_order, by_kind.of(WasmPlugin))
     index = memo.call("plugins", by_target, documents)
     selected = {
-        service.service: tuple(each.key for each in found)
-        for service in shelf.of(GlobalService)
-        if service.has_requests and (found := index.of(service))
+        service.service: tuple(plugin.key for plugin in plugins)
+        for service in by_kind.of(GlobalService)
+        if service.has_requests and (plugins := index.of(service))
     }
     return memo.call("", _assemble, documents, selected)
 
 
 def _in_order(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
-    return sorted(documents, key=lambda each: (_PHASES.index(each.spec.phase), -each.spec.priority, each.key))
+    return sorted(
+        documents, key=lambda plugin: (_PHASES.index(plugin.spec.phase), -plugin.spec.priority, plugin.key)
+    )
 
 
 def _assemble(
     documents: Sequence[WasmPlugin], selected: Mapping[ServiceKey, Sequence[DocumentKey]]
 ) -> WasmPlugins:
-    settings = {each.key: _settings(each) for each in documents}
+    settings = {plugin.key: _settings(plugin) for plugin in documents}
     by_service = {service: frozenset(map(settings.__getitem__, keys)) for service, keys in selected.items()}
-    public = frozenset(settings[each.key] for each in documents if selects_ingress_gateway(each))
+    public = frozenset(settings[plugin.key] for plugin in documents if selects_ingress_gateway(plugin))
     used = public.union(*by_service.values())
-    ordered = tuple((each.spec.phase, settings[each.key]) for each in documents if settings[each.key] in used)
+    ordered = tuple(
+        (plugin.spec.phase, settings[plugin.key]) for plugin in documents if settings[plugin.key] in used
+    )
     return WasmPlugins(ordered=ordered, by_service=by_service, public=public)
 
 
@@ -136,20 +143,20 @@ def _settings(document: WasmPlugin) -> PluginSettings:
         pull_always=always and not pinned,
         config=spec.config_json,
         root_id=spec.plugin_name,
-        env=tuple((each.name, each.value) for each in spec.vm_config.env),
+        env=tuple((variable.name, variable.value) for variable in spec.vm_config.env),
         fail_strategy=spec.fail_strategy,
     )
 
 
 def _fail_closed(plugins: Iterable[PluginSettings]) -> _Plugins:
-    return frozenset(each for each in plugins if not each.fails_open)
+    return frozenset(plugin for plugin in plugins if not plugin.fails_open)
 
 
 def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
     always = plugins.public if resource.name == ListenerName.PUBLIC else _NONE
     scoped = _NONE.union(*plugins.by_service.values()) - always
-    for carrier, manager in connection_managers(message):
+    for network_filter, manager in connection_managers(message):
         if resource.name == ListenerName.INGRESS and _serves_own_gateways(manager):
             continue  # the calling gateway has run the plugins
         for phase, plugin in plugins.ordered:
@@ -159,41 +166,45 @@ def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
         for _, plugin in plugins.ordered:
             if plugin in scoped and not plugin.fails_open:
                 manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_guard(plugin))
-        carrier.typed_config.CopyFrom(pack(manager))
+        network_filter.typed_config.CopyFrom(pack(manager))
     return make_resource(LISTENER, resource.name, message)
 
 
 def _serves_own_gateways(manager: HttpConnectionManager) -> bool:
     """Return whether an ingress filter chain admits only the fleet's gateways."""
-    return any(each.name == CALLERS_FILTER for each in manager.http_filters)
+    return any(http_filter.name == CALLERS_FILTER for http_filter in manager.http_filters)
 
 
 def _position(manager: HttpConnectionManager, phase: str) -> int:
     """Return the index at which a phase ends. The last phases end before the router."""
-    access = (ACCESS_FILTER, *(each.name for each in rbac_rewrites.build_rewrite_filters()))
+    access = (ACCESS_FILTER, *(http_filter.name for http_filter in rbac_rewrites.build_rewrite_filters()))
     following = {"AUTHN": (JWT_FILTER, *access), "AUTHZ": access}.get(phase, ())
-    found = (index for index, each in enumerate(manager.http_filters) if each.name.startswith(following))
-    return next(found, len(manager.http_filters) - 1)
+    positions = (
+        index
+        for index, http_filter in enumerate(manager.http_filters)
+        if http_filter.name.startswith(following)
+    )
+    return next(positions, len(manager.http_filters) - 1)
 
 
-def _enable_in_part(plugins: WasmPlugins, always: _Plugins, part: bytes) -> bytes:
-    message = route_pb2.RouteConfiguration.FromString(part)
+def _enable_in_part(plugins: WasmPlugins, always: _Plugins, chunk: bytes) -> bytes:
+    message = route_pb2.RouteConfiguration.FromString(chunk)
     changed = [_enable_in_host(host, plugins, always) for host in message.virtual_hosts]
-    return bytes(message.SerializeToString(deterministic=True)) if any(changed) else part
+    return bytes(message.SerializeToString(deterministic=True)) if any(changed) else chunk
 
 
 def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -> bool:
     """Enable each destination's plugins, except the `always` enabled ones. Return whether it has any."""
     needed = {name: plugins.of_cluster(name) - always for name in clusters_of(host)}
-    every = _NONE.union(*needed.values())
-    if not every:
+    all_needed = _NONE.union(*needed.values())
+    if not all_needed:
         return False
-    own = plugins.of_cluster(host.name) - always
-    uniform = all(each == own for each in needed.values())
+    host_plugins = plugins.of_cluster(host.name) - always
+    uniform = all(cluster_plugins == host_plugins for cluster_plugins in needed.values())
     # Envoy chooses the filters before JWT claims are known, and the claims can then select any route.
-    shared = every if uniform or any(route.match.dynamic_metadata for route in host.routes) else _NONE
+    shared = all_needed if uniform or any(route.match.dynamic_metadata for route in host.routes) else _NONE
     _configure(host, shared, _NONE)
-    guarded = _fail_closed(every)
+    guarded = _fail_closed(all_needed)
     for route in () if shared else host.routes:
         enabled = []
         for name, target in _targets(route):
@@ -202,7 +213,9 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -
         # A mirrored request bypasses the filters of its destination.
         mirrors = route.route.request_mirror_policies
         for index in reversed(range(len(mirrors))):
-            if not all(_fail_closed(needed.get(mirrors[index].cluster, _NONE)) <= each for each in enabled):
+            if not all(
+                _fail_closed(needed.get(mirrors[index].cluster, _NONE)) <= active for active in enabled
+            ):
                 del mirrors[index]
     return True
 
@@ -210,11 +223,11 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -
 def _targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteTarget]]:
     """Return a route's weighted clusters, or else the route itself, each with its Envoy cluster or ''."""
     weighted = route.route.weighted_clusters.clusters
-    return [(each.name, each) for each in weighted] or [(route.route.cluster, route)]
+    return [(cluster.name, cluster) for cluster in weighted] or [(route.route.cluster, route)]
 
 
-def _configure(part: VirtualHost | rbac_rewrites.RouteTarget, enabled: _Plugins, skipped: _Plugins) -> None:
+def _configure(target: VirtualHost | rbac_rewrites.RouteTarget, enabled: _Plugins, skipped: _Plugins) -> None:
     for plugin in enabled:
-        part.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))
+        target.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))
     for plugin in skipped:
-        part.typed_per_filter_config[plugin.guard_name].CopyFrom(pack(HTTPFault()))
+        target.typed_per_filter_config[plugin.guard_name].CopyFrom(pack(HTTPFault()))

@@ -90,23 +90,25 @@ def build_plaintext_auth_filters(services: Iterable[ServiceSecurity]) -> list[hc
 
 
 def _jwt_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm_pb2.HttpFilter]:
-    found = sorted({each.jwt_issuers for each in services if each.jwt_issuers}, key=_jwt_filter_name)
-    parts = []
-    for sources in found:
+    issuer_sets = sorted(
+        {service.jwt_issuers for service in services if service.jwt_issuers}, key=_jwt_filter_name
+    )
+    filters = []
+    for sources in issuer_sets:
         config = jwt_pb2.JwtAuthentication(bypass_cors_preflight=True)
         for source in sources:
-            kept = source if last or source.public_listener_only else replace(source, forward_token=True)
-            config.providers[source.name].CopyFrom(_provider(kept))
+            issuer = source if last or source.public_listener_only else replace(source, forward_token=True)
+            config.providers[source.name].CopyFrom(_provider(issuer))
             # Routes can match on claims, so Envoy must select the route again after this filter.
             config.providers[source.name].clear_route_cache = not last
         config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(sources))
-        name, off = _jwt_filter_name(sources), _writes_headers(sources)
-        parts.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=off))
+        name, disabled = _jwt_filter_name(sources), _writes_headers(sources)
+        filters.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=disabled))
     # This idle filter marks the position, so that patches and plugins get the same place without any issuer.
     marker = hcm_pb2.HttpFilter(
         name=JWT_FILTER, typed_config=pack(jwt_pb2.JwtAuthentication()), disabled=True
     )
-    return [*parts, marker]
+    return [*filters, marker]
 
 
 def _writes_headers(sources: Iterable[JwtIssuer]) -> bool:
@@ -136,15 +138,22 @@ def with_security_of(former: bytes, wanted: bytes) -> bytes | None:
     return bytes(old.SerializeToString(deterministic=True))
 
 
-def _security_config(part: route_components_pb2.VirtualHost | RouteTarget) -> dict[str, bytes]:
-    own = (JWT_FILTER, ACCESS_FILTER, peer_rbac.PARTNERS_FILTER, names.WASM_FILTERS)
-    return {name: told.value for name, told in part.typed_per_filter_config.items() if name.startswith(own)}
+def _security_config(target: route_components_pb2.VirtualHost | RouteTarget) -> dict[str, bytes]:
+    prefixes = (JWT_FILTER, ACCESS_FILTER, peer_rbac.PARTNERS_FILTER, names.WASM_FILTERS)
+    return {
+        name: config.value
+        for name, config in target.typed_per_filter_config.items()
+        if name.startswith(prefixes)
+    }
 
 
 def _route_security_configs(host: route_components_pb2.VirtualHost) -> set[tuple[str, bytes]]:
-    onward = [route for route in host.routes if route.HasField("route")]
-    ways = [*onward, *(part for route in onward for part in route.route.weighted_clusters.clusters)]
-    return {item for way in ways for item in _security_config(way).items()}
+    forwarding = [route for route in host.routes if route.HasField("route")]
+    targets = [
+        *forwarding,
+        *(cluster for route in forwarding for cluster in route.route.weighted_clusters.clusters),
+    ]
+    return {item for target in targets for item in _security_config(target).items()}
 
 
 def apply_security(part: route_components_pb2.VirtualHost | RouteTarget, security: ServiceSecurity) -> None:
@@ -166,11 +175,11 @@ def allow_plaintext_callers(way: route_components_pb2.Route, security: ServiceSe
 @lru_cache(maxsize=1 << 6)
 def _per_route_rbac(security: ServiceSecurity) -> any_pb2.Any:
     """Build the per-route RBAC config. The result is cached, so callers must copy it and never modify it."""
-    here = rbac_pb2.RBACPerRoute()
-    _fill_rbac(here.rbac, security)
+    per_route = rbac_pb2.RBACPerRoute()
+    _fill_rbac(per_route.rbac, security)
     if security.audit:
-        here.rbac.shadow_rules_stat_prefix = _AUDIT
-    return pack(here)
+        per_route.rbac.shadow_rules_stat_prefix = _AUDIT
+    return pack(per_route)
 
 
 def override_route_security(
@@ -180,8 +189,8 @@ def override_route_security(
     rbac_rewrites.precompute_rewrite(way, change)
     if security.jwt_issuers != around.jwt_issuers and around.jwt_issuers:
         # The virtual host's JWT filter would reject tokens from the other service's issuers.
-        off = jwt_pb2.PerRouteConfig(disabled=True)
-        way.typed_per_filter_config[_jwt_filter_name(around.jwt_issuers)].CopyFrom(pack(off))
+        disabled = jwt_pb2.PerRouteConfig(disabled=True)
+        way.typed_per_filter_config[_jwt_filter_name(around.jwt_issuers)].CopyFrom(pack(disabled))
     if around.has_access_policies and not security.has_access_policies:
         way.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
     apply_security(way, security)
@@ -199,7 +208,7 @@ def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
 
 def build_jwks_clusters(services: Iterable[ServiceSecurity]) -> list[Resource]:
     """Build the Envoy clusters that fetch JWKS over HTTPS, verified against the gateway's system CAs."""
-    urls = {source.jwks_url for each in services for source in each.jwt_issuers if source.jwks_url}
+    urls = {source.jwks_url for service in services for source in service.jwt_issuers if source.jwks_url}
     return [
         _jwks_cluster(name, url)
         for name, url in sorted({_jwks_cluster_name(url): url for url in urls}.items())
@@ -213,15 +222,17 @@ def _jwt_filter_name(sources: Sequence[JwtIssuer]) -> str:
 
 def _jwt_requirement(sources: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
     """Build a requirement for all required tokens. Others may be missing, but invalid ones are rejected."""
-    every = [jwt_pb2.JwtRequirement(provider_name=source.name) for source in sources]
-    wanted = [part for part, source in zip(every, sources, strict=True) if source.is_required]
-    if len(wanted) < len(every):
+    by_provider = [jwt_pb2.JwtRequirement(provider_name=source.name) for source in sources]
+    required = [
+        requirement for requirement, source in zip(by_provider, sources, strict=True) if source.is_required
+    ]
+    if len(required) < len(by_provider):
         missing = jwt_pb2.JwtRequirement(allow_missing=empty_pb2.Empty())
-        either = jwt_pb2.JwtRequirementOrList(requirements=[*every, missing])
-        wanted.append(jwt_pb2.JwtRequirement(requires_any=either))
-    if len(wanted) == 1:
-        return wanted[0]
-    return jwt_pb2.JwtRequirement(requires_all=jwt_pb2.JwtRequirementAndList(requirements=wanted))
+        either = jwt_pb2.JwtRequirementOrList(requirements=[*by_provider, missing])
+        required.append(jwt_pb2.JwtRequirement(requires_any=either))
+    if len(required) == 1:
+        return required[0]
+    return jwt_pb2.JwtRequirement(requires_all=jwt_pb2.JwtRequirementAndList(requirements=required))
 
 
 def _provider(source: JwtIssuer) -> jwt_pb2.JwtProvider:
@@ -282,18 +293,20 @@ def _jwks_cluster(name: str, url: str) -> Resource:
 
 def _fill_rbac(access: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceSecurity) -> None:
     """Fill in an RBAC filter with DENY rules, then ALLOW rules. With an ALLOW policy, the default is deny."""
-    ways = [(each, _DENY) for each in security.deny]
-    ways += [(each, _ALLOW) for each in security.allow or ()]
-    otherwise = _ALLOW if security.allow is None else _DENY
-    _matcher(access.matcher, ways, otherwise)
+    rules = [(policy, _DENY) for policy in security.deny]
+    rules += [(policy, _ALLOW) for policy in security.allow or ()]
+    default_action = _ALLOW if security.allow is None else _DENY
+    _matcher(access.matcher, rules, default_action)
     if security.audit:
-        counted = [(each, _ALLOW) for each in security.audit]
-        _matcher(access.shadow_matcher, counted, _DENY)
+        audit_rules = [(policy, _ALLOW) for policy in security.audit]
+        _matcher(access.shadow_matcher, audit_rules, _DENY)
 
 
-def _matcher(matcher: matcher_pb2.Matcher, ways: Sequence[tuple[AccessPolicy, int]], otherwise: int) -> None:
-    last = _action("nothing-fits", otherwise)
-    for access, action in ways:
+def _matcher(
+    matcher: matcher_pb2.Matcher, rules: Sequence[tuple[AccessPolicy, int]], default_action: int
+) -> None:
+    last = _action("nothing-fits", default_action)
+    for access, action in rules:
         if access.condition == NEVER:
             continue
         if access.condition == ALWAYS:
@@ -309,9 +322,9 @@ def _matcher(matcher: matcher_pb2.Matcher, ways: Sequence[tuple[AccessPolicy, in
 @lru_cache(maxsize=1 << 6)
 def _action(name: str, action: int) -> bytes:
     """Serialise an RBAC action. The cache shares it between a service's listeners."""
-    then = matcher_pb2.Matcher.OnMatch()
-    _typed(then.action, name, action_pb2.Action(name=name, action=action))
-    return bytes(then.SerializeToString())
+    on_match = matcher_pb2.Matcher.OnMatch()
+    _typed(on_match.action, name, action_pb2.Action(name=name, action=action))
+    return bytes(on_match.SerializeToString())
 
 
 def _predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
@@ -322,10 +335,10 @@ def _predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: 
     elif len(condition.conditions) == 1:
         _predicate(predicate, condition.conditions[0])
     else:
-        parts = predicate.and_matcher if isinstance(condition, All) else predicate.or_matcher
-        parts.SetInParent()
-        for part in condition.conditions:
-            _predicate(parts.predicate.add(), part)
+        operands = predicate.and_matcher if isinstance(condition, All) else predicate.or_matcher
+        operands.SetInParent()
+        for operand in condition.conditions:
+            _predicate(operands.predicate.add(), operand)
 
 
 @lru_cache(maxsize=1 << 8)
@@ -356,31 +369,33 @@ def _single_predicate(check: Check) -> bytes:
 
 
 @lru_cache(maxsize=1 << 8)
-def _input(of: RequestAttribute, key: tuple[str, ...]) -> bytes:
+def _input(attribute: RequestAttribute, key: tuple[str, ...]) -> bytes:
     """Serialise a partial predicate that holds only its input."""
     predicate = _Predicate()
-    looked = predicate.single_predicate.input
-    if of is RequestAttribute.PEER_ADDRESS:
-        _typed(looked, "address", network_inputs_pb2.DirectSourceIPInput())
-    elif of is RequestAttribute.CLIENT_ADDRESS:
-        _typed(looked, "address", network_inputs_pb2.SourceIPInput())
-    elif of is RequestAttribute.CLAIM:
-        _typed(looked, "claim", _metadata_input(_METADATA, _PAYLOAD, *key))
-    elif of is RequestAttribute.NEW_PATH:
-        _typed(looked, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY))
-    elif of in _CALLER_KEYS:
-        _typed(looked, "identity", _metadata_input(names.CALLER_METADATA, _CALLER_KEYS[of]))
-    elif of is RequestAttribute.IDENTITY:
-        _typed(looked, "identity", ssl_inputs_pb2.UriSanInput())
-    elif of is RequestAttribute.PATH:
-        _typed(looked, "path", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path"))
+    match_input = predicate.single_predicate.input
+    if attribute is RequestAttribute.PEER_ADDRESS:
+        _typed(match_input, "address", network_inputs_pb2.DirectSourceIPInput())
+    elif attribute is RequestAttribute.CLIENT_ADDRESS:
+        _typed(match_input, "address", network_inputs_pb2.SourceIPInput())
+    elif attribute is RequestAttribute.CLAIM:
+        _typed(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *key))
+    elif attribute is RequestAttribute.NEW_PATH:
+        _typed(
+            match_input, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY)
+        )
+    elif attribute in _CALLER_KEYS:
+        _typed(match_input, "identity", _metadata_input(names.CALLER_METADATA, _CALLER_KEYS[attribute]))
+    elif attribute is RequestAttribute.IDENTITY:
+        _typed(match_input, "identity", ssl_inputs_pb2.UriSanInput())
+    elif attribute is RequestAttribute.PATH:
+        _typed(match_input, "path", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path"))
     else:
-        _typed(looked, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0]))
+        _typed(match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0]))
     return bytes(predicate.SerializeToString())
 
 
-def _metadata_input(by: str, *path: str) -> network_inputs_pb2.DynamicMetadataInput:
-    return network_inputs_pb2.DynamicMetadataInput(filter=by, path=[{"key": step} for step in path])
+def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicMetadataInput:
+    return network_inputs_pb2.DynamicMetadataInput(filter=filter_name, path=[{"key": step} for step in path])
 
 
 def _path(check: Check) -> str:

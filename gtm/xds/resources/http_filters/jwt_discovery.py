@@ -70,11 +70,13 @@ def discover_providers(listener: Resource, routes: Resource) -> tuple[Resource, 
     if listener.name != ListenerName.INGRESS:
         names.append(f"{names[0]}.rerouted")
     message, filters = Listener.FromString(listener.body), dict[str, list[JwtAuthentication]]()
-    for carrier in (carrier for chain in message.filter_chains for carrier in chain.filters):
+    for network_filter in (
+        network_filter for chain in message.filter_chains for network_filter in chain.filters
+    ):
         manager = HttpConnectionManager()
-        if carrier.typed_config.Unpack(manager):
+        if network_filter.typed_config.Unpack(manager):
             filters |= _replace_filters(manager, names)
-            carrier.typed_config.CopyFrom(pack(manager))
+            network_filter.typed_config.CopyFrom(pack(manager))
     required: dict[str, set[_Sets]] = {name: set() for name in names}
     if _SET_PREFIX.encode() in routes.body:
         table = RouteConfiguration.FromString(routes.body)
@@ -152,7 +154,9 @@ def _configure_host(host: VirtualHost, filters: _Filters, required: Mapping[str,
                 chosen = {"requirement_name": _requirement_name(sets)} if sets else {"disabled": True}
                 level.typed_per_filter_config[name].CopyFrom(pack(PerRouteConfig(**chosen)))
     configs = (config for sets in used for name in sets for config in filters.get(name, ()))
-    headers = {name for config in configs for one in config.providers.values() for name in _outputs(one)}
+    headers = {
+        name for config in configs for provider in config.providers.values() for name in _outputs(provider)
+    }
     if headers:
         host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_headers(sorted(headers))))
 
@@ -187,11 +191,13 @@ def _merge_filters(required: set[_Sets], filters: _Filters, *, rerouted: bool) -
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
     for sets in (sets for sets in required if sets <= filters.keys()):
-        name, parts = _requirement_name(sets), []
-        for index, config in enumerate(config for one in sorted(sets) for config in filters[one]):
+        name, requirements = _requirement_name(sets), []
+        for index, config in enumerate(
+            config for filter_name in sorted(sets) for config in filters[filter_name]
+        ):
             (requirement,) = config.requirement_map.values()
-            parts.append(JwtRequirement.FromString(requirement.SerializeToString()))
-            for reference in _provider_references(parts[-1]):
+            requirements.append(JwtRequirement.FromString(requirement.SerializeToString()))
+            for reference in _provider_references(requirements[-1]):
                 provider = config.providers[reference.provider_name]
                 reference.provider_name += f" {name}{index}"
                 if reference.provider_name not in merged.providers:
@@ -200,10 +206,10 @@ def _merge_filters(required: set[_Sets], filters: _Filters, *, rerouted: bool) -
                 if rerouted and not provider.forward:
                     # Every route of the host needs this token. The first filter has verified and removed it.
                     _make_optional(reference)
-        if len(parts) == 1:
-            merged.requirement_map[name].CopyFrom(parts[0])
+        if len(requirements) == 1:
+            merged.requirement_map[name].CopyFrom(requirements[0])
         else:
-            merged.requirement_map[name].requires_all.requirements.extend(parts)
+            merged.requirement_map[name].requires_all.requirements.extend(requirements)
     return merged
 
 
@@ -232,8 +238,8 @@ def _make_optional(reference: JwtRequirement) -> None:
 
 def _provider_references(requirement: JwtRequirement) -> list[JwtRequirement]:
     nested = (*requirement.requires_all.requirements, *requirement.requires_any.requirements)
-    own = [requirement] if requirement.provider_name else []
-    return own + [reference for part in nested for reference in _provider_references(part)]
+    direct = [requirement] if requirement.provider_name else []
+    return direct + [reference for child in nested for reference in _provider_references(child)]
 
 
 def retain_requirements(target: Resource, before: Resource, is_used: Callable[[bytes], bool]) -> Resource:
@@ -241,7 +247,9 @@ def retain_requirements(target: Resource, before: Resource, is_used: Callable[[b
     if target == before:
         return target
     config, old = read_config(target), read_config(before)
-    missing = [n for n in old.requirement_map if n not in config.requirement_map and is_used(n.encode())]
+    missing = [
+        name for name in old.requirement_map if name not in config.requirement_map and is_used(name.encode())
+    ]
     for name in missing:
         config.requirement_map[name].CopyFrom(old.requirement_map[name])
         for reference in _provider_references(config.requirement_map[name]):

@@ -37,10 +37,10 @@ def build_rate_limit_filter() -> hcm_pb2.HttpFilter:
 
 
 def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, side: Side) -> None:
-    found = [limit for limit in limits.limits if side in limit.listeners]
-    if not found:
+    applicable = [limit for limit in limits.limits if side in limit.listeners]
+    if not applicable:
         return
-    accounts = {limit.bucket_group or limit.name: limit for limit in found}
+    by_bucket = {limit.bucket_group or limit.name: limit for limit in applicable}
     always = percent_pb2.FractionalPercent(numerator=100)
     config = local_rate_limit_pb2.LocalRateLimit(
         stat_prefix=_STAT_PREFIX,
@@ -54,8 +54,8 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, side: Side
             route_actions.header_value_option(name, value.replace("%", "%%"))
             for name, value in limits.headers
         ],
-        rate_limits=[_rate_limit(limit) for limit in found],
-        descriptors=[descriptor for limit in accounts.values() for descriptor in _descriptors(limit)],
+        rate_limits=[_rate_limit(limit) for limit in applicable],
+        descriptors=[descriptor for limit in by_bucket.values() for descriptor in _descriptors(limit)],
         max_dynamic_descriptors=uint32(MAX_CLIENT_BUCKETS),
         # Send gRPC callers RESOURCE_EXHAUSTED, because many retry UNAVAILABLE immediately.
         rate_limited_as_resource_exhausted=True,
@@ -63,27 +63,27 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, side: Side
     host.typed_per_filter_config[LIMIT_FILTER].CopyFrom(pack(config))
 
 
-def _bucket(most: int, requests: int, per_s: float) -> token_bucket_pb2.TokenBucket:
+def _bucket(max_tokens: int, requests: int, interval_s: float) -> token_bucket_pb2.TokenBucket:
     return token_bucket_pb2.TokenBucket(
-        max_tokens=most, tokens_per_fill=uint32(requests), fill_interval=seconds(per_s)
+        max_tokens=max_tokens, tokens_per_fill=uint32(requests), fill_interval=seconds(interval_s)
     )
 
 
 def _rate_limit(limit: Limit) -> parts.RateLimit:
-    found = parts.RateLimit(actions=list(_actions(limit)))
+    rate_limit = parts.RateLimit(actions=list(_actions(limit)))
     if limit.cost != 1:
-        found.hits_addend.number.value = limit.cost
-    return found
+        rate_limit.hits_addend.number.value = limit.cost
+    return rate_limit
 
 
 def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
     """Yield the actions that build a request's descriptor. Requests that fail a condition do not count."""
     # The entry is the same with and without `when`, so limits with one account share a bucket.
-    account = limit.bucket_group or limit.name
+    bucket_name = limit.bucket_group or limit.name
     if limit.matches:
-        yield _condition("limit", account, limit.matches, wanted=True)
+        yield _condition("limit", bucket_name, limit.matches, wanted=True)
     else:
-        yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=account))
+        yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=bucket_name))
     for number, fields in enumerate(limit.exemptions):
         yield _condition(f"condition-{number}", "met", fields, wanted=False)
     for name in limit.bucket_keys:
@@ -119,10 +119,10 @@ def _descriptors(limit: Limit) -> Iterator[ratelimit_pb2.LocalRateLimitDescripto
     fixed = [_Entry(key="limit", value=limit.bucket_group or limit.name)]
     fixed += [_Entry(key=f"condition-{number}", value="met") for number in range(len(limit.exemptions))]
     optional = [name for name in limit.bucket_keys if name != ADDRESS]
-    for absent in (set(each) for size in range(len(optional) + 1) for each in combinations(optional, size)):
-        told = [name or "masked_remote_address" for name in limit.bucket_keys if name not in absent]
+    for absent in (set(names) for size in range(len(optional) + 1) for names in combinations(optional, size)):
+        keys = [name or "masked_remote_address" for name in limit.bucket_keys if name not in absent]
         yield ratelimit_pb2.LocalRateLimitDescriptor(
-            entries=[*fixed, *(_Entry(key=key) for key in told)],
+            entries=[*fixed, *(_Entry(key=key) for key in keys)],
             token_bucket=_bucket(limit.burst, limit.requests, limit.window_s),
         )
 

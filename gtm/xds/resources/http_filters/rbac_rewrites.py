@@ -82,12 +82,16 @@ class RequestRewrite:
         A remote ingress listener checks the forwarded request again. Local endpoints get the same check.
         """
         changed = self._translated(security) if self else security
-        left = changed.without_token_headers({*self.headers, *self.made})
-        return changed if left is changed or left == changed else changed.combined_with(left)
+        without_tokens = changed.without_token_headers({*self.headers, *self.made})
+        return (
+            changed
+            if without_tokens is changed or without_tokens == changed
+            else changed.combined_with(without_tokens)
+        )
 
     def _translated(self, security: ServiceSecurity) -> ServiceSecurity:
         def each(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
-            return tuple(replace(one, condition=self._condition(one.condition)) for one in policies)
+            return tuple(replace(policy, condition=self._condition(policy.condition)) for policy in policies)
 
         allow = each(security.allow) if security.allow is not None else None
         deny = each(security.deny)
@@ -100,8 +104,8 @@ class RequestRewrite:
             return self._check(condition)
         if isinstance(condition, Not):
             return negate_condition(self._condition(condition.condition))
-        parts = [self._condition(part) for part in condition.conditions]
-        return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
+        operands = [self._condition(operand) for operand in condition.conditions]
+        return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
     def _check(self, check: Check) -> Condition:
         if check.attribute is RequestAttribute.PATH and self.path is not None:
@@ -132,14 +136,14 @@ def _evaluate_check(check: Check, value: str | None) -> Condition:
     """Evaluate a check against a constant value. None means that the header is absent."""
     if value is None:
         return NEVER
-    fits = {
+    matches = {
         "exact": value == check.text,
         "prefix": value.startswith(check.text),
         "suffix": value.endswith(check.text),
         "present": True,
         "regex": check.kind == "regex" and re.fullmatch(check.text, value) is not None,
     }
-    return ALWAYS if fits[check.kind] else NEVER
+    return ALWAYS if matches[check.kind] else NEVER
 
 
 def rewritten_header_name(name: str) -> str:
@@ -150,23 +154,23 @@ def rewritten_header_name(name: str) -> str:
 def request_rewrite_of(route: route_components_pb2.Route, way: RouteTarget) -> RequestRewrite:
     """Return the changes that a route and one of its weighted clusters make to a request."""
     steps: dict[str, list[HeaderMutationStep]] = {}
-    for part in (way, route) if way is not route else (route,):
-        for name, step in _steps(part):
+    for level in (way, route) if way is not route else (route,):
+        for name, step in _steps(level):
             steps.setdefault(name, []).append(step)
-    headers = {name: found[-1].known for name, found in steps.items() if found[-1].is_known}
-    made = {name: tuple(found) for name, found in steps.items() if name not in headers}
+    headers = {name: mutations[-1].known for name, mutations in steps.items() if mutations[-1].is_known}
+    computed = {name: tuple(mutations) for name, mutations in steps.items() if name not in headers}
     if route.route.host_rewrite_literal:
         headers[":authority"] = route.route.host_rewrite_literal
     path, rewrite = _path_of(route)
-    return RequestRewrite(path, rewrite, headers, made)
+    return RequestRewrite(path, rewrite, headers, computed)
 
 
-def _steps(part: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
+def _steps(target: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
     """Yield the header mutations in Envoy's order, except those of gtm's internal headers."""
-    for name in part.request_headers_to_remove:
+    for name in target.request_headers_to_remove:
         if not name.startswith(RESERVED_HEADER_PREFIX):
             yield name, HeaderMutationStep()
-    for option in part.request_headers_to_add:
+    for option in target.request_headers_to_add:
         if not option.header.key.startswith(RESERVED_HEADER_PREFIX):
             yield option.header.key, HeaderMutationStep(option.header.value, option.append_action)
 
@@ -174,11 +178,11 @@ def _steps(part: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
 def _path_of(route: route_components_pb2.Route) -> tuple[str | None, tuple[str, str] | None]:
     """Return the constant new path, or the (pattern, substitution) pair that produces the new path."""
     action, match = route.route, route.match
-    expression, instead = action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution
+    expression, substitution = action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution
     if expression == _WHOLE_PATH:
-        return instead.replace("\\\\", "\\"), None
+        return substitution.replace("\\\\", "\\"), None
     if expression:
-        return None, (expression, instead)
+        return None, (expression, substitution)
     if not action.prefix_rewrite:
         return None, None
     matched = match.prefix or match.path_separated_prefix
@@ -211,32 +215,32 @@ def build_rewrite_filters() -> list[hcm_pb2.HttpFilter]:
 
 def precompute_rewrite(way: RouteTarget, change: RequestRewrite) -> None:
     """Configure the two filters to compute the rewritten request for a route or weighted cluster."""
-    taken = header_mutation_pb2.HeaderMutationPerRoute()
-    steps = taken.mutations.request_mutations
-    for name, found in sorted(change.made.items()):
+    per_route = header_mutation_pb2.HeaderMutationPerRoute()
+    steps = per_route.mutations.request_mutations
+    for name, mutations in sorted(change.made.items()):
         copy = rewritten_header_name(name)
         # Envoy sets nothing if the source header is missing, so a copy sent by the caller must be removed.
         steps.add(remove=copy)
         steps.add().append.CopyFrom(_option(copy, f"%REQ({name})%", _OVERWRITE))
-        for each in found:
-            if each.value is None:
+        for mutation in mutations:
+            if mutation.value is None:
                 steps.add(remove=copy)
             else:
-                steps.add().append.CopyFrom(_option(copy, each.value, each.action))
+                steps.add().append.CopyFrom(_option(copy, mutation.value, mutation.action))
         way.request_headers_to_remove.append(copy)
     if change.rewrite is not None:
         steps.add().append.CopyFrom(_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
         config = header_to_metadata_pb2.Config(request_rules=[_rewritten(*change.rewrite)])
         way.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
     if steps:
-        way.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(taken))
+        way.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
 
 
-def _rewritten(expression: str, instead: str) -> header_to_metadata_pb2.Config.Rule:
+def _rewritten(expression: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
     rule = header_to_metadata_pb2.Config.Rule(header=PATH_HEADER, remove=True)
     rule.on_header_present.metadata_namespace, rule.on_header_present.key = REWRITTEN_PATH_FILTER, PATH_KEY
-    changed = rule.on_header_present.regex_value_rewrite
-    changed.pattern.regex, changed.substitution = expression, instead
+    rewrite = rule.on_header_present.regex_value_rewrite
+    rewrite.pattern.regex, rewrite.substitution = expression, substitution
     return rule
 
 

@@ -94,7 +94,7 @@ def resolve_placeholder(part: HttpFilter) -> PluginSettings | None:
     source = part.config_discovery
     source.config_source.CopyFrom(ads_config_source())
     source.default_config.CopyFrom(pack(_fault(allow=plugin.fails_open)))
-    source.type_urls.extend(pack(each).type_url for each in (Wasm(), HTTPFault()))
+    source.type_urls.extend(pack(config).type_url for config in (Wasm(), HTTPFault()))
     return plugin
 
 
@@ -129,15 +129,15 @@ def revert_module_config(rejected: Resource, before: Resource | None) -> Resourc
     reject every later listener that refers to it.
     """
     if before is None or _module_of(before) is None:
-        wanted = _module_of(rejected)
-        allow = wanted is not None and wanted.config.fail_open
+        module = _module_of(rejected)
+        allow = module is not None and module.config.fail_open
         before = build_fallback_config(rejected.name, allow=allow)
     return before.with_version(f"{rejected.version}.reverted")
 
 
 def _module_of(resource: Resource) -> Wasm | None:
-    found = Wasm()
-    return found if TypedExtensionConfig.FromString(resource.body).typed_config.Unpack(found) else None
+    module = Wasm()
+    return module if TypedExtensionConfig.FromString(resource.body).typed_config.Unpack(module) else None
 
 
 def _extension_config(name: str, config: Message) -> Resource:

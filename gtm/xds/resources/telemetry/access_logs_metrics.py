@@ -159,8 +159,8 @@ def connection_fields(service: str, side: ListenerName) -> dict[str, str]:
     }
 
 
-def _source(side: ListenerName) -> str:
-    return f"%REQ({SOURCE_HEADER})%" if side is ListenerName.INGRESS else _OWN
+def _source(listener: ListenerName) -> str:
+    return f"%REQ({SOURCE_HEADER})%" if listener is ListenerName.INGRESS else _OWN
 
 
 def default_metric_labels(side: ListenerName) -> dict[str, str]:
@@ -171,11 +171,11 @@ def default_metric_labels(side: ListenerName) -> dict[str, str]:
 def add_listener_telemetry(
     manager: hcm_pb2.HttpConnectionManager, side: ListenerName, cluster: str, fleet: FleetTelemetry
 ) -> None:
-    way = LISTENER_DIRECTIONS[side]
-    unrouted = fleet.unrouted.of(way).enabled_records
-    records = sorted(fleet.records(way), key=_logger_id)
+    direction = LISTENER_DIRECTIONS[side]
+    unrouted = fleet.unrouted.of(direction).enabled_records
+    records = sorted(fleet.records(direction), key=_logger_id)
     for record in records:
-        entry = manager.access_log.add(filter=_filter(record, way, unrouted=record in unrouted))
+        entry = manager.access_log.add(filter=_filter(record, direction, unrouted=record in unrouted))
         if isinstance(record, Log):
             _set_log_sink(entry, record, default_log_fields(side))
         else:
@@ -191,7 +191,9 @@ def connection_logs(
     service: str, told: ListenerTelemetry, side: ListenerName
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
-    for record in sorted((one for one in told.enabled_records if isinstance(one, Log)), key=_logger_id):
+    for record in sorted(
+        (record for record in told.enabled_records if isinstance(record, Log)), key=_logger_id
+    ):
         entry = accesslog_pb2.AccessLog()
         if record.when:
             entry.filter.CopyFrom(cel_filter(record.when))
@@ -199,18 +201,18 @@ def connection_logs(
         yield entry
 
 
-def _set_log_sink(entry: accesslog_pb2.AccessLog, log: Log, own: Mapping[str, str]) -> None:
-    """Configure an access log's sink. `own` holds the fields to use if the log sets no format."""
+def _set_log_sink(entry: accesslog_pb2.AccessLog, log: Log, default_fields: Mapping[str, str]) -> None:
+    """Configure an access log's sink. `default_fields` holds the fields to use if the log sets no format."""
     if log.target in _STREAMS:
         entry.name, stream = _STREAMS[log.target]
-        entry.typed_config.CopyFrom(pack(stream(log_format=_log_format(log.form, own))))
+        entry.typed_config.CopyFrom(pack(stream(log_format=_log_format(log.form, default_fields))))
     elif log.collector is None:
         entry.name = "envoy.access_loggers.file"
-        config = file_pb2.FileAccessLog(path=log.target, log_format=_log_format(log.form, own))
+        config = file_pb2.FileAccessLog(path=log.target, log_format=_log_format(log.form, default_fields))
         entry.typed_config.CopyFrom(pack(config))
     else:
         entry.name = "envoy.access_loggers.open_telemetry"
-        entry.typed_config.CopyFrom(pack(_otlp_log_config(log, log.collector, own)))
+        entry.typed_config.CopyFrom(pack(_otlp_log_config(log, log.collector, default_fields)))
 
 
 def enable_host_telemetry(host: route_components_pb2.VirtualHost, told: ListenerTelemetry) -> None:
@@ -226,7 +228,7 @@ def enable_host_telemetry(host: route_components_pb2.VirtualHost, told: Listener
 
 def collector_clusters(fleet: FleetTelemetry) -> Iterator[Resource]:
     """Yield an Envoy cluster for each distinct log or trace collector."""
-    wanted = {(each, True) for each in fleet.collectors()}
+    wanted = {(collector, True) for collector in fleet.collectors()}
     if fleet.tracer is not None:
         wanted.add((fleet.tracer.collector, fleet.tracer.protocol == "otlp-grpc"))
     for collector, http2 in sorted(wanted):
@@ -240,23 +242,23 @@ def _logger_id(record: Record) -> str:
     return f"{kind}-{hashlib.sha256(repr(record).encode()).hexdigest()[:8]}"
 
 
-def _filter(record: Record, way: WorkloadMode, *, unrouted: bool) -> accesslog_pb2.AccessLogFilter:
+def _filter(record: Record, direction: WorkloadMode, *, unrouted: bool) -> accesslog_pb2.AccessLogFilter:
     when = record.when if isinstance(record, Log) else ""
     if isinstance(record, IstioMetrics):
         unrouted = False
-        if record.reporter == "destination" and way is WorkloadMode.CLIENT:
+        if record.reporter == "destination" and direction is WorkloadMode.CLIENT:
             when = istio_metrics.REACHED_LOCAL_ENDPOINT
     selected = f"'{_logger_id(record)}' in xds.virtual_host_metadata.filter_metadata['{TELEMETRY_METADATA}']"
-    mine = cel_filter(f"{selected} && ({when})" if when else selected)
+    enabled = cel_filter(f"{selected} && ({when})" if when else selected)
     if not unrouted:
-        return mine
-    missed = accesslog_pb2.AccessLogFilter(
+        return enabled
+    no_route = accesslog_pb2.AccessLogFilter(
         response_flag_filter=accesslog_pb2.ResponseFlagFilter(flags=["NR"])
     )
     if when:
-        both = accesslog_pb2.AndFilter(filters=[missed, cel_filter(when)])
-        missed = accesslog_pb2.AccessLogFilter(and_filter=both)
-    return accesslog_pb2.AccessLogFilter(or_filter=accesslog_pb2.OrFilter(filters=[mine, missed]))
+        both = accesslog_pb2.AndFilter(filters=[no_route, cel_filter(when)])
+        no_route = accesslog_pb2.AccessLogFilter(and_filter=both)
+    return accesslog_pb2.AccessLogFilter(or_filter=accesslog_pb2.OrFilter(filters=[enabled, no_route]))
 
 
 def cel_filter(expression: str) -> accesslog_pb2.AccessLogFilter:
@@ -268,19 +270,19 @@ def cel_filter(expression: str) -> accesslog_pb2.AccessLogFilter:
 
 
 def _log_format(
-    form: Format, own: Mapping[str, str]
+    form: Format, default_fields: Mapping[str, str]
 ) -> substitution_format_string_pb2.SubstitutionFormatString:
     message = substitution_format_string_pb2.SubstitutionFormatString(omit_empty_values=form.omit_empty)
     if form.text or form.plain:
-        text = form.text or " ".join(f'{name}="{value}"' for name, value in own.items())
+        text = form.text or " ".join(f'{name}="{value}"' for name, value in default_fields.items())
         message.text_format_source.inline_string = text.rstrip("\n") + "\n"
     else:
-        message.json_format.update(dict(form.labels) or own)
+        message.json_format.update(dict(form.labels) or default_fields)
     return message
 
 
 def _otlp_log_config(
-    log: Log, collector: Collector, own: Mapping[str, str]
+    log: Log, collector: Collector, default_fields: Mapping[str, str]
 ) -> logs_service_pb2.OpenTelemetryAccessLogConfig:
     config = logs_service_pb2.OpenTelemetryAccessLogConfig()
     config.common_config.log_name = log.target
@@ -288,18 +290,18 @@ def _otlp_log_config(
     config.common_config.transport_api_version = 2
     if log.form.text:
         config.body.string_value = log.form.text
-    for name, value in (dict(log.form.labels) or ({} if log.form.text else own)).items():
+    for name, value in (dict(log.form.labels) or ({} if log.form.text else default_fields)).items():
         text = common_pb2.AnyValue(string_value=value)
         config.attributes.values.append(common_pb2.KeyValue(key=name, value=text))
     return config
 
 
-def _statistics(record: Metrics | IstioMetrics, side: ListenerName) -> stats_pb2.Config:
+def _statistics(record: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
     if isinstance(record, IstioMetrics):
         scope, prefix = istio_metrics.STAT_NAMESPACE, "istio_"
-        labels = istio_metrics.labels(side, record.reporter)
+        labels = istio_metrics.labels(listener, record.reporter)
     else:
-        scope, prefix, labels = "gtm", "", default_metric_labels(side)
+        scope, prefix, labels = "gtm", "", default_metric_labels(listener)
     # This is the only form that both Envoy 1.37 and 1.40 accept.
     config = stats_pb2.Config(stat_prefix=scope)
     for metric in record.metrics:
@@ -313,8 +315,8 @@ def _statistics(record: Metrics | IstioMetrics, side: ListenerName) -> stats_pb2
 
 
 def _tags(metric: Metric, labels: Mapping[str, str]) -> list[stats_pb2.Config.Tag]:
-    wanted = {**labels, **{name: f"%CEL({value})%" if value else "" for name, value in metric.tags}}
-    return [stats_pb2.Config.Tag(name=name, value_format=value) for name, value in wanted.items() if value]
+    formats = {**labels, **{name: f"%CEL({value})%" if value else "" for name, value in metric.tags}}
+    return [stats_pb2.Config.Tag(name=name, value_format=value) for name, value in formats.items() if value]
 
 
 def _collector(collector: Collector, *, http2: bool) -> Resource:

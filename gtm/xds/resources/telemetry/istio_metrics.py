@@ -46,16 +46,16 @@ _EMPTY_MODULE = (
 def labels(side: ListenerName, reporter: Reporter) -> dict[str, str]:
     """Return each label's format string."""
     is_ingress = side is ListenerName.INGRESS
-    own = "%CEL(xds.node.cluster)%"
-    chosen = (
+    own_cluster = "%CEL(xds.node.cluster)%"
+    chosen_cluster = (
         f"%CEL(!has(xds.upstream_host_metadata) ? '{_UNKNOWN}'"
         f" : {REACHED_LOCAL_ENDPOINT} ? xds.node.cluster : {_PEER})%"
     )
     at_source = reporter == "source"
     known = {
         "reporter": reporter,
-        "source_cluster": _VERIFIED_SOURCE if is_ingress else own,
-        "destination_cluster": chosen if at_source else own,
+        "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
+        "destination_cluster": chosen_cluster if at_source else own_cluster,
         "destination_workload": _destination("workload"),
         "destination_workload_namespace": _destination("namespace"),
         "destination_service": _destination("host"),
@@ -108,7 +108,7 @@ def _routed_clusters(host: route_components_pb2.VirtualHost) -> Iterator[str]:
     for route in host.routes:
         if route.route.cluster:
             yield route.route.cluster
-        yield from (part.name for part in route.route.weighted_clusters.clusters)
+        yield from (cluster.name for cluster in route.route.weighted_clusters.clusters)
 
 
 def namespace_logger() -> accesslog_pb2.AccessLog:

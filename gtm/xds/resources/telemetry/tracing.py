@@ -56,11 +56,11 @@ def set_route_sampling(host: route_components_pb2.VirtualHost, sampling: Samplin
         return
     tags = [_Tag(tag="gtm.service", literal=_Tag.Literal(value=host.name)), *map(_tag, sampling.tags)]
     everything = percent_pb2.FractionalPercent(numerator=100)
-    part = percent_pb2.FractionalPercent(
+    rate = percent_pb2.FractionalPercent(
         numerator=round(sampling.percent * _MILLION / 100), denominator=percent_pb2.FractionalPercent.MILLION
     )
     config = route_components_pb2.Tracing(
-        client_sampling=everything, random_sampling=part, overall_sampling=everything, custom_tags=tags
+        client_sampling=everything, random_sampling=rate, overall_sampling=everything, custom_tags=tags
     )
     for route in host.routes:
         route.tracing.CopyFrom(config)
@@ -109,11 +109,11 @@ def _zipkin(tracer: Tracer) -> zipkin_pb2.ZipkinConfig:
 
 
 def _endpoint_metadata_tag(tag: str, metadata: str, key: str) -> custom_tag_pb2.CustomTag:
-    found = _Tag(tag=tag)
-    found.metadata.kind.host.SetInParent()
-    found.metadata.metadata_key.key = metadata
-    found.metadata.metadata_key.path.add(key=key)
-    return found
+    custom_tag = _Tag(tag=tag)
+    custom_tag.metadata.kind.host.SetInParent()
+    custom_tag.metadata.metadata_key.key = metadata
+    custom_tag.metadata.metadata_key.path.add(key=key)
+    return custom_tag
 
 
 def _tag(tag: SpanTag) -> custom_tag_pb2.CustomTag:
