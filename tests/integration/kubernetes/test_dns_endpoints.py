@@ -177,7 +177,7 @@ async def test_only_its_own_objects_are_changed_and_deleted(cluster, kubeconfig)
     assert len((await publish(target(kubeconfig), inputs, dry_run=True)).changes) == 1
     assert await objects(cluster) == others
     proposal = await publish(target(kubeconfig), inputs)
-    assert proposal.foreign_names == (f"DNSEndpoint external-dns/{WEB} has another owner and is not updated",)
+    assert proposal.foreign == (f"DNSEndpoint external-dns/{WEB} has another owner and is not updated",)
     assert (await objects(cluster)).keys() - others.keys() == {"corp.api.example.com"}
     await publish(target(kubeconfig), hosts(0), force=True)
     assert await objects(cluster) == others
@@ -197,7 +197,7 @@ async def test_drift_is_repaired_and_other_tools_metadata_is_kept(cluster, kubec
 
 async def test_an_empty_plan_deletes_nothing_until_it_is_forced(cluster, kubeconfig):
     await publish(target(kubeconfig), hosts(12))
-    assert len((await publish(target(kubeconfig), hosts(0))).pending_deletions) == 12
+    assert len((await publish(target(kubeconfig), hosts(0))).held) == 12
     assert len(await objects(cluster)) == 12
     await publish(target(kubeconfig), hosts(0), force=True)
     assert await objects(cluster) == {}
