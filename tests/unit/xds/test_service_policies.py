@@ -95,6 +95,20 @@ def test_the_older_service_entry_gets_a_contested_port_and_the_newer_is_reported
     assert [each.document for each in told] == ["ServiceEntry/shop/alpha"]
 
 
+def test_the_421_response_names_a_gateway_port_only_if_the_service_has_one() -> None:
+    services, _ = policies_of(ENTRY.replace("NAME", "zeta") + ENTRY.replace("NAME", "alpha"))
+
+    def advice(name: str) -> str:
+        routes = route_pb2.RouteConfiguration.FromString(build_virtual_hosts(services[name]).egress)
+        body = routes.virtual_hosts[0].routes[0].direct_response.body.inline_string
+        return body.removeprefix(f"{name} is not an HTTP service; ")
+
+    assert advice("shop/zeta.example.org") == "connect to gateway port 5432\n"
+    assert advice("shop/alpha.example.org") == (
+        "its TCP port 5432 is unreachable, because another service has the gateway port\n"
+    )
+
+
 AWAY = """apiVersion: networking.istio.io/v1
 kind: ServiceEntry
 metadata: {namespace: shop, name: pay}

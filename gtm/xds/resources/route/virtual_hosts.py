@@ -181,9 +181,12 @@ def _non_http_hosts(service: Service, port: Port) -> _Hosts:
     The remaining routes are unreachable. They reference the service's Envoy clusters, so that a gateway
     counts as serving the service and keeps those clusters, as it does for HTTP services.
     """
-    advice = f"connect to gateway port {port.gateway_port}"
     if port.protocol == "tls":
         advice = "connect with TLS and send its host name as SNI"
+    elif port.gateway_port:
+        advice = f"connect to gateway port {port.gateway_port}"
+    else:
+        advice = f"its TCP port {port.number} is unreachable, because another service has the gateway port"
     rejection = _direct_response(
         "elsewhere", _MISDIRECTED, f"{service.key} is not an HTTP service; {advice}\n"
     )
