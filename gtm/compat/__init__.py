@@ -24,6 +24,16 @@ SUPPORTED = (
 )
 """Released paths of types that the supported Python API takes or returns. They never warn."""
 
+_POLICY = ("gtm.xds.deprecated:to_policy", "gtm.xds.deprecated:to_service")
+_POLICIES = ("gtm.xds.deprecated:to_policies", "gtm.xds.deprecated:to_services")
+CONVERSIONS = {
+    "gtm.xds.translator.service_imports:Imports": {"policies": _POLICIES},
+    "gtm.xds.translator.shared_resources:ServiceParts": {"policy": _POLICY, "written": _POLICY},
+}
+"""By current class and old name: the functions that convert a field to its released type, and back."""
+
+OWN_PACKAGES = ("gtm", "gtm_agent")
+
 _TABLE = os.path.join(os.path.dirname(os.path.dirname(__file__)), "aliases.txt")
 
 
@@ -31,7 +41,7 @@ def is_own_program(arguments: Sequence[str]) -> bool:
     """Return whether an interpreter's command line starts one of gtm's commands or modules."""
     match arguments:
         case [_, "-m", module, *_]:
-            return module.partition(".")[0] in ("gtm", "gtm_agent")
+            return module.partition(".")[0] in OWN_PACKAGES
         case [_, script, *_]:
             return os.path.basename(script) in ("gtm", "gtm-agent")
     return False

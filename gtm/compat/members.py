@@ -1,84 +1,130 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Gives a module's classes and functions the old names of their members and keyword arguments."""
+"""Gives a module's classes and functions the old names of their members and keyword arguments.
 
-import functools
-import inspect
-import warnings
+A subclass in another package may override a member under its old name. It then gets the same override under
+the current name, which is the one that gtm calls.
+"""
+
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from operator import attrgetter
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import cast
+
+from gtm.compat import CONVERSIONS, OWN_PACKAGES
+from gtm.compat.deprecation import convert, warn_at_caller
+from gtm.compat.keywords import Function, with_new_keywords, with_old_keywords
+
+_NewNames = Mapping[str, str]
+"""The current name for each old name."""
+_super = cast("Callable[[type, type], type]", super)
+"""`super` for classes that are known only at run time, which mypy rejects."""
 
 
 def add_old_names(module: ModuleType, rows: Iterable[tuple[str, str]]) -> None:
     """Apply the member and keyword rows of the alias table. Their paths come without the module."""
-    keywords = defaultdict[str, dict[str, str]](dict)
+    members = defaultdict[str, dict[str, str]](dict)
+    keywords = defaultdict[str, dict[str, dict[str, str]]](lambda: defaultdict(dict))
     for old_path, new_path in rows:
         if new_path.endswith(")"):
             function, _, new = new_path[:-1].partition("(")
-            keywords[function][old_path[:-1].partition("(")[2]] = new
+            class_name, _, name = function.rpartition(".")
+            keywords[class_name][name][old_path[:-1].partition("(")[2]] = new
         else:
             class_name, _, new = new_path.rpartition(".")
-            old = old_path.rpartition(".")[2]
-            setattr(attrgetter(class_name)(module), old, _RenamedMember(old, new))
-    for function, new_names in keywords.items():
-        class_name, _, name = function.rpartition(".")
+            members[class_name][old_path.rpartition(".")[2]] = new
+    for class_name in members.keys() | keywords.keys():
         owner = attrgetter(class_name)(module) if class_name else module
-        current = vars(owner)[name]
-        if isinstance(current, classmethod | staticmethod):
-            setattr(owner, name, type(current)(_with_old_keywords(current.__func__, new_names)))
-        else:
-            setattr(owner, name, _with_old_keywords(current, new_names))
+        conversions = CONVERSIONS.get(f"{module.__name__}:{class_name}", {})
+        for old, new in members[class_name].items():
+            setattr(owner, old, _RenamedMember(old, new, *conversions.get(old, ())))
+        converters = {old: to_current for old, (_, to_current) in conversions.items()}
+        for name, new_names in keywords[class_name].items():
+            wrap = partial(with_old_keywords, new_names=new_names, converters=converters)
+            setattr(owner, name, _wrap_method(vars(owner)[name], wrap))
+        if isinstance(owner, type):
+            _watch_subclasses(owner, members[class_name], keywords[class_name])
+
+
+def _wrap_method(method: object, wrap: Callable[[Function], Function]) -> object:
+    if isinstance(method, classmethod | staticmethod):
+        function = wrap(method.__func__)
+        return method if function is method.__func__ else type(method)(function)
+    return wrap(cast("Function", method))
 
 
 class _RenamedMember:
     """Forwards the old name of a method, property, attribute or field to the current one."""
 
-    def __init__(self, old: str, new: str) -> None:
+    def __init__(self, old: str, new: str, to_released: str = "", to_current: str = "") -> None:
         self._old, self._new = old, new
+        self._to_released, self._to_current = to_released, to_current
 
     def __get__(self, instance: object, owner: type) -> object:
+        source = owner if instance is None else instance
+        if (override := self._last_override(owner)) is not None:
+            # This is `super().old` in an override. The current name would lead back to that override.
+            source = super(override, source)
         # Libraries read every attribute of a class when they inspect it, so only an instance warns.
         if instance is None:
-            return getattr(owner, self._new, self)
+            return getattr(source, self._new, self)
         self._warn(instance)
-        return getattr(instance, self._new)
+        value = getattr(source, self._new)
+        return convert(self._to_released, value) if self._to_released else value
 
     def __set__(self, instance: object, value: object) -> None:
         self._warn(instance)
-        setattr(instance, self._new, value)
+        setattr(instance, self._new, convert(self._to_current, value) if self._to_current else value)
+
+    def _last_override(self, owner: type) -> type | None:
+        """Return the last class that overrides the old name of a member that a later class defines."""
+        override = None
+        for base in owner.__mro__:
+            if vars(base).get(self._old) is self:
+                return override if hasattr(base, self._new) else None
+            if self._old in vars(base) and not isinstance(vars(base)[self._old], _RenamedMember):
+                override = base
+        return None
 
     def _warn(self, instance: object) -> None:
         owner = type(instance).__name__
-        message = f"{owner}.{self._old} is deprecated; use {owner}.{self._new}"
-        warnings.warn(message, DeprecationWarning, stacklevel=3)
+        warn_at_caller(f"{owner}.{self._old} is deprecated; use {owner}.{self._new}")
 
 
-def _with_old_keywords(
-    function: Callable[..., object], new_names: Mapping[str, str]
-) -> Callable[..., object]:
-    old_names = frozenset(new_names)
+def _watch_subclasses(owner: type, members: _NewNames, keywords: Mapping[str, _NewNames]) -> None:
+    """Adapt the overrides of every later subclass outside gtm. The class's own hook still runs."""
+    own_hook = vars(owner).get("__init_subclass__")
+    own_packages = {*OWN_PACKAGES, owner.__module__.partition(".")[0]}
 
-    def rename(keywords: dict[str, object]) -> None:
-        for old in old_names.intersection(keywords):
-            message = f"{function.__qualname__}({old}=) is deprecated; use {new_names[old]}="
-            warnings.warn(message, DeprecationWarning, stacklevel=3)
-            # `dataclasses.replace` passes the field's previous value under the new name.
-            keywords[new_names[old]] = keywords.pop(old)
+    def init_subclass(subclass: type, /, **options: object) -> None:
+        if own_hook is not None:
+            own_hook.__func__(subclass, **options)
+        else:
+            _super(owner, subclass).__init_subclass__(**options)
+        if subclass.__module__.partition(".")[0] not in own_packages:
+            _adapt_members(subclass, members, own_packages)
+            _adapt_keywords(subclass, keywords)
 
-    def call(*arguments: object, **keywords: object) -> object:
-        if keywords and not old_names.isdisjoint(keywords):
-            rename(keywords)
-        return function(*arguments, **keywords)
+    type.__setattr__(owner, "__init_subclass__", classmethod(init_subclass))
 
-    async def call_async(*arguments: object, **keywords: object) -> object:
-        rename(keywords)
-        return await cast("Awaitable[object]", function(*arguments, **keywords))
 
-    wrapper = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
-    vars(wrapper)["old_keywords"] = new_names
-    for method in ("cache_clear", "cache_info"):
-        if hasattr(function, method):
-            setattr(wrapper, method, getattr(function, method))
-    return wrapper
+def _adapt_members(subclass: type, members: _NewNames, own_packages: set[str]) -> None:
+    """Copy each override from its old name to the current one, unless a nearer class has that name."""
+    for old, new in members.items():
+        nearest = next(base for base in subclass.__mro__ if old in vars(base) or new in vars(base))
+        is_own = nearest.__module__.partition(".")[0] in own_packages
+        # A dataclass's field is not looked up in the class, and a class attribute would hide its slot.
+        if is_own or new in vars(nearest) or new in getattr(subclass, "__dataclass_fields__", ()):
+            continue
+        warn_at_caller(f"overriding {old} in {subclass.__name__} is deprecated; use {new}")
+        setattr(subclass, new, vars(nearest)[old])
+
+
+def _adapt_keywords(subclass: type, keywords: Mapping[str, _NewNames]) -> None:
+    for name, new_names in keywords.items():
+        method = next(vars(base)[name] for base in subclass.__mro__ if name in vars(base))
+        if isinstance(method, FunctionType | classmethod | staticmethod):
+            adapted = _wrap_method(method, partial(with_new_keywords, new_names=new_names))
+            if adapted is not method:
+                setattr(subclass, name, adapted)

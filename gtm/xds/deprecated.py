@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The released `ServicePolicy` and its functions, on top of gtm.xds.ir.
 
-Only the alias table refers to them.
+Only gtm.compat and its alias table refer to them.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from operator import attrgetter
@@ -231,9 +231,42 @@ def _from_ir(service: Service) -> ServicePolicy:
     return replace(first, others=tuple(others))
 
 
+def to_policy(service: ServicePolicy | Service) -> ServicePolicy:
+    return _from_ir(service) if isinstance(service, Service) else service
+
+
+def to_service(policy: ServicePolicy | Service) -> Service:
+    return policy if isinstance(policy, Service) else policy.ir
+
+
+class _PolicyView(Mapping[ServiceKey, ServicePolicy]):
+    """Converts only the services that are read, so that a lookup does not cost a pass over all of them."""
+
+    def __init__(self, services: Mapping[ServiceKey, Service]) -> None:
+        self.services = services
+
+    def __getitem__(self, key: ServiceKey) -> ServicePolicy:
+        return to_policy(self.services[key])
+
+    def __iter__(self) -> Iterator[ServiceKey]:
+        return iter(self.services)
+
+    def __len__(self) -> int:
+        return len(self.services)
+
+
+def to_policies(services: Mapping[ServiceKey, Service]) -> Mapping[ServiceKey, ServicePolicy]:
+    return _PolicyView(services)
+
+
+def to_services(policies: Mapping[ServiceKey, ServicePolicy]) -> Mapping[ServiceKey, Service]:
+    if isinstance(policies, _PolicyView):
+        return policies.services
+    return {key: to_service(policy) for key, policy in policies.items()}
+
+
 def _unpack(policy: ServicePolicy | Service) -> tuple[Service, Port]:
-    """Return the service and port of a policy. A catalog holds a `Service` where it held a policy."""
-    service = policy if isinstance(policy, Service) else policy.ir
+    service = to_service(policy)
     return service, service.ports[0]
 
 
@@ -281,13 +314,12 @@ def add_sessions(
     clusters: Iterable[ClusterName],
     memo: Memo,
 ) -> Mapping[ServiceKey, ServicePolicy]:
-    services = {key: _unpack(policy)[0] for key, policy in policies.items()}
-    changed = add_session_persistence(services, traffic, clusters, memo)
+    changed = add_session_persistence(to_services(policies), traffic, clusters, memo)
     return {key: _from_ir(service) for key, service in changed.items()}
 
 
 def virtual_hosts(policy: ServicePolicy) -> VirtualHosts:
-    return build_virtual_hosts(_unpack(policy)[0])
+    return build_virtual_hosts(to_service(policy))
 
 
 def egress_and_local_clusters(

@@ -85,7 +85,9 @@ def test_importing_the_agent_installs_the_table_and_loads_nothing_else():
     assert done.stdout.split() == [
         "gtm",
         "gtm.compat",
+        "gtm.compat.deprecation",
         "gtm.compat.imports",
+        "gtm.compat.keywords",
         "gtm.compat.members",
         "gtm_agent",
     ]
@@ -123,7 +125,26 @@ class Counter:
     @classmethod
     def of(cls, weight): return weight
 def double(weight): return 2 * weight
+def scaled(weight, factor=2, *, offset, limit=99): return min(limit, weight * factor + offset)
 async def wait(weight): return weight
+""",
+    "jobs.py": """
+import abc
+class Job(abc.ABC):
+    max_attempts = 1
+    @abc.abstractmethod
+    def run(self, weight): return weight
+    @property
+    def label(self): return "job"
+    @classmethod
+    def default_weight(cls): return 1
+    def scale(self, weight): return weight
+    def start(self):
+        weight = self.scale(weight=self.default_weight())
+        return self.label, self.max_attempts, self.run(weight=weight)
+class BuiltInJob(Job):
+    def run(self, weight): return -weight
+    def title(self): return "not an override"
 """,
     "stays.py": "kept = 4",
     "table/__init__.py": "def __getattr__(n):\n if n == 'supported': return 5\n raise AttributeError(n)",
@@ -144,8 +165,14 @@ TABLE = {
     "sample.renamed:Counter.held": "sample.renamed:Counter.total",
     **{
         f"sample.renamed:{function}(way)": f"sample.renamed:{function}(weight)"
-        for function in ("Route.__init__", "Pair.__new__", "Counter.of", "double", "wait")
+        for function in ("Route.__init__", "Pair.__new__", "Counter.of", "double", "scaled", "wait")
     },
+    "sample.jobs:Job.go": "sample.jobs:Job.run",
+    "sample.jobs:Job.run(way)": "sample.jobs:Job.run(weight)",
+    "sample.jobs:Job.scale(way)": "sample.jobs:Job.scale(weight)",
+    "sample.jobs:Job.title": "sample.jobs:Job.label",
+    "sample.jobs:Job.usual": "sample.jobs:Job.default_weight",
+    "sample.jobs:Job.TRIES": "sample.jobs:Job.max_attempts",
     "sample.gone": "sample.other",
     "sample.gone.child": "sample.merged",
 }
@@ -202,6 +229,64 @@ async def test_old_keywords_work_in_replace_and_in_coroutines(sample):
     with pytest.warns(DeprecationWarning, match="use weight="):
         assert dataclasses.replace(Route(1), way=await wait(way=2)) == Route(2)
     assert inspect.iscoroutinefunction(wait)
+
+
+def test_a_function_with_old_keywords_keeps_its_defaults_and_errors(sample):
+    from sample.renamed import scaled
+
+    assert (scaled(3, offset=1), scaled(3, 4, offset=0, limit=10)) == (7, 10)
+    with pytest.warns(DeprecationWarning, match="use weight="):
+        assert scaled(way=3, offset=1) == 7
+    with pytest.raises(TypeError, match=r"missing 1 required .* 'weight'"):
+        scaled(offset=1)
+    with pytest.raises(TypeError, match=r"missing 1 required .* 'offset'"):
+        scaled(3)
+    with pytest.raises(TypeError, match="unexpected keyword argument 'size'"):
+        scaled(3, offset=1, size=2)
+
+
+OLD_JOB = "class Old(Job):\n def go(self, way): return super().go(way=way) + 10\n"
+
+
+@pytest.mark.parametrize(
+    ("code", "result"),
+    [
+        ("class Mine(Old): pass", ("job", 1, 11)),
+        ("class Mine(Old):\n def go(self, way): return Old.go(self, way) * 2", ("job", 1, 22)),
+        ("class Mine(Old):\n def go(self, way): return Job.go(self, way) * 2", ("job", 1, 2)),
+        ("class Mine(Old):\n def run(self, weight): return super().run(weight) * 2", ("job", 1, 22)),
+        ("class Mine(Old):\n def scale(self, way): return super().scale(way=way) * 5", ("job", 1, 15)),
+        ("class Mine(Old):\n @property\n def title(self): return super().title + '!'", ("job!", 1, 11)),
+        ("class Mine(Old):\n @classmethod\n def usual(cls): return super().usual() + 1", ("job", 1, 12)),
+        ("class Mine(Old): TRIES = 3", ("job", 3, 11)),
+        ("class Mixin:\n def go(self, way): return 7\nclass Mine(Mixin, Job): pass", ("job", 1, 7)),
+        ("class Mixin:\n def go(self, way): return 7\nclass Mine(BuiltInJob, Mixin): pass", ("job", 1, -1)),
+        ("class Mine(BuiltInJob):\n def go(self, way): return super().go(way) * 2", ("job", 1, -2)),
+        (
+            "class Mine(Job):\n def go(s): return super().go(2)\n def run(s, weight): return s.go()",
+            ("job", 1, 2),
+        ),
+    ],
+)
+def test_an_override_under_a_released_name_is_called(sample, code, result):
+    names = {"__name__": "caller"}
+    source = f"from sample.jobs import *\n{OLD_JOB}{code}\nx = Mine().start()"
+    with pytest.warns(DeprecationWarning, match="is deprecated; use") as caught:
+        exec(compile(source, "caller.py", "exec"), names)
+    assert names["x"] == result
+    assert {warning.filename for warning in caught} == {"caller.py"}
+
+
+def test_subclasses_with_current_names_and_the_packages_own_are_unchanged(sample):
+    from sample.jobs import BuiltInJob, Job
+
+    class Mine(Job):
+        def run(self, weight):
+            return weight + 1
+
+    assert Mine().start() == ("job", 1, 2)
+    later = type("Later", (BuiltInJob,), {"__module__": "sample.later", "go": "not an override"})
+    assert later().start() == ("job", 1, -1)
 
 
 def test_current_paths_do_not_warn_and_unknown_ones_fail(sample):

@@ -11,6 +11,8 @@ from gtm.xds.resources.cluster.clusters import build_egress_and_local_clusters
 from gtm.xds.resources.listener.tcp_proxy import build_tcp_listeners
 from gtm.xds.resources.route.virtual_hosts import build_virtual_hosts
 from gtm.xds.service_policies import translate_services
+from gtm.xds.translator.service_imports import Imports
+from gtm.xds.translator.shared_resources import read_catalog
 from tests.golden.render import world_of
 
 GATEWAYS = ("spiffe://eu/gateway",)
@@ -42,3 +44,28 @@ def test_a_policy_keeps_its_released_fields_and_properties():
     changed = replace(policy, speaks="tcp", port=5432, further=True)
     assert (changed.beyond, changed.label, changed.only_http) == (5432, "shop/db:5432", False)
     assert changed.with_ports(changed.ports) == changed
+
+
+@pytest.mark.filterwarnings("ignore:.* is deprecated; use:DeprecationWarning")
+def test_the_released_fields_of_service_parts_hold_policies():
+    world = world_of("multi-port")
+    catalog = read_catalog(world)
+    policy = deprecated.read_policies(world, catalog.clients.localities)[0][0]
+    parts = catalog.services[policy.service]
+    assert parts.written == policy
+    assert (parts.policy.domains, parts.policy.numbered, policy.numbered) == (policy.domains, True, False)
+
+    changed = replace(policy, domains=("other.shop.global",))
+    rebuilt = replace(parts, policy=changed, written=changed)
+    assert rebuilt.policy == rebuilt.written
+    assert rebuilt.policy.domains == ("other.shop.global",)
+    assert rebuilt.service == rebuilt.declared_service == changed.ir
+
+
+@pytest.mark.filterwarnings("ignore:.* is deprecated; use:DeprecationWarning")
+def test_the_released_field_of_imports_holds_policies():
+    policy = deprecated.read_policies(world_of("multi-port"))[0][0]
+    imports = Imports(policies={policy.service: policy})
+    assert imports.services == {policy.service: policy.ir}
+    assert Imports(services=imports.services).policies == {policy.service: policy}
+    assert Imports(policies=imports.policies).services is imports.services
