@@ -20,12 +20,12 @@ from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, servic
 from gtm.routing.compute import compute_plan
 from gtm.routing.eligibility import CandidateCluster, RotationPhase, build_candidate, rotation_status
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
-from gtm.routing.forecast.cluster_load import service_loads
-from gtm.routing.forecast.plan_diff import compare_plans
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs, ledger_key
 from gtm.routing.target_status import target_statuses
+from gtm.routing.whatif.cluster_load import service_loads
+from gtm.routing.whatif.plan_diff import compare_plans
 
 CONSTRAINT_REASONS = (
     Reason.PANIC,

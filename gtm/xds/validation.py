@@ -20,6 +20,7 @@ from envoy.extensions.transport_sockets.tls.v3 import secret_pb2, tls_pb2
 from google.protobuf import any_pb2
 
 from gtm.xds.memo import SizeBoundedMemo
+from gtm.xds.phased_updates.route_tables import read_outlines
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -36,7 +37,6 @@ from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import AGENT_SECRETS, LOCAL_ZONE, is_local_cluster
 from gtm.xds.resources.tls.secrets import is_external_sds_secret
-from gtm.xds.rollout.route_tables import read_outlines
 
 MAX_PRIORITY = 128
 _FAILOVER_PRIORITIES = tuple(range(1, MAX_PRIORITY + 1))

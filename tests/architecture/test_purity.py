@@ -91,7 +91,7 @@ PURE = (
         "gtm.xds.protocol.ordering",
     ),
     *(
-        "gtm.xds.rollout.phases",
+        "gtm.xds.phased_updates.phases",
         "gtm.xds.ir",
         "gtm.xds.resource",
         "gtm.xds.resources",
@@ -118,7 +118,7 @@ PURE = (
         "gtm.xds.nack.blame",
         "gtm.xds.protocol.ack_timeout",
         "gtm.xds.protocol.subscription",
-        "gtm.xds.rollout.route_tables",
+        "gtm.xds.phased_updates.route_tables",
         "gtm.xds.memo",
         "gtm.xds.protocol.messages",
     ),

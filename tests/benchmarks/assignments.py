@@ -41,7 +41,7 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
-from gtm.xds.rollout.phases import PhaseState, advance_rollout
+from gtm.xds.phased_updates.phases import PhaseState, advance_rollout
 from gtm.xds.snapshot import AssembledAssignment, TranslationInput, assemble_assignment, prepare_translation
 from gtm.xds.validation import check_snapshot
 from tests.benchmarks.routing_worlds import Size, large_world

@@ -4,9 +4,9 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from gtm.xds.phased_updates.phases import PhaseState
+from gtm.xds.phased_updates.route_tables import read_table
 from gtm.xds.resource import CLUSTER, ENDPOINT, PUSH_ORDER, ROUTE, XdsSnapshot
-from gtm.xds.rollout.phases import PhaseState
-from gtm.xds.rollout.route_tables import read_table
 from tests.support.effort import tries
 from tests.support.phase_model import SIDES, Gateway, Run, Service, target
 

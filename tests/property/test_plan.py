@@ -44,11 +44,11 @@ from gtm.model.vote import GatewayReachability, Heartbeat, Vantage
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
-from gtm.routing.forecast.plan_diff import compare_plans
-from gtm.routing.forecast.scenarios import settle_ledgers, with_drain, with_override_changes, without_cluster
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.strategies import TIERED
+from gtm.routing.whatif.plan_diff import compare_plans
+from gtm.routing.whatif.scenarios import settle_ledgers, with_drain, with_override_changes, without_cluster
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, cluster_document, gateways, profile, service
 

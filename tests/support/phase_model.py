@@ -10,6 +10,8 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import Position
+from gtm.xds.phased_updates.phases import PhaseState, RolloutStep, advance_rollout
+from gtm.xds.phased_updates.route_tables import read_table
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -21,8 +23,6 @@ from gtm.xds.resource import (
     make_resource,
     make_snapshot,
 )
-from gtm.xds.rollout.phases import PhaseState, RolloutStep, advance_rollout
-from gtm.xds.rollout.route_tables import read_table
 
 SIDES = ("egress", "ingress")
 

@@ -27,11 +27,11 @@ from gtm.xds.nack.recovery import (
     revert_rejected,
     reverted_resources,
 )
+from gtm.xds.phased_updates.phases import Acknowledged, PhaseState, Waiting, advance_rollout, services_served
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.listener.drain import is_drained_listener
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
-from gtm.xds.rollout.phases import Acknowledged, PhaseState, Waiting, advance_rollout, services_served
 
 _log = structlog.get_logger()
 

@@ -15,9 +15,9 @@ import structlog
 from gtm.retry import Backoff
 from gtm.supervision import contained
 from gtm.xds.patches.wasm_placeholders import plugins_in, with_extension_configs
+from gtm.xds.phased_updates.route_tables import read_table
 from gtm.xds.resource import ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.http_filters.wasm import PluginSettings, build_fallback_config, build_module_config
-from gtm.xds.rollout.route_tables import read_table
 from gtm_agent.wasm.cache import FetchedPlugin, ModuleCache
 from gtm_agent.wasm.fetch import ModuleFetcher
 from gtm_agent.wasm.http import FetchError

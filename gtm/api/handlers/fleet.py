@@ -35,9 +35,9 @@ from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.routing import explain
 from gtm.routing.compute import replan
-from gtm.routing.forecast import scenarios
-from gtm.routing.forecast.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
-from gtm.routing.forecast.losses import after_loss
+from gtm.routing.whatif import scenarios
+from gtm.routing.whatif.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
+from gtm.routing.whatif.losses import after_loss
 from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Database
 from gtm.store.etcd.store import EtcdStore

@@ -19,10 +19,10 @@ from envoy.config.route.v3 import route_components_pb2, route_pb2
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.patches import footprints, scoped_filters
+from gtm.xds.phased_updates.route_tables import ParsedVirtualHost, read_table
 from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsSnapshot
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
 from gtm.xds.resources.names import PATCHES_METADATA, is_service_virtual_host
-from gtm.xds.rollout.route_tables import ParsedVirtualHost, read_table
 
 MESSAGE_TYPES = {
     LISTENER: listener_pb2.Listener,

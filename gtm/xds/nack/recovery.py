@@ -36,13 +36,13 @@ from gtm.xds.nack.blame import (
     widely_applied_filters,
 )
 from gtm.xds.patches import footprints, scoped_filters
+from gtm.xds.phased_updates.route_tables import read_table, with_current_policies, write_table
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config
 from gtm.xds.resources.http_filters.wasm import plugin_document, revert_module_config
 from gtm.xds.resources.listener.peer_discovery import is_peer_config
 from gtm.xds.resources.names import PATCHES_METADATA
-from gtm.xds.rollout.route_tables import read_table, with_current_policies, write_table
 
 _MAX_CONFIRMED_HOSTS = 8
 """Once the same documents are confirmed invalid in this many virtual hosts, their others are not retried."""

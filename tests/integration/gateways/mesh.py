@@ -45,8 +45,8 @@ from gtm.xds.nack.recovery import (
     rejected_virtual_hosts,
     revert_rejected,
 )
+from gtm.xds.phased_updates.phases import PhaseState, Served, advance_rollout, services_served
 from gtm.xds.protocol.messages import NodeInfo
-from gtm.xds.rollout.phases import PhaseState, Served, advance_rollout, services_served
 from gtm.xds.server.grpc_server import ClientStatus, XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
 from gtm.xds.server.snapshot_cache import SnapshotCache

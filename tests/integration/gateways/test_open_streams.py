@@ -12,9 +12,9 @@ import pytest_asyncio
 
 from gtm.xds.internal_hops import InternalHops
 from gtm.xds.nack.recovery import NackRecoveryState
+from gtm.xds.phased_updates.phases import PhaseState
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG
-from gtm.xds.rollout.phases import PhaseState
 from tests.integration.gateways.mesh import ask, borrowed, running_mesh
 from tests.integration.gateways.streams import StreamBackend
 from tests.integration.gateways.test_identity import issue, through_ingress

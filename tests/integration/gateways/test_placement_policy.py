@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gtm.routing.compute import compute_plan
-from gtm.xds.rollout.phases import WITHDRAWAL_HOLD_S
+from gtm.xds.phased_updates.phases import WITHDRAWAL_HOLD_S
 from tests.integration.gateways.mesh import ask
 from tests.support.gateway_world import route, service_document
 from tests.unit.routing.worlds import world

@@ -13,15 +13,15 @@ from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import GATEWAY_FACTOR, GATEWAY_PANIC_PERCENT, explain_service
-from gtm.routing.forecast.plan_diff import ShareChange, compare_plans, compare_worlds
-from gtm.routing.forecast.scenarios import (
+from gtm.routing.guards.overrides import check_override
+from gtm.routing.whatif.plan_diff import ShareChange, compare_plans, compare_worlds
+from gtm.routing.whatif.scenarios import (
     failure_combinations,
     with_demand,
     with_drain,
     without_cluster,
     without_clusters,
 )
-from gtm.routing.guards.overrides import check_override
 from gtm.xds.resources.cluster.clusters import _PANIC_FAIL_OPEN
 from gtm.xds.resources.cluster.endpoints import OVERPROVISIONING
 from tests.support.fleet_records import CLIENTS, WEB

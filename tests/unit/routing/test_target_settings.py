@@ -25,9 +25,9 @@ from gtm.model.syntax.target_address import target_name
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import compute_plan, replan
-from gtm.routing.forecast.scenarios import settle_ledgers
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
+from gtm.routing.whatif.scenarios import settle_ledgers
 from gtm.store import codec
 from tests.support.dns import ask
 from tests.support.targets import (

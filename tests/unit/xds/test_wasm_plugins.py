@@ -10,8 +10,8 @@ from gtm.model.syntax.module_url import parse_module_url
 from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
+from gtm.xds.phased_updates.route_tables import read_table, with_current_policies
 from gtm.xds.resources.route.virtual_hosts import build_egress_routes, build_public_routes
-from gtm.xds.rollout.route_tables import read_table, with_current_policies
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.support.gateway_world import service_document
 from tests.support.wasm import plugin

@@ -23,7 +23,6 @@ from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import explain_service
-from gtm.routing.forecast.cluster_load import plan_loads
 from gtm.routing.inputs.demand import (
     LOST_DEMAND_EXPIRY_S,
     demand_of,
@@ -31,6 +30,7 @@ from gtm.routing.inputs.demand import (
     next_demand_expiry,
     offered_load,
 )
+from gtm.routing.whatif.cluster_load import plan_loads
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import NOW, cluster_source, shares, world
 

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from gtm.model.document import Document
 from gtm.xds.nack.recovery import NackRecoveryState, blamed_documents, record_acks_and_nacks, revert_rejected
+from gtm.xds.phased_updates.route_tables import read_table
 from gtm.xds.protocol.client_status import ClientStatus, Versions
 from gtm.xds.protocol.subscription import NackDetails
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
-from gtm.xds.rollout.route_tables import read_table
 from gtm.xds.server.config_dump import ERROR, SYNCED, ResourceStatus, mark_rejected_rows
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot

@@ -27,6 +27,14 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.ids import ServiceKey, Side
+from gtm.xds.phased_updates.route_tables import (
+    ParsedRouteConfig,
+    ParsedVirtualHost,
+    compose_virtual_hosts,
+    read_table,
+    with_current_policies,
+    write_table,
+)
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -41,14 +49,6 @@ from gtm.xds.resource import (
 from gtm.xds.resources.cluster.peer_pool import is_pool_cluster
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config, jwks_clusters, retain_requirements
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.rollout.route_tables import (
-    ParsedRouteConfig,
-    ParsedVirtualHost,
-    compose_virtual_hosts,
-    read_table,
-    with_current_policies,
-    write_table,
-)
 
 WITHDRAWAL_HOLD_S = 60.0
 """How long the ingress keeps serving a removed service, because other clusters learn of the removal late."""

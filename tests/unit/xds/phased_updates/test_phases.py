@@ -10,11 +10,11 @@ from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.ids import ServiceKey
+from gtm.xds.phased_updates.phases import services_served
+from gtm.xds.phased_updates.route_tables import read_table
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_resource, make_snapshot
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER
 from gtm.xds.resources.proto import pack
-from gtm.xds.rollout.phases import services_served
-from gtm.xds.rollout.route_tables import read_table
 from tests.support.phase_model import Gateway, Run, Service, target
 
 A1 = Service("ns/a", ("a1",), ("a.example",))

@@ -19,9 +19,9 @@ from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
 from gtm.routing.compute import Replanned, replan
-from gtm.routing.forecast.scenarios import mark_cluster_lost, settle_and_plan
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import involved_clusters
+from gtm.routing.whatif.scenarios import mark_cluster_lost, settle_and_plan
 
 _LOST = AddressVote(healthy=False, reason="the site is lost")
 

@@ -19,15 +19,15 @@ from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
-from gtm.routing.forecast.plan_diff import (
+from gtm.routing.inputs.demand import demand_of, offered_load
+from gtm.routing.inputs.distance import Regions, TrafficSource, round_trip_ms, traffic_sources
+from gtm.routing.whatif.plan_diff import (
     ClusterTotal,
     Comparison,
     ComparisonBaseline,
     compare_with_baseline,
     comparison_baseline,
 )
-from gtm.routing.inputs.demand import demand_of, offered_load
-from gtm.routing.inputs.distance import Regions, TrafficSource, round_trip_ms, traffic_sources
 
 Rates = Mapping[tuple[str, str], float]
 """Requests per second by service and source."""

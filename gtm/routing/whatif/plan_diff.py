@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.compute import replan
-from gtm.routing.forecast.cluster_load import LoadChange, PlanWithLoads, load_changes, plan_loads
 from gtm.routing.inputs.demand import demand_of
+from gtm.routing.whatif.cluster_load import LoadChange, PlanWithLoads, load_changes, plan_loads
 
 
 class ShareChange(msgspec.Struct, frozen=True, kw_only=True):
