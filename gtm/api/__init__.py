@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP API: reads of the manager's state, and checked and audited changes to it."""
+"""The HTTP API: routes, authentication, handlers and the client. `gtm.control` does the work."""

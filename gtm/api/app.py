@@ -10,9 +10,7 @@ from aiohttp.typedefs import Middleware
 from prometheus_client import CollectorRegistry, generate_latest
 
 from gtm.api.auth.middleware import Authenticator, Sessions
-from gtm.api.backend import Manager
 from gtm.api.dashboard.pages import add_pages
-from gtm.api.drill_control.local_runner import LocalDrills
 from gtm.api.handlers.analyze import AnalyzeHandler
 from gtm.api.handlers.backup import Backups, Restores
 from gtm.api.handlers.changes import ChangeHandlers
@@ -35,10 +33,12 @@ from gtm.api.http.responses import errors
 from gtm.api.http.route import MAX_BODY_BYTES, add_routes
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
-from gtm.api.views.decision_buffer import DecisionBuffer
-from gtm.api.views.service_metrics import ExportsServices
-from gtm.api.views.share_history import ShareHistory
-from gtm.api.writes.bulk import BulkRecovery
+from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.decision_buffer import DecisionBuffer
+from gtm.control.views.service_metrics import ExportsServices
+from gtm.control.views.share_history import ShareHistory
+from gtm.control.writes.bulk import BulkRecovery
 
 __all__ = ["MAX_BODY_BYTES", "api_application", "health_application"]
 

@@ -3,13 +3,13 @@
 
 from aiohttp import web
 
-from gtm.api.backend import Manager
-from gtm.api.drill_control.local_runner import LocalDrills
 from gtm.api.handlers.drills import DrillChanges, DrillReads
 from gtm.api.handlers.switchover import Switches
 from gtm.api.http.route import PREFIX, add_routes
 from gtm.api.roles import Role
 from gtm.api.routes import ROUTES
+from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.manager_protocol import Manager
 
 ANSWERS = {(route.method, route.path): route.response for route in ROUTES if route.response is not None}
 QUERIES = {route.path: route.queries for route in ROUTES if route.queries}

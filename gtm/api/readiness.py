@@ -12,11 +12,11 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
-from gtm.api.backend import Manager, wait_for_revision
 from gtm.api.http.responses import Handler, failure
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
-from gtm.api.writes import audit_store
+from gtm.control.manager_protocol import Manager, wait_for_revision
+from gtm.control.writes import audit_store
 from gtm.model.errors import StoreUnavailable
 
 _WAIT_S = 5.0

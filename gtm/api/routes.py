@@ -11,7 +11,6 @@ from aiohttp import web
 
 from gtm.api.auth.middleware import Sessions
 from gtm.api.bulk import MAX_BACKUP_BYTES
-from gtm.api.demand.seeds import Seed
 from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
 from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
 from gtm.api.handlers.client_map import ClientLocation, ClientMapReads
@@ -30,13 +29,14 @@ from gtm.api.http.route import MAX_MANIFEST_BYTES, ApiRoute
 from gtm.api.roles import Role
 from gtm.api.schemas import fleet as rows
 from gtm.api.schemas import responses as out
-from gtm.api.timeline.events import Timeline
-from gtm.api.views.address_checks import AddressCheck
-from gtm.api.views.decision_buffer import Entry
-from gtm.api.views.dns_rates import DnsRates
-from gtm.api.views.flows import Flow
-from gtm.api.views.rollouts import RolloutRow
-from gtm.api.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
+from gtm.control.demand.seeds import Seed
+from gtm.control.timeline.events import Timeline
+from gtm.control.views.address_checks import AddressCheck
+from gtm.control.views.decision_buffer import Entry
+from gtm.control.views.dns_rates import DnsRates
+from gtm.control.views.flows import Flow
+from gtm.control.views.rollouts import RolloutRow
+from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import State
 from gtm.forecast.results import DemandForecast, DrainAdvice

@@ -17,7 +17,7 @@ from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.auth.oidc import OidcVerifier
 from gtm.api.auth.tokens import AccessFileWatcher
-from gtm.api.views.alerts import FleetMetrics
+from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
 from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity

@@ -50,7 +50,7 @@ class FixedCallerGate(Authenticator):
 
 
 class BreakGlassBackend:
-    """A gtm.api.backend.Manager that plans locally and writes only what API requests ask for."""
+    """A gtm.control.manager_protocol.Manager that plans locally and writes only what API requests ask for."""
 
     name = "break-glass"
     heartbeat_s = 5.0

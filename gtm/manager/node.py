@@ -18,9 +18,9 @@ import structlog
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from gtm.api.demand.forecaster import DemandForecaster
-from gtm.api.views.alerts import IncidentTracker
-from gtm.api.views.service_metrics import ServiceMetrics
+from gtm.control.demand.forecaster import DemandForecaster
+from gtm.control.views.alerts import IncidentTracker
+from gtm.control.views.service_metrics import ServiceMetrics
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.dns.publish.lease import FLEET, NodeIdentity
 from gtm.dns.supervisor.secondaries import Secondaries
@@ -62,7 +62,7 @@ Settings = TypeVar("Settings", bound=ManagerSettings | StandaloneSettings)
 
 
 class PlanningNode(ABC, Generic[Settings]):
-    """A process that plans from `store`. Implements gtm.api.backend.Manager for the API.
+    """A process that plans from `store`. Implements gtm.control.manager_protocol.Manager for the API.
 
     With `is_manager` it also runs publications, audit retention and drills. `saved_world` is served until the
     store responds.

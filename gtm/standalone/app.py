@@ -15,8 +15,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator
-from gtm.api.backend import ResourceFile
-from gtm.api.views.alerts import FleetMetrics
+from gtm.control.manager_protocol import ResourceFile
+from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.publish.lease import NodeIdentity
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.settings import StandaloneSettings

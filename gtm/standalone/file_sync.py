@@ -14,8 +14,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.api.writes import transactions
-from gtm.api.writes.plan_change import prepare
+from gtm.control.writes import transactions
+from gtm.control.writes.plan_change import prepare
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.files.watcher import FileWatcher
 from gtm.incidents.wording import FILE_REJECTED

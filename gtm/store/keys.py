@@ -22,7 +22,7 @@ DRILLS_CHECKPOINT = "retention/drills"
 NOTIFICATIONS = "notifications/"
 """The notification log and its cursors (gtm.notify.records)."""
 TIMELINE = "timeline/"
-"""The events that `gtm events` shows (gtm.api.timeline.storage)."""
+"""The events that `gtm events` shows (gtm.control.timeline.storage)."""
 HISTORY_PREFIXES = ("audit/", "drills/", "demand/", NOTIFICATIONS, TIMELINE)
 """Keys that routing does not depend on. Followers leave them out of their listings."""
 

@@ -8,7 +8,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from gtm.api.views.fleet import View
+from gtm.control.views.fleet import View
 from gtm.model.ids import DocumentKey
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from gtm.api.views.rollouts import NOT_STARTED
+from gtm.control.views.rollouts import NOT_STARTED
 from gtm.model.document.status import RolloutStatus
 from gtm.model.rollout import RolloutPhase
 from gtm.sync.reconcile import SyncResult, Tree, key_of

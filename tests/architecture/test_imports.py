@@ -51,8 +51,8 @@ SERVERS = {
     "gtm.model.document",
 }
 NEEDLESS = {
-    "-h": SERVERS | {"aiohttp", "cryptography", "msgspec", "yaml", "gtm.api", "gtm.settings"},
-    "dns -h": SERVERS | {"aiohttp", "cryptography", "msgspec", "yaml", "gtm.api", "gtm.dns"},
+    "-h": SERVERS | {"aiohttp", "cryptography", "msgspec", "yaml", "gtm.api", "gtm.control", "gtm.settings"},
+    "dns -h": SERVERS | {"aiohttp", "cryptography", "msgspec", "yaml", "gtm.api", "gtm.control", "gtm.dns"},
     "status -h": SERVERS | {"yaml"},
     "drain -h": SERVERS | {"yaml"},
 }

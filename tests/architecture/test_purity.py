@@ -22,9 +22,9 @@ IMPURE = {
     *("signal", "socket", "ssl", "subprocess", "tempfile", "threading", "time", "urllib"),
 }
 PURE = (
-    *("gtm.api.views.decision_log", "gtm.api.views.flows", "gtm.api.checks.reported_state"),
+    *("gtm.control.views.decision_log", "gtm.control.views.flows", "gtm.control.diagnostics.reported_state"),
     *("gtm.model", "gtm.health", "gtm.routing", "gtm.policy", "gtm.forecast"),
-    *(f"gtm.api.views.{name}" for name in ("address_checks", "dns_rates", "time_series", "traffic")),
+    *(f"gtm.control.views.{name}" for name in ("address_checks", "dns_rates", "time_series", "traffic")),
     *(
         "gtm.store.keys",
         "gtm.store.codec",
@@ -142,8 +142,8 @@ PURE = (
     ),
     *(
         "gtm.api.roles",
-        "gtm.api.writes.audit_log",
-        "gtm.api.checks.doctor",
+        "gtm.control.writes.audit_log",
+        "gtm.control.diagnostics.doctor",
         "gtm.sync.reconcile",
         "gtm.sync.status",
     ),

@@ -14,8 +14,8 @@ from types import SimpleNamespace
 import numpy as np
 from prometheus_client import generate_latest
 
-from gtm.api.demand.forecaster import DemandForecaster
-from gtm.api.demand.history_file import HistoryFile
+from gtm.control.demand.forecaster import DemandForecaster
+from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.series import Series
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.routing.compute import compute_plan

@@ -23,7 +23,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from gtm.api.views.fleet import gateway_views
+from gtm.control.views.fleet import gateway_views
 from gtm.policy.load import load_documents
 from gtm.store import keys
 from gtm.store.codec import encode

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import yaml
 
-from gtm.api.views.service_metrics import ServiceMetrics
+from gtm.control.views.service_metrics import ServiceMetrics
 from tests.architecture.tree import ROOT
-from tests.unit.api.test_service_metrics import measured_fleet
+from tests.unit.control.views.test_service_metrics import measured_fleet
 
 RULES = ROOT / "deploy" / "prometheus" / "rules.yaml"
 DASHBOARDS = sorted((ROOT / "deploy" / "grafana").glob("*.json"))

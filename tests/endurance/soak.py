@@ -24,7 +24,7 @@ from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiUnreachable
-from gtm.api.writes import audit_store
+from gtm.control.writes import audit_store
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import Position
 from gtm.retry import Backoff

@@ -10,7 +10,7 @@ from functools import cache
 import pytest
 from envoy.config.listener.v3.listener_pb2 import Listener
 
-from gtm.api.writes.plan_change import prepare
+from gtm.control.writes.plan_change import prepare
 from gtm.model.ids import DocumentKey
 from gtm.model.report import GatewayStatus
 from gtm.model.world import World

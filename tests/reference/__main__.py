@@ -22,8 +22,8 @@ from pydantic import BaseModel, JsonValue
 from pydantic.fields import FieldInfo
 from pydantic_core import PydanticUndefined
 
-from gtm.api.checks import reported_state
-from gtm.api.writes.route_coverage import routes_to_fewer_clusters
+from gtm.control.diagnostics import reported_state
+from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 from gtm.drill.report.result import Report
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
 from gtm.model.document import KINDS

@@ -17,7 +17,7 @@ from gtm.api.http.route import PREFIX, ApiRoute
 from gtm.api.roles import TRUST_KINDS, Role
 from gtm.api.routes import ROUTES
 from gtm.api.schemas.responses import Failure
-from gtm.api.views.time_series import RETENTION_S
+from gtm.control.views.time_series import RETENTION_S
 from tests.reference.api_page import routes
 
 _Schema = Mapping[str, object]

@@ -7,8 +7,8 @@ import pytest
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from immutables import Map
 
-from gtm.api.checks.service_health import impairment_problems
-from gtm.api.views.alerts import active_alerts
+from gtm.control.diagnostics.service_health import impairment_problems
+from gtm.control.views.alerts import active_alerts
 from gtm.health.shift_steps import may_be_due
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.override import Action

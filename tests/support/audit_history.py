@@ -5,7 +5,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from gtm.api.settings import RetentionSettings
-from gtm.api.writes import audit_log, audit_store
+from gtm.control.writes import audit_log, audit_store
 from gtm.drill import records
 from gtm.manager.tasks.audit_check import AuditWatch
 from gtm.store.follower import Follower

@@ -14,9 +14,9 @@ import dns.message
 import msgspec
 import pytest
 
-from gtm.api.demand.history_file import TOTAL, HistoryFile
-from gtm.api.demand.seeds import copy_seeds
-from gtm.api.writes.audit_log import check_chain
+from gtm.control.demand.history_file import TOTAL, HistoryFile
+from gtm.control.demand.seeds import copy_seeds
+from gtm.control.writes.audit_log import check_chain
 from gtm.dns.answer import answer
 from gtm.dns.ipc.state_dir import load_cookie_secrets, load_table
 from gtm.forecast.steps import step_at

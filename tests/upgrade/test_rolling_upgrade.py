@@ -12,7 +12,7 @@ import dns.dnssec
 import dns.message
 import pytest
 
-from gtm.api.writes.audit_log import check_chain
+from gtm.control.writes.audit_log import check_chain
 from tests.upgrade.fleet import SIGNED_ZONE, Fleet, old_fleet, wait_until_empty, zone_manifest
 from tests.upgrade.load import Load
 from tests.upgrade.release import COMMITS, CURRENT, Release, old_release

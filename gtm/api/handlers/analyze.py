@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """`POST analyze`: checks the stored resources, plus optional manifests, against the clusters' reports.
 
-The rules are in `gtm.policy.analysis.rules`, `gtm.api.checks.reported_state` and
-`gtm.api.writes.route_coverage`. Nothing is written.
+The rules are in `gtm.policy.analysis.rules`, `gtm.control.diagnostics.reported_state` and
+`gtm.control.writes.route_coverage`. Nothing is written.
 """
 
 import asyncio
@@ -10,12 +10,12 @@ import asyncio
 from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.backend import Manager
-from gtm.api.checks import reported_state
 from gtm.api.http.responses import json_response, read_body
-from gtm.api.writes.findings import findings_of
-from gtm.api.writes.plan_change import with_changes_applied
-from gtm.api.writes.route_coverage import routes_to_fewer_clusters
+from gtm.control.diagnostics import reported_state
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.findings import findings_of
+from gtm.control.writes.plan_change import with_changes_applied
+from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.world import World
 from gtm.policy.analysis.rules import RULES

@@ -16,12 +16,12 @@ from aiohttp import web
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import DryRunRequest, actor_of
 from gtm.api.http.responses import json_response, read_body
-from gtm.api.writes import transactions
-from gtm.api.writes.plan_change import PlannedChange, prepare
-from gtm.api.writes.transactions import check_file_owned
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
+from gtm.control.writes.plan_change import PlannedChange, prepare
+from gtm.control.writes.transactions import check_file_owned
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The handlers that change resources and overrides and that confirm pending deletions.
 
-They check the role and the request. `gtm.api.writes.transactions` runs the safety checks, audits and writes.
+They check the role and the request. `gtm.control.writes.transactions` runs the safety checks, writes the
+change and audits it.
 """
 
 import asyncio
@@ -13,17 +14,18 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
-from gtm.api.backend import Manager
 from gtm.api.handlers.fleet import documents_response
 from gtm.api.http.conditional import require_if_match
 from gtm.api.http.progress import with_progress
-from gtm.api.http.responses import Forbidden, NotFound, json_response, read_body
+from gtm.api.http.responses import Forbidden, json_response, read_body
 from gtm.api.http.route import declared_route
 from gtm.api.roles import Role, role_error, role_for_documents
-from gtm.api.writes import transactions
-from gtm.api.writes.bulk import until_visible
-from gtm.api.writes.plan_change import deletion_warnings, prepare_text
-from gtm.api.writes.transactions import Actor, check_file_owned, check_not_emptying, lock_refusals
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
+from gtm.control.writes.bulk import until_visible
+from gtm.control.writes.plan_change import deletion_warnings, prepare_text
+from gtm.control.writes.transactions import Actor, check_file_owned, check_not_emptying, lock_refusals
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document

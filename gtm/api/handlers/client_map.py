@@ -8,8 +8,8 @@ from pathlib import Path
 from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.backend import Manager
 from gtm.api.http.responses import failure, json_response
+from gtm.control.manager_protocol import Manager
 from gtm.dns.geo.maxmind import read_place
 from gtm.model.errors import ConfigError
 

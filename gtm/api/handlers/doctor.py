@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`GET doctor`: gathers the input for the rules in `gtm.api.checks.doctor`. It changes nothing."""
+"""`GET doctor`: gathers the input for the rules in `gtm.control.diagnostics.doctor`. It changes nothing."""
 
 import asyncio
 import time
 
 from aiohttp import web
 
-from gtm.api.backend import Manager, resource_file_of
-from gtm.api.checks.doctor import RULES, DoctorInput, find_risks
-from gtm.api.checks.etcd_space import database_of
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response
+from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
+from gtm.control.diagnostics.etcd_space import database_of
+from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.federation.bundles.status import trust_bundle_alerts
 from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Member

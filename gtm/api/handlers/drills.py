@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP handlers for drills. `gtm.api.drill_control.repository` does the work.
+"""The HTTP handlers for drills. `gtm.control.drills.repository` does the work.
 
 All roles can read and forecast. Running, aborting and stopping drills takes the operator role.
 """
@@ -7,15 +7,16 @@ All roles can read and forecast. Running, aborting and stopping drills takes the
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager
-from gtm.api.drill_control import history
-from gtm.api.drill_control.kill_switch import start_blockers
-from gtm.api.drill_control.local_runner import LocalDrills
-from gtm.api.drill_control.repository import DrillRepository
 from gtm.api.handlers.changes import ReasonedRequest, actor_of, require_reason
 from gtm.api.http.pagination import page
-from gtm.api.http.responses import NotFound, json_response, read_body
-from gtm.api.writes.transactions import Actor
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.drills import history
+from gtm.control.drills.kill_switch import start_blockers
+from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.drills.repository import DrillRepository
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.transactions import Actor
 from gtm.drill.records import Event
 from gtm.drill.scenarios.parser import ParsedScenario, read_scenario
 from gtm.model.document import DrillPlan, DrillPlanSpec

@@ -11,11 +11,11 @@ import time
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager
 from gtm.api.http.pagination import page
 from gtm.api.http.responses import json_response, query_choice
-from gtm.api.views.decision_buffer import DecisionBuffer, Entry
-from gtm.api.views.decision_log import Kind
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.decision_buffer import DecisionBuffer, Entry
+from gtm.control.views.decision_log import Kind
 from gtm.model.errors import ConfigError
 from gtm.waiting import wait_for_event
 

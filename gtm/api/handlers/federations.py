@@ -9,10 +9,11 @@ from typing import Protocol
 
 from aiohttp import web
 
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import actor_of
-from gtm.api.http.responses import NotFound, UpstreamError, json_response
-from gtm.api.writes import transactions
+from gtm.api.http.responses import UpstreamError, json_response
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
 from gtm.federation.bundles.fetch import FetchFailed
 from gtm.federation.bundles.status import TrustBundleStatus
 

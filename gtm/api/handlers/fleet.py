@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The read-only handlers: status, clusters, services, explanations, forecasts and resources.
 
-`gtm.api.views.fleet` builds the values. Slow work runs on a thread, on one immutable planning cycle.
+`gtm.control.views.fleet` builds the values. Slow work runs on a thread, on one immutable planning cycle.
 """
 
 import asyncio
@@ -16,17 +16,18 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from gtm import __version__
-from gtm.api.backend import Manager, resource_file_of
-from gtm.api.checks.etcd_space import MonitorsDatabase
-from gtm.api.demand.forecaster import expected_demand
 from gtm.api.http.pagination import page
-from gtm.api.http.responses import NotFound, json_response, query_choice, read_body
-from gtm.api.views import fleet
-from gtm.api.views.alerts import current_activity, tracker_of
-from gtm.api.views.flows import flows
-from gtm.api.views.local_answers import local_answer_alerts
-from gtm.api.views.share_history import ShareHistory
-from gtm.api.writes.transactions import locked
+from gtm.api.http.responses import json_response, query_choice, read_body
+from gtm.control.demand.forecaster import expected_demand
+from gtm.control.diagnostics.etcd_space import MonitorsDatabase
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.views import fleet
+from gtm.control.views.alerts import current_activity, tracker_of
+from gtm.control.views.flows import flows
+from gtm.control.views.local_answers import local_answer_alerts
+from gtm.control.views.share_history import ShareHistory
+from gtm.control.writes.transactions import locked
 from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
 from gtm.model.errors import ConfigError

@@ -8,13 +8,14 @@ import time
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager
-from gtm.api.demand.forecaster import DemandForecaster, require_forecaster
-from gtm.api.demand.history_file import TOTAL
-from gtm.api.demand.seeds import Seed
 from gtm.api.handlers.changes import actor_of
-from gtm.api.http.responses import NotFound, json_response, read_body, sanitize_input
-from gtm.api.writes import transactions
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.demand.forecaster import DemandForecaster, require_forecaster
+from gtm.control.demand.history_file import TOTAL
+from gtm.control.demand.seeds import Seed
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
 from gtm.forecast.headroom import Headroom, headrooms
 from gtm.forecast.models import predict
 from gtm.forecast.outlook import drain_warning, forecast_demand, steps_between

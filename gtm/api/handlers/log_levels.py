@@ -8,10 +8,11 @@ import time
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import ReasonedRequest, actor_of
-from gtm.api.http.responses import NotFound, UpstreamError, json_response, read_body, sanitize_input
-from gtm.api.writes import transactions
+from gtm.api.http.responses import UpstreamError, json_response, read_body
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
 from gtm.model.errors import ConfigError
 from gtm.model.log_levels import (
     ALL_LOGGERS,

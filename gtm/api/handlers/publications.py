@@ -11,10 +11,11 @@ from typing import Protocol
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import DryRunRequest, actor_of
-from gtm.api.http.responses import NotFound, UpstreamError, json_response, read_body
-from gtm.api.writes import transactions
+from gtm.api.http.responses import UpstreamError, json_response, read_body
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
 from gtm.dns.publish.report import Proposal
 from gtm.model.errors import ConfigError, GtmError
 

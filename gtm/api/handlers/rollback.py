@@ -11,14 +11,15 @@ from dataclasses import dataclass, field
 import msgspec
 from aiohttp import web
 
-from gtm.api.backend import Manager, wait_for_revision
 from gtm.api.handlers.changes import DryRunRequest, actor_of, require
 from gtm.api.http.pagination import page_headers, page_limit, unknown_row
-from gtm.api.http.responses import NotFound, json_response, read_body
+from gtm.api.http.responses import json_response, read_body
 from gtm.api.roles import role_for_documents
-from gtm.api.writes import audit_log, audit_store, transactions
-from gtm.api.writes.plan_change import prepare
-from gtm.api.writes.transactions import check_file_owned
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager, wait_for_revision
+from gtm.control.writes import audit_log, audit_store, transactions
+from gtm.control.writes.plan_change import prepare
+from gtm.control.writes.transactions import check_file_owned
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey

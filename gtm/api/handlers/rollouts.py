@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP handlers for rollouts. `gtm.api.rollout_control.repository` does the work."""
+"""The HTTP handlers for rollouts. `gtm.control.rollouts.repository` does the work."""
 
 from typing import Annotated
 
@@ -7,12 +7,13 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import ReasonedRequest, actor_of
 from gtm.api.http.pagination import page
-from gtm.api.http.responses import json_response, read_body, sanitize_input
-from gtm.api.rollout_control.repository import RolloutRepository
-from gtm.api.views.rollouts import rollout_rows
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.errors import sanitize_input
+from gtm.control.manager_protocol import Manager
+from gtm.control.rollouts.repository import RolloutRepository
+from gtm.control.views.rollouts import rollout_rows
 from gtm.model.errors import ConfigError
 
 MAX_TRIGGER_LENGTH = 253

@@ -12,10 +12,11 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
-from gtm.api.backend import Manager
 from gtm.api.handlers.changes import DryRunRequest, actor_of, check_ramp, dry_run_overrides, require_reason
-from gtm.api.http.responses import NotFound, json_response, read_body
-from gtm.api.writes import transactions
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes import transactions
 from gtm.model.errors import ConfigError
 from gtm.model.override import Action, Override
 from gtm.model.world import World

@@ -6,11 +6,12 @@ import time
 
 from aiohttp import web
 
-from gtm.api.backend import Manager
 from gtm.api.http.pagination import page
-from gtm.api.http.responses import NotFound, json_response, sanitize_input
-from gtm.api.timeline.events import MAX_AGE_S, Timeline, newest_first
-from gtm.api.timeline.storage import TimelineReader
+from gtm.api.http.responses import json_response
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager
+from gtm.control.timeline.events import MAX_AGE_S, Timeline, newest_first
+from gtm.control.timeline.storage import TimelineReader
 from gtm.model.errors import ConfigError
 
 

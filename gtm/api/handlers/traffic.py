@@ -13,14 +13,15 @@ from typing import TypeVar
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from gtm.api.backend import Manager
 from gtm.api.http.pagination import page
-from gtm.api.http.responses import NotFound, json_response, sanitize_input
-from gtm.api.views.address_checks import CheckTable, row_key
-from gtm.api.views.dns_rates import DnsRateTable
-from gtm.api.views.sampling import sampling
-from gtm.api.views.time_series import RETENTION_S
-from gtm.api.views.traffic import TrafficTable
+from gtm.api.http.responses import json_response
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.address_checks import CheckTable, row_key
+from gtm.control.views.dns_rates import DnsRateTable
+from gtm.control.views.sampling import sampling
+from gtm.control.views.time_series import RETENTION_S
+from gtm.control.views.traffic import TrafficTable
 from gtm.model.errors import ConfigError
 
 EVERY_S = 2.0

@@ -12,8 +12,9 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import ETag, web
 
-from gtm.api.http.responses import Handler, sanitize_input
+from gtm.api.http.responses import Handler
 from gtm.api.http.route import declared_route
+from gtm.control.errors import sanitize_input
 from gtm.model.errors import ConfigError, RecordError, StaleWrite
 
 MIN_GZIP_BYTES = 1024

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from gtm.api.http.responses import NotFound
+from gtm.control.errors import NotFound
 from gtm.model.errors import ConfigError
 
 MAX_PAGE_ROWS = 10_000

@@ -13,6 +13,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
+from gtm.control.errors import NotFound, sanitize_input
 from gtm.federation.mtls.ssl_context import peer_spiffe_id_from_ssl
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, GuardRefused, NotSaved, RecordError, StaleWrite, StoreUnavailable
@@ -21,10 +22,6 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Body = TypeVar("Body", bound=msgspec.Struct)
 
 _log = structlog.get_logger()
-
-
-class NotFound(ConfigError):
-    """The request names something that does not exist."""
 
 
 class Unauthenticated(Exception):
@@ -54,11 +51,6 @@ def json_response(value: object, status: int = 200, headers: Mapping[str, str] |
 
 def failure(status: int, code: str, messages: list[str]) -> web.Response:
     return json_response({"error": {"code": code, "faults": messages}}, status)
-
-
-def sanitize_input(text: str) -> str:
-    """Truncate client input and replace its control characters, so that it is safe to print."""
-    return "".join(character if character.isprintable() else "?" for character in text[:100])
 
 
 _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Response schemas for the fleet's current state. `gtm.api.views.fleet` and others build the values."""
+"""Response schemas for the fleet's current state. `gtm.control.views.fleet` and others build the values."""
 
 from msgspec import Struct
 

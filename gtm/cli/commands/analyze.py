@@ -95,7 +95,7 @@ async def analyze(
 
 
 def _analyze_offline(text: str) -> _Analysis:
-    from gtm.api.writes.findings import findings_of
+    from gtm.control.writes.findings import findings_of
     from gtm.model.document import GlobalService
     from gtm.policy.analysis.rules import RULES
     from gtm.policy.load import load_text

@@ -11,7 +11,7 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.model.rollout import PauseCause, RolloutPhase
 
 Row = dict[str, Any]
-"""A `gtm.api.views.rollouts.RolloutRow`."""
+"""A `gtm.control.views.rollouts.RolloutRow`."""
 EXIT_ROLLED_BACK = 4
 EXIT_PAUSED = 7
 EXIT_TIMED_OUT = 8

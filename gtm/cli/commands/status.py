@@ -8,7 +8,6 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.api.checks.etcd_space import describe_size
 from gtm.cli import watch as cli_watch
 from gtm.cli.names import NamespaceOption
 from gtm.cli.output import (
@@ -37,6 +36,7 @@ from gtm.cli.watch import (
     status_lines,
     witness_lines,
 )
+from gtm.control.diagnostics.etcd_space import describe_size
 from gtm.model.syntax.quantity import humanize_duration
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}

@@ -14,7 +14,7 @@ import msgspec
 import structlog
 
 from gtm.api.settings import RetentionSettings
-from gtm.api.writes import audit_log, audit_store
+from gtm.control.writes import audit_log, audit_store
 from gtm.manager.tasks.retention import (
     DELETES_PER_TRANSACTION,
     DrillRetention,

@@ -2,7 +2,7 @@
 """Background drill tasks: end abandoned drills, enforce the kill switch, and run scheduled drills.
 
 Every manager does the first two, and drills end even without one. Only the elected manager runs schedules.
-gtm.drill.runner executes a drill, and gtm.api.drill_control.repository stores it.
+gtm.drill.runner executes a drill, and gtm.control.drills.repository stores it.
 """
 
 import asyncio
@@ -13,11 +13,11 @@ from contextlib import suppress
 
 import structlog
 
-from gtm.api.backend import Manager
-from gtm.api.drill_control.kill_switch import read
-from gtm.api.drill_control.local_runner import LocalControl
-from gtm.api.drill_control.repository import DrillRepository
-from gtm.api.writes.transactions import Actor
+from gtm.control.drills.kill_switch import read
+from gtm.control.drills.local_runner import LocalControl
+from gtm.control.drills.repository import DrillRepository
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.transactions import Actor
 from gtm.drill.probes import NoLab
 from gtm.drill.records import State
 from gtm.drill.runner import Runner

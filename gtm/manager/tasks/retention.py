@@ -9,10 +9,10 @@ from itertools import accumulate
 import msgspec
 import structlog
 
-from gtm.api.drill_control.history import DrillIndex, Summary
-from gtm.api.drill_control.kill_switch import entry_at, read
 from gtm.api.settings import RetentionSettings
-from gtm.api.writes import transactions
+from gtm.control.drills.history import DrillIndex, Summary
+from gtm.control.drills.kill_switch import entry_at, read
+from gtm.control.writes import transactions
 from gtm.drill.records import LOCK, DrillLock, ReportChainHead, ReportChainLink, report_key, state_key
 from gtm.model.override import DRILL_PREFIX
 from gtm.model.world import World

@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 
 import structlog
 
-from gtm.api.backend import Manager
+from gtm.control.manager_protocol import Manager
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.rollout.machine import advance
 from gtm.store import codec, keys

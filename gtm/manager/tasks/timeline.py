@@ -4,8 +4,8 @@
 import asyncio
 from contextlib import suppress
 
-from gtm.api.backend import Manager
-from gtm.api.timeline.recorder import TimelineRecorder
+from gtm.control.manager_protocol import Manager
+from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.model.errors import StaleWrite, StoreUnavailable
 
 POLL_INTERVAL_S = 0.5

@@ -179,7 +179,7 @@ def _is_wanted_listener(row: ResourceStatus, dumped: DumpedResource) -> bool:
 
 
 def _content_hash(version: str) -> str:
-    """Return the content hash in a version. gtm.xds.phased_updates.phases appends a serial when routes return to
+    """Return the content hash in a version. A phased update appends a serial when routes return to
     earlier content, and Envoy keeps the version under which it first accepted that content."""
     return version.partition(".")[0]
 

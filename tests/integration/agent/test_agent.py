@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
-from gtm.api.views.fleet import gateway_views
+from gtm.control.views.fleet import gateway_views
 from gtm.model.report import ServiceReport
 from gtm.model.vote import Heartbeat
 from gtm.routing.compute import compute_plan

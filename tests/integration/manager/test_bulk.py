@@ -9,7 +9,7 @@ import aiohttp
 import dns.exception
 import pytest
 
-from gtm.api.writes import transactions
+from gtm.control.writes import transactions
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.model.errors import ConfigError
 from gtm.model.world import World

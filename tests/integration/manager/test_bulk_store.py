@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from gtm.api.writes import audit_log, transactions
-from gtm.api.writes.transactions import Actor
+from gtm.control.writes import audit_log, transactions
+from gtm.control.writes.transactions import Actor
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.world import World
 from gtm.policy.load import load_documents

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.api.writes import audit_log
+from gtm.control.writes import audit_log
 from gtm.model.override import Override
 from gtm.store import codec
 from tests.integration.manager.stage import Stage, running

@@ -6,7 +6,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from gtm.api.handlers.rollback import AuditLog
-from gtm.api.writes import transactions
+from gtm.control.writes import transactions
 from gtm.model.world import World
 from tests.support.audit_history import add_drills, add_records, audit_watch, catch_up
 from tests.support.etcd import EtcdCluster, patient_store

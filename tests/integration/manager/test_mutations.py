@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from gtm.api.writes import transactions
-from gtm.api.writes.transactions import Actor
+from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
 from gtm.model.document import Document
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.gateway_world import policy_document

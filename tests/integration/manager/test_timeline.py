@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.api.timeline.storage import EVENTS
+from gtm.control.timeline.storage import EVENTS
 from gtm.model.errors import ConfigError
 from gtm.store import codec, keys
 from gtm.store.protocol import Put

@@ -13,8 +13,8 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.api.writes import audit_log, transactions
-from gtm.api.writes.transactions import Actor
+from gtm.control.writes import audit_log, transactions
+from gtm.control.writes.transactions import Actor
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.ids import DocumentKey

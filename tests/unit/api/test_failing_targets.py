@@ -3,7 +3,7 @@
 
 from msgspec.structs import replace
 
-from gtm.api.checks.service_health import all_down_problems, unhealthy_target_problems
+from gtm.control.diagnostics.service_health import all_down_problems, unhealthy_target_problems
 from tests.support.dns import plan
 from tests.support.dns_targets import targets
 

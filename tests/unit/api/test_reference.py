@@ -18,7 +18,7 @@ from gtm.api.http import responses
 from gtm.api.http.route import PREFIX
 from gtm.api.schemas.fleet import ClusterRow, GatewayRow, OverrideRow, ServiceRow, WitnessRow
 from gtm.api.schemas.responses import Fault
-from gtm.api.views import fleet
+from gtm.control.views import fleet
 from gtm.federation.identity.svid_files import Identity
 from gtm.model.override import Action, Override
 from gtm.model.plan import RoutingPlan

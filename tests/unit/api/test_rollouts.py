@@ -10,9 +10,9 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
-from gtm.api.drill_control.kill_switch import require_can_start
 from gtm.api.roles import Caller, Proof, Role
-from gtm.api.writes.transactions import Actor
+from gtm.control.drills.kill_switch import require_can_start
+from gtm.control.writes.transactions import Actor
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import ServiceKey

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gtm.api.drill_control.repository import DrillRepository
+from gtm.control.drills.repository import DrillRepository
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.federation.identity.svid_files import Identity
 from gtm.federation.signed_text import SignedText

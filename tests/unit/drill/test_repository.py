@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 import msgspec
 import pytest
 
-from gtm.api.drill_control.admission import assess_drill
-from gtm.api.drill_control.history import overview, read_drill
-from gtm.api.drill_control.kill_switch import start_blockers
-from gtm.api.drill_control.repository import DrillRepository
-from gtm.api.writes.transactions import Actor
+from gtm.control.drills.admission import assess_drill
+from gtm.control.drills.history import overview, read_drill
+from gtm.control.drills.kill_switch import start_blockers
+from gtm.control.drills.repository import DrillRepository
+from gtm.control.writes.transactions import Actor
 from gtm.drill.records import (
     DRILL_TTL_S,
     HEAD,

@@ -7,9 +7,9 @@ import msgspec
 import numpy as np
 import pytest
 
-from gtm.api.demand.forecaster import DemandForecaster, expected_demand
-from gtm.api.demand.history_file import TOTAL, HistoryFile
-from gtm.api.demand.seeds import Seed
+from gtm.control.demand.forecaster import DemandForecaster, expected_demand
+from gtm.control.demand.history_file import TOTAL, HistoryFile
+from gtm.control.demand.seeds import Seed
 from gtm.forecast.headroom import headrooms
 from gtm.forecast.outlook import forecast_demand
 from gtm.forecast.series import Series

@@ -9,9 +9,9 @@ from immutables import Map
 from msgspec.structs import replace
 from rich.console import Console
 
-from gtm.api.views.fleet import cluster_views
 from gtm.cli.commands.documents import describe_dry_run
 from gtm.cli.commands.status import _print_clusters, _print_incidents
+from gtm.control.views.fleet import cluster_views
 from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.control_plane import RETIRED_AFTER_S

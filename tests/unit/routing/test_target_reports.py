@@ -4,9 +4,9 @@
 import pydantic
 import pytest
 
-from gtm.api.checks import doctor
-from gtm.api.views import fleet as views
 from gtm.cli.watch import cluster_lines
+from gtm.control.diagnostics import doctor
+from gtm.control.views import fleet as views
 from gtm.drill import safety_checks
 from gtm.drill.forecast import forecast
 from gtm.model.document import DrillPlanSpec, Witness

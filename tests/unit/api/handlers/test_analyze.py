@@ -4,9 +4,9 @@
 import pytest
 from immutables import Map
 
-from gtm.api.checks import reported_state
 from gtm.api.handlers.analyze import FindingRow, analysis_of
-from gtm.api.writes.plan_change import with_changes_applied
+from gtm.control.diagnostics import reported_state
+from gtm.control.writes.plan_change import with_changes_applied
 from gtm.model.ids import ServiceKey
 from gtm.model.report import GatewayStatus, LocalityHealth, Nack, ServicePort, ServiceReport
 from gtm.model.world import World

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from gtm.api.client import ApiUnreachable
-from gtm.api.views.rollouts import RolloutEventRow, RolloutRow
 from gtm.cli.commands.rollout_wait import RolloutWaiter
+from gtm.control.views.rollouts import RolloutEventRow, RolloutRow
 from tests.support.virtual_time import run_in_virtual_time
 
 

@@ -5,7 +5,7 @@ import dns.rdata
 import pytest
 import yaml
 
-from gtm.api.writes.findings import findings_of
+from gtm.control.writes.findings import findings_of
 from gtm.dns.zone import zone_from_document
 from gtm.policy.load import load_documents
 from gtm.store import codec

@@ -7,10 +7,10 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.api.checks.doctor import DoctorInput, find_risks
-from gtm.api.checks.service_health import services_failing_open
-from gtm.api.views.alerts import active_alerts
-from gtm.api.views.local_answers import local_answer_alerts
+from gtm.control.diagnostics.doctor import DoctorInput, find_risks
+from gtm.control.diagnostics.service_health import services_failing_open
+from gtm.control.views.alerts import active_alerts
+from gtm.control.views.local_answers import local_answer_alerts
 from gtm.manager.outputs.local_answers import NO_FAILURES, OwnResults, QuorumOutage, _load, narrow_plan
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService

@@ -3,7 +3,7 @@
 
 from prometheus_client import CollectorRegistry
 
-from gtm.api.writes.audit_log import Head, next_records
+from gtm.control.writes.audit_log import Head, next_records
 from gtm.manager.tasks.audit_check import AuditWatch
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from gtm.api.drill_control.history import overview
 from gtm.api.handlers.rollback import AuditLog, Rollbacks
-from gtm.api.http.responses import NotFound
 from gtm.api.settings import RetentionSettings
-from gtm.api.writes import audit_log, transactions
+from gtm.control.drills.history import overview
+from gtm.control.errors import NotFound
+from gtm.control.writes import audit_log, transactions
 from gtm.drill.records import LOCK, DrillLock, report_key
 from gtm.manager.tasks.retention import remove_expired_overrides
 from gtm.model.override import Action, Override

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.api.writes.plan_change import with_changes_applied
+from gtm.control.writes.plan_change import with_changes_applied
 from gtm.model.world import World
 from gtm.policy.load import load_documents
 from gtm.xds.service_policies import translate_services

@@ -4,7 +4,7 @@
 import msgspec
 from immutables import Map
 
-from gtm.api.views.fleet import document_views
+from gtm.control.views.fleet import document_views
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
 from gtm.model.ids import Position, ServiceKey

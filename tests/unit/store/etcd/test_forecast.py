@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.api.checks.etcd_space import database_alerts
+from gtm.control.diagnostics.etcd_space import database_alerts
 from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Usage
 from gtm.store.etcd.store import EtcdOptions, EtcdStore

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.api.checks.etcd_space import database_alerts, database_risks
+from gtm.control.diagnostics.etcd_space import database_alerts, database_risks
 from gtm.store.etcd.space import Database, Growth, Retention, Usage
 
 HOUR, DAY, MIB, GIB = 3600, 86400, 2**20, 2**30

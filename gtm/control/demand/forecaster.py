@@ -1,0 +1,327 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A manager's background work for forecasts: it records demand, predicts it, and derives alerts and metrics.
+
+All computation and file access runs on threads, and reads one immutable planning cycle. Scrapes and status
+requests read the last result.
+"""
+
+import asyncio
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol, runtime_checkable
+
+import numpy as np
+from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+
+from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, SeriesName
+from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
+from gtm.control.errors import NotFound
+from gtm.control.manager_protocol import Manager
+from gtm.forecast.headroom import Headroom, headrooms
+from gtm.forecast.models import Prediction, predict
+from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
+from gtm.forecast.series import Series
+from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, step_at, utc
+from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.model.plan import RoutingPlan
+from gtm.model.world import World
+from gtm.routing.inputs.demand import demand_of, offered_load
+from gtm.waiting import wait_for_event
+
+ALERT_AHEAD_S = 6 * 3600
+GROWTH_AHEAD_S = 1800
+MAX_SOURCE_SERIES = 2000
+"""The most sources that are recorded beside the totals. The busiest services come first."""
+MAX_LOSS_GAUGES = 10_000
+"""Bounds the time of a scrape. Services with a capacity come first, and among them the busiest."""
+_MAX_ALERTS = 10
+_SAMPLE_EVERY_S = 10.0
+_PREDICT_EVERY_S = 60.0
+_REST_PER_WORK = 10
+"""In a large fleet, sampling rests this many times as long as it worked."""
+_PREDICTIONS_PER_STEP = 400
+"""With more services, each prediction is used for several steps, to bound the CPU time."""
+_MAX_AGE = HOUR // 2
+"""The age in steps beyond which a prediction is ignored."""
+_SEED_WAIT_S = 2.0
+
+
+@dataclass(slots=True)
+class _Assessment:
+    alerts: list[str] = field(default_factory=list)
+    after_loss: dict[tuple[str, str], float] = field(default_factory=dict)
+    overload_in_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    growth: dict[str, float] = field(default_factory=dict)
+
+
+class DemandForecaster:
+    """Keeps one manager's history and forecasts. It is also the Prometheus collector for them."""
+
+    def __init__(self, manager: Manager, state_dir: Path, clock: Callable[[], float] = time.time) -> None:
+        self.clock = clock
+        self._manager = manager
+        self._file = HistoryFile(state_dir / "demand.db")
+        self._recorded: set[SeriesName] = set()
+        self._current_step: tuple[int, dict[str, dict[str, tuple[float, int]]]] = (0, {})
+        """The current step, and its mean rates and sample counts so far, by service and source."""
+        self._predictions: dict[str, tuple[int, Prediction | None]] = {}
+        self._assessment = _Assessment()
+        self._disk_errors: dict[str, str] = {}
+        self._seeded = asyncio.Event()
+
+    @property
+    def alerts(self) -> list[str]:
+        """The predicted overloads, and any failure of the history file."""
+        alerts = self._assessment.alerts
+        overflow = [f"{len(alerts) - _MAX_ALERTS} more services are forecast to be overloaded"]
+        disk_alerts = [
+            f"cannot use the demand history, so forecasts are outdated; routing is not affected: {error}"
+            for error in sorted(set(self._disk_errors.values()))
+        ]
+        return [*alerts[:_MAX_ALERTS], *(overflow if len(alerts) > _MAX_ALERTS else ()), *disk_alerts]
+
+    def history(self, service: str) -> dict[str, Series]:
+        """Return a service's history by source. It is empty if too old to forecast from. Blocks."""
+        step, means = self._current_step
+        now = step_at(self.clock())
+        unsaved = {
+            source: Series(step, np.array([mean])) for source, (mean, _) in means.get(service, {}).items()
+        }
+        history = self._file.read(service, now, unsaved)
+        return {
+            name: series
+            for name, series in history.items()
+            if (now - series.last_step) * STEP_S <= MAX_HORIZON_S
+        }
+
+    async def copy_seeds(self, service: str = "") -> None:
+        """Fetch new seeds. If the store is slow or unreachable, the earlier copies stay in use."""
+        with suppress(StoreUnavailable, TimeoutError):
+            async with asyncio.timeout(_SEED_WAIT_S):
+                if self._manager.connected and await copy_seeds(self._manager.store, self._file, service):
+                    self._seeded.set()
+
+    async def record_forever(self) -> None:
+        """Sample the demand and assess it, until cancelled."""
+        try:
+            while True:
+                worked_s = await self.sample()
+                await asyncio.sleep(max(_SAMPLE_EVERY_S, _REST_PER_WORK * worked_s))
+        finally:
+            await asyncio.to_thread(self.save)
+
+    async def predict_forever(self) -> None:
+        """Keep the predictions current, until cancelled."""
+        while True:
+            await wait_for_event(self._seeded, _PREDICT_EVERY_S)
+            await self.predict()
+
+    async def sample(self) -> float:
+        """Record the current demand, and update the alerts and metrics. Return the CPU seconds used."""
+        world = self._manager.world
+        plan = self._manager.plan
+        is_current = self._manager.connected
+
+        def work() -> float:
+            started_s = time.thread_time()
+            service_headrooms = sorted(
+                headrooms(world, plan, self._services_to_sample(world, plan)),
+                key=lambda headroom: -headroom.demand,
+            )
+            if is_current:  # otherwise the state repeats its last reports, which would flatten the history
+                self._record(service_headrooms, is_reported=bool(world.loads))
+            self._assessment = self._assess(service_headrooms)
+            return time.thread_time() - started_s
+
+        return await asyncio.to_thread(work)
+
+    async def predict(self) -> None:
+        """Predict each service whose prediction is due, or all of them after a new seed."""
+        try:
+            if self._manager.connected:
+                with suppress(StoreUnavailable):
+                    if await copy_seeds(self._manager.store, self._file):
+                        self._seeded.set()
+                    await remove_expired_seeds(self._manager.store, self._file, self.clock())
+            is_seeded = self._seeded.is_set()
+            stored = await asyncio.to_thread(self._file.series)
+            self._seeded.clear()
+            self._recorded = {name for name in stored if name[1] != SEEDED}
+            services = (
+                {service for service, _ in stored} | self._current_step[1].keys()
+            ) & self._manager.plan.services.keys()
+            predictions = {}
+            reuse_steps = min(1 + len(services) // _PREDICTIONS_PER_STEP, _MAX_AGE - 2)
+            for service in services:
+                cached = self._predictions.get(service)
+                is_current = (
+                    cached is not None
+                    and 0 <= step_at(self.clock()) - cached[0] < reuse_steps
+                    and not is_seeded
+                )
+                predictions[service] = (
+                    cached if cached and is_current else await asyncio.to_thread(self._predict, service)
+                )
+            self._predictions = predictions
+            self._disk_errors.pop("read", None)
+        except (sqlite3.Error, OSError) as error:
+            self._seeded.clear()
+            self._disk_errors["read"] = str(error)
+
+    def save(self) -> None:
+        """Write the current step to the file. Blocks."""
+        step, means = self._current_step
+        rates = {
+            (service, source): mean
+            for service, by_source in means.items()
+            for source, (mean, _) in by_source.items()
+        }
+        try:
+            if rates:
+                self._file.record(step, rates)
+            self._disk_errors.pop("write", None)
+        except (sqlite3.Error, OSError) as error:
+            self._disk_errors["write"] = str(error)
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the gauges of the last assessment."""
+        assessment = self._assessment
+        after_loss = GaugeMetricFamily(
+            "gtm_demand_after_loss_requests_per_second",
+            "A cluster's load after the worst loss of one other cluster",
+            labels=["service", "cluster"],
+        )
+        overload = GaugeMetricFamily(
+            "gtm_forecast_overload_seconds",
+            "Time until demand is expected to exceed the limit; absent if not within 6 hours",
+            labels=["service", "scope"],
+        )
+        growth = GaugeMetricFamily(
+            "gtm_forecast_growth_ratio",
+            "The highest expected demand of the next 30 minutes, divided by the current demand; at least 1",
+            labels=["service"],
+        )
+        for family, values in ((after_loss, assessment.after_loss), (overload, assessment.overload_in_s)):
+            for labels, value in values.items():
+                family.add_metric(labels, value)
+        for service, value in assessment.growth.items():
+            growth.add_metric([service], value)
+        yield from (after_loss, overload, growth)
+
+    def _services_to_sample(self, world: World, plan: RoutingPlan) -> set[str]:
+        demand = demand_of(world)
+        reported = {service for service in plan.services if offered_load(demand, service)}
+        return reported | self._predictions.keys() | self._current_step[1].keys()
+
+    def _record(self, service_headrooms: list[Headroom], *, is_reported: bool) -> None:
+        """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
+        step, earlier = self._current_step
+        now = step_at(self.clock())
+        known: dict[str, set[str]] = {service: set(by_source) for service, by_source in earlier.items()}
+        for service, source in self._recorded:
+            known.setdefault(service, set()).add(source)
+        if step != now:
+            self.save()
+            earlier = {}
+        means = dict(earlier)
+        remaining_series = MAX_SOURCE_SERIES
+        for headroom in service_headrooms:
+            if not headroom.demand and not (is_reported and headroom.service in known):
+                continue
+            sources = {source for source, rate in headroom.demand_by_source.items() if rate}
+            sources |= known.get(headroom.service, set()) & headroom.routes.keys()
+            sources = sources if len(sources) <= remaining_series else set()
+            remaining_series -= len(sources)
+            rates = {TOTAL: headroom.demand} | {
+                source: headroom.demand_by_source.get(source, 0.0) for source in sources
+            }
+            means[headroom.service] = source_means = dict(earlier.get(headroom.service, {}))
+            for source, rate in rates.items():
+                mean, count = source_means.get(source, (0.0, 0))
+                source_means[source] = (mean + (rate - mean) / (count + 1), count + 1)
+        self._current_step = now, means
+
+    def _predict(self, service: str) -> tuple[int, Prediction | None]:
+        """Predict the total. Less than an hour of history is too little to alert or to scale on."""
+        now_s = self.clock()
+        history = self.history(service).get(TOTAL)
+        if history is None or np.count_nonzero(~np.isnan(history.values)) < HOUR:
+            return step_at(now_s), None
+        return step_at(now_s), predict(history, steps_between(now_s, now_s + ALERT_AHEAD_S))
+
+    def _assess(self, service_headrooms: list[Headroom]) -> _Assessment:
+        assessment = _Assessment()
+        now_s = self.clock()
+        predictions = self._predictions
+        for headroom in sorted(service_headrooms, key=lambda headroom: headroom.limits is None):
+            step, total = predictions.get(headroom.service, (0, None))
+            if len(assessment.after_loss) < MAX_LOSS_GAUGES and headroom.demand:
+                assessment.after_loss |= {
+                    (headroom.service, name): load for name, load in headroom.after_worst_loss().items()
+                }
+                assessment.growth[headroom.service] = 1.0
+            if total is None or not 0 <= step_at(now_s) - step <= _MAX_AGE:
+                continue
+            if headroom.demand:
+                peak = total.expected[total.steps <= step_at(now_s + GROWTH_AHEAD_S)].max()
+                assessment.growth[headroom.service] = round(max(1.0, float(peak) / headroom.demand), 3)
+            overloads = fleet_overloads(headroom, total, now_s)
+            for overload in overloads:
+                if overload.expected_at is not None:
+                    assessment.overload_in_s[headroom.service, overload.scope] = round(
+                        overload.expected_at - now_s
+                    )
+            if alert := overload_alert(headroom, overloads):
+                assessment.alerts.append(alert)
+        return assessment
+
+
+@runtime_checkable
+class KeepsHistory(Protocol):
+    """A process that may forecast demand."""
+
+    forecaster: DemandForecaster | None
+
+
+def forecaster_of(manager: object) -> DemandForecaster | None:
+    """Return a manager's forecaster. DNS nodes and `--break-glass` have none."""
+    return manager.forecaster if isinstance(manager, KeepsHistory) else None
+
+
+def require_forecaster(manager: Manager) -> DemandForecaster:
+    """Return the process's forecaster. Raises NotFound if it has none."""
+    if forecaster := forecaster_of(manager):
+        return forecaster
+    raise NotFound([f"{manager.name} keeps no demand history; ask a manager with --api"])
+
+
+async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, float]]:
+    """Return requests/s by service and source at a Unix time, for the services that have a history."""
+    forecaster = require_forecaster(manager)
+    world = manager.world
+    plan = manager.plan
+    now_s = forecaster.clock()
+    if not now_s - STEP_S <= at_s <= now_s + MAX_HORIZON_S + STEP_S:
+        raise ConfigError([f"at: must be within the next 7 days; the manager's time is {utc(now_s)}"])
+    await forecaster.copy_seeds()
+
+    def work() -> dict[str, dict[str, float]]:
+        demand = {}
+        steps = steps_between(at_s, at_s)
+        for headroom in headrooms(world, plan, plan.services):
+            sources = forecaster.history(headroom.service)
+            if TOTAL in sources:
+                total = predict(sources.pop(TOTAL), steps).expected[0]
+                fractions = source_fractions(headroom, sources, steps)
+                demand[headroom.service] = {
+                    name: float(total * fraction[0]) for name, fraction in fractions.items()
+                }
+        if not demand:
+            raise NotFound(["at: no service has a demand history; import one with `gtm seed-demand`"])
+        return demand
+
+    return await asyncio.to_thread(work)

@@ -1,0 +1,419 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rules of `gtm doctor`: which failure would the fleet not survive? Pure.
+
+`gtm analyze` checks resources, and alerts report what is already broken. These rules look at the next
+failure: losses that would go undetected or leave a service unserved, and credentials that expire soon.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import cached_property
+from math import ceil
+
+import msgspec
+
+from gtm.control.diagnostics.etcd_space import database_risks
+from gtm.control.diagnostics.service_health import (
+    all_down_problems,
+    client_error_problems,
+    fail_open_problems,
+    impairment_problems,
+    unhealthy_target_problems,
+)
+from gtm.health.quorum import Electorate, counted_witnesses, electorate, isolated_by, tally
+from gtm.health.target_checks import undetected_live_loss
+from gtm.health.target_quorum import target_voters
+from gtm.model.document import Cluster
+from gtm.model.world import World
+from gtm.routing.compute import Replanned, replan
+from gtm.routing.whatif.plan_diff import compare_with_baseline, comparison_baseline
+from gtm.routing.whatif.scenarios import without_clusters
+from gtm.store.etcd.space import Database
+from gtm.store.protocol import Member
+
+MAX_CLOCK_SKEW_S = 5.0
+RENEWAL_LIFETIME_DIVISOR = 6
+"""A certificate in the last sixth of its lifetime should already have been renewed."""
+
+
+class Risk(msgspec.Struct, frozen=True, kw_only=True):
+    """One finding: the rule id, the problem and the fix."""
+
+    rule: str
+    what: str
+    """The problem."""
+    remedy: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class DoctorInput:
+    """The input of the rules."""
+
+    world: World
+    now_s: float
+    """This process's Unix time."""
+    heartbeat_s: float
+    trust_bundle_alerts: Sequence[str] = ()
+    etcd_members: Sequence[Member] | None = None
+    """None if the member list is unavailable."""
+    database: Database | None = None
+    is_client_waiting: Callable[[], bool] = lambda: True
+    """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
+    etcd_connected: bool = True
+
+    def active_clusters(self) -> dict[str, Cluster]:
+        """Return the clusters with an agent that may receive traffic."""
+        agentless = self.world.agentless_clusters()
+        return {
+            name: cluster
+            for name, cluster in self.world.clusters().items()
+            if cluster.spec.state == "active" and name not in agentless
+        }
+
+    def serving_clusters(self) -> list[str]:
+        """Return all clusters that may receive traffic, with or without an agent."""
+        inactive = {name for name, cluster in self.world.clusters().items() if cluster.spec.state != "active"}
+        return [name for name in self.world.cluster_names() if name not in inactive]
+
+    @cached_property
+    def planned(self) -> Replanned:
+        return replan(None, self.world)
+
+    def site_of(self, witness: str) -> str:
+        """Return a witness's site, or its own name if no resource gives one."""
+        witness_info = self.world.witnesses().get(witness)
+        return witness_info.site if witness_info else witness
+
+
+ProblemAndFix = tuple[str, str]
+"""A problem and its fix."""
+
+
+def trial(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Failover needs at least two active clusters."""
+    names = fleet.serving_clusters()
+    if not names:
+        yield "no cluster is active, so no traffic is served", "set spec.state: active on a Cluster"
+    elif len(names) == 1:
+        problem = f"{names[0]} is the only active cluster: if it goes down, every service goes down"
+        yield problem, "add a cluster in another region"
+
+
+def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Every service is still served after the loss of any one cluster."""
+    active = fleet.serving_clusters()
+    if len(active) < 2:
+        return
+    planned = fleet.planned
+    baseline = comparison_baseline(fleet.world, planned.plan)
+    current_outcomes = set(compare_with_baseline(baseline, fleet.world, planned.plan).outcomes)
+    for name in active:
+        if not fleet.is_client_waiting():
+            return
+        world, replanned = without_clusters(fleet.world, planned, [name])
+        after = compare_with_baseline(baseline, world, replanned.plan)
+        effects = [outcome for outcome in after.outcomes if outcome not in current_outcomes]
+        effects += [
+            f"{service}: {ceil(rate)}/s exceed the remaining capacity"
+            for service, rate in after.unserved.items()
+        ]
+        if effects:
+            more = f" (and {len(effects) - 1} more)" if len(effects) > 1 else ""
+            yield (
+                f"without {name}, {effects[0]}{more}",
+                f"run the service in another cluster too; see `gtm whatif --without {name}`",
+            )
+
+
+def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Each cluster has two gateways, so that restarting one does not take the cluster out of rotation."""
+    for name in fleet.active_clusters():
+        profile = fleet.world.profiles.get(name)
+        replicas = sum(status.connected for status in fleet.world.gateways.get(name, {}).values())
+        own_gateways = [gateway for gateway in profile.gateways if not gateway.is_foreign] if profile else []
+        if len(own_gateways) == 1 and replicas < 2:
+            gateway_name = own_gateways[0].name
+            problem = (
+                f"{name} has one gateway, {gateway_name}: the cluster is out of rotation while it restarts"
+            )
+            yield problem, "add a second gateway to its agent.yaml"
+        for gateway, status in sorted(fleet.world.gateways.get(name, {}).items()):
+            if status.old_bootstrap:
+                problem = (
+                    f"{name}: gateway {gateway} has an old bootstrap, so its requests wait on a frozen peer"
+                )
+                yield problem, "restart it with the output of `gtm xds bootstrap`"
+
+
+def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """The witnesses that can vote now would detect the loss of any cluster or region."""
+    active = fleet.active_clusters()
+    voters = electorate(fleet.world)
+    if len(active) < 2:
+        return
+    non_voters = sorted(voters.registered.keys() - voters.rounds.keys())
+    remedy = "run witnesses at two more sites, in two more regions"
+    if non_voters:
+        remedy = f"{', '.join(non_voters)} can't vote now: start them or fix their connectivity, or {remedy}"
+    undetected = [name for name, cluster in active.items() if not _has_failover_quorum(voters, name, cluster)]
+    for name in undetected:
+        problem = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
+        yield problem, remedy + _local_checks_note(fleet.world, name)
+    for name in [name for name in active if name not in undetected]:
+        isolated = isolated_by(fleet.world, [active[name].site])
+        rounds = {
+            witness: last_round for witness, last_round in voters.rounds.items() if witness not in isolated
+        }
+        if isolated and not _has_failover_quorum(replace(voters, rounds=rounds), name, active[name]):
+            undetected.append(name)
+            reason = f"{_first_names(sorted(isolated))} would reach no other site, and so could not vote"
+            fix = "set spec.ready in each Witness" + _local_checks_note(fleet.world, name)
+            yield f"no automatic failover if {name} goes down: {reason}", fix
+    regions = sorted({cluster.spec.locality.region for cluster in active.values()})
+    if len(regions) < 2:
+        return
+    for region in regions:
+        region_witnesses = voters.regions.get(region, frozenset())
+        remaining_voters = replace(
+            voters,
+            silent=voters.silent | region_witnesses,
+            rounds={
+                name: last_round for name, last_round in voters.rounds.items() if name not in region_witnesses
+            },
+        )
+        region_clusters = [name for name, cluster in active.items() if cluster.spec.locality.region == region]
+        undetected_in_region = [
+            name
+            for name in region_clusters
+            if name not in undetected and not _has_failover_quorum(remaining_voters, name, active[name])
+        ]
+        if undetected_in_region:
+            yield (
+                f"no automatic failover if region {region} ({', '.join(undetected_in_region)}) goes down",
+                remedy,
+            )
+
+
+def _local_checks_note(world: World, cluster: str) -> str:
+    """Say which of a cluster's services DNS nodes would still move by their own checks."""
+    if not world.dns_zones():
+        return ""
+    services = {
+        key: service
+        for key, service in world.global_services().items()
+        if cluster in world.services.get(key, ())
+    }
+    without_failover = [
+        str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
+    ]
+    if len(without_failover) == len(services):
+        return ""
+    note = ". Until then only DNS answers move, by each node's own checks"
+    return (
+        f"{note}, and not for {_first_names(without_failover)} (withoutQuorum: hold)"
+        if without_failover
+        else note
+    )
+
+
+def _first_names(names: Sequence[str]) -> str:
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+
+
+def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """The witnesses that can vote now would detect the loss of a service's targets in any one cluster."""
+    world = fleet.world
+    voters = target_voters(world)
+    declared = world.clusters()
+    undetected: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for key, document in world.global_services().items():
+        spec = document.spec
+        clusters = sorted({target.cluster for target in spec.targets or ()})
+        if len({*clusters, *world.services.get(key, ())}) < 2:
+            continue
+        for cluster in clusters:
+            if spec.health_check and not any(
+                target.check for target in spec.targets or () if target.cluster == cluster
+            ):
+                continue  # unchecked on purpose, such as a CDN
+            site = declared[cluster].site if cluster in declared else cluster
+            if reason := undetected_live_loss(world, voters, document, cluster, [site]):
+                undetected[cluster, reason].append(str(key))
+    for (cluster, reason), services in sorted(undetected.items()):
+        yield (
+            f"the loss of {cluster} would not be detected for {_first_names(services)}: {reason}",
+            "check every target, and run witnesses at two other sites or set withoutQuorum: localChecks",
+        )
+
+
+def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """No service is down or fails open, and all targets are healthy."""
+    plan = fleet.planned.plan
+    yield from all_down_problems(plan)
+    yield from fail_open_problems(plan)
+    yield from impairment_problems(plan)
+    yield from client_error_problems(fleet.world)
+    yield from unhealthy_target_problems(plan)
+
+
+def _has_failover_quorum(voters: Electorate, name: str, cluster: Cluster) -> bool:
+    """Return whether the witnesses that can vote now would form a quorum if none reached the cluster."""
+    counted = counted_witnesses(voters, name, cluster.site, cluster.spec.locality.region)
+    return tally(voters, counted, lambda _witness: False, is_stale=False, silence=None).has_quorum
+
+
+def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """A witness reaches each cluster's external load balancers. One that never did cannot vote on them."""
+    reached: set[tuple[str, str]] = set()
+    for witness, vantages in fleet.world.vantages.items():
+        for cluster, vantage in vantages.items():
+            if fleet.site_of(witness) == fleet.site_of(cluster):
+                continue
+            for gateway_name, reachability in vantage.gateways.items():
+                if reachability.public is not None:
+                    reached.add((cluster, gateway_name))
+    for name in fleet.active_clusters():
+        profile = fleet.world.profiles.get(name)
+        cluster_gateways = profile.gateways if profile else ()
+        if cluster_gateways and all(
+            gateway.is_foreign and (name, gateway.name) not in reached for gateway in cluster_gateways
+        ):
+            problem = f"no automatic failover if {name} goes down: no witness reaches its load balancers"
+            yield problem, f"allow witnesses at other sites to connect to {cluster_gateways[0].name}"
+
+
+def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Managers and DNS nodes each run at two sites or more."""
+    by_role: dict[str, list[str]] = defaultdict(list)
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        for role in heartbeat.roles or ():
+            by_role[role].append(name)
+    required_roles = {}
+    if fleet.active_clusters() or not fleet.world.target_clusters():
+        required_roles["manager"] = ("manager", "gateways get no updates")
+    if fleet.world.dns_zones():
+        required_roles["dns"] = ("DNS node", "DNS queries are not answered")
+    for role, (label, consequence) in required_roles.items():
+        names = by_role[role]
+        sites = {fleet.site_of(name) for name in names}
+        if not names:
+            yield f"no {label} is running: {consequence}", f"start a {label}"
+        elif len(names) == 1:
+            yield (
+                f"{names[0]} is the only {label}: without it {consequence}",
+                f"run a second {label} elsewhere",
+            )
+        elif len(sites) == 1:
+            site = next(iter(sites))
+            problem = f"all {label}s are at one site, {site} ({', '.join(names)}): without it {consequence}"
+            yield problem, f"run a {label} at another site, and set `spec.site` in its Witness"
+
+
+def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """etcd keeps its quorum after the loss of any one host, and has space left."""
+    yield from database_risks(fleet.database)
+    if not fleet.etcd_connected:
+        services = fleet.world.global_services()
+        without_failover = sorted(
+            str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
+        )
+        if without_failover:
+            problem = f"etcd is unreachable, so DNS would not fail over for {_first_names(without_failover)}"
+            yield f"{problem} (withoutQuorum: hold)", "restore etcd"
+    if fleet.etcd_members is None:
+        yield "the etcd member list is unavailable", "see `gtm status`"
+    elif fleet.etcd_members:
+        host, count = Counter(member.host for member in fleet.etcd_members).most_common(1)[0]
+        if 2 * (len(fleet.etcd_members) - count) <= len(fleet.etcd_members):
+            problem = (
+                f"{host} runs {count} of {len(fleet.etcd_members)} etcd members: if it goes down, "
+                "routing is frozen"
+            )
+            yield f"{problem} and no change can be made", "run three members at three sites"
+
+
+def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Certificates are renewed in time."""
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        if not heartbeat.identity_until_s or not heartbeat.identity_from_s:
+            continue
+        lifetime_s = heartbeat.identity_until_s - heartbeat.identity_from_s
+        left_s = heartbeat.identity_until_s - fleet.now_s
+        if left_s < lifetime_s / RENEWAL_LIFETIME_DIVISOR:
+            until = datetime.fromtimestamp(heartbeat.identity_until_s, UTC)
+            problem = (
+                f"the certificate of {name} expires at {until:%Y-%m-%d %H:%M} UTC and has not been renewed"
+            )
+            yield (
+                problem,
+                "renew it with `gtm ca issue`, or check why automatic renewal fails; no restart is needed",
+            )
+
+
+def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Every trust bundle is present, and its CAs are not about to expire."""
+    for alert in fleet.trust_bundle_alerts:
+        problem, _, remedy = alert.rpartition(". ")
+        yield problem, remedy
+
+
+def clocks(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Every clock agrees with this process's clock, because certificate validation depends on them."""
+    if not fleet.etcd_connected:
+        return  # the heartbeats are as old as the outage
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        ahead_s = heartbeat.wall_time_s - fleet.now_s
+        if heartbeat.wall_time_s and not -fleet.heartbeat_s - MAX_CLOCK_SKEW_S < ahead_s < MAX_CLOCK_SKEW_S:
+            direction = "ahead of" if ahead_s > 0 else "behind"
+            yield f"the clock of {name} is {abs(ahead_s):.0f} s {direction} this process's", "run NTP on both"
+
+
+def versions(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """All processes run the same version, except during an upgrade."""
+    running: dict[str, list[str]] = defaultdict(list)
+    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
+        if heartbeat.version:
+            running[heartbeat.version].append(name)
+    if len(running) > 1:
+        listing = "; ".join(f"{version}: {', '.join(names)}" for version, names in sorted(running.items()))
+        yield f"versions differ ({listing})", "finish the upgrade: managers and DNS nodes first, then agents"
+
+
+def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """etcd has all the state that the fleet runs on. A process that starts fresh has no other source."""
+    if fleet.world.held:
+        problem = f"{len(fleet.world.held)} keys were deleted in bulk and exist only in running processes"
+        yield problem, "restore them with `gtm apply`, or accept the deletion with `gtm confirm`"
+    if fleet.world.rejected:
+        key, reason = min(fleet.world.rejected.items())
+        problem = f"{len(fleet.world.rejected)} records can't be read, such as {key}: {reason}"
+        yield problem, "write them again; running processes use the last known good values"
+
+
+RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
+    trial,
+    capacity,
+    gateways,
+    witnesses,
+    balancers,
+    targets,
+    health,
+    processes,
+    store,
+    identities,
+    bundles,
+    clocks,
+    versions,
+    records,
+)
+"""All rules, in the order in which findings are reported."""
+
+
+def find_risks(fleet: DoctorInput) -> list[Risk]:
+    return [
+        Risk(rule=rule.__name__, what=problem, remedy=remedy)
+        for rule in RULES
+        for problem, remedy in rule(fleet)
+    ]

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Read past drills and the running drill from etcd. Never writes."""
+
+import asyncio
+from dataclasses import dataclass
+
+import msgspec
+
+from gtm.control.drills.kill_switch import describe_kill_switch, entry_at, read
+from gtm.control.errors import NotFound
+from gtm.control.views.fleet import View
+from gtm.drill.records import (
+    HEAD,
+    LOCK,
+    STOP,
+    DrillLock,
+    ReportChainLink,
+    State,
+    check_links,
+    link_of,
+    report_key,
+    state_key,
+)
+from gtm.drill.report.result import Times
+from gtm.store import keys
+from gtm.store.protocol import Entry, Store
+from gtm.store.ranges import read_values
+
+
+class _Measured(msgspec.Struct):
+    """The timings in a report, which show whether failover improves over time."""
+
+    times: Times = Times()
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """What lists and retention need of a stored state or report. `link` is None for a state."""
+
+    mod_revision: int
+    size_bytes: int
+    columns: View
+    link: ReportChainLink | str | None
+
+
+class DrillIndex:
+    """A summary of every stored drill, by key. A state or report is read again only after it changes."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.summaries: dict[str, Summary] = {}
+
+    async def refresh(self, budget_bytes: int | None = None) -> bool:
+        """Read what changed. Return False if `budget_bytes` ran out first; the next call continues."""
+        entries = (await self._store.list(keys.drill(""), keys_only=True)).entries
+        listed = [entry for entry in entries if entry.key.endswith(("/state", "/report"))]
+        summaries = {
+            entry.key: cached
+            for entry in listed
+            if (cached := self.summaries.get(entry.key)) and cached.mod_revision == entry.mod_revision
+        }
+        read_bytes = 0
+        is_complete = True
+        async for start, chunk in read_values(self._store, listed, known_keys=frozenset(summaries)):
+            summaries |= {entry.key: _summarize(entry) for entry in chunk}
+            read_bytes += sum(len(entry.value) for entry in chunk)
+            if budget_bytes is not None and read_bytes >= budget_bytes and start != listed[0].key:
+                is_complete = False
+                break
+        self.summaries = summaries
+        return is_complete
+
+    async def overview(self, now: float) -> View:
+        """The kill switch, the drill that runs at plan time `now`, all drills (latest first), and faults."""
+        chain_ends = await self._read_chain_ends()
+        while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
+            await self.refresh()
+            summaries = self.summaries
+            previous_ends = chain_ends
+            lock_entry, stop = await asyncio.gather(entry_at(self._store, LOCK), entry_at(self._store, STOP))
+            if (chain_ends := await self._read_chain_ends()) == previous_ends:
+                break
+        lock = read(lock_entry, DrillLock)
+        running = lock.drill if lock is not None and lock.expires_at > now else ""
+        rows = []
+        for state in (
+            summary.columns for summary in summaries.values() if summary.link is None and summary.columns
+        ):
+            report = summaries.get(report_key(state["id"]))
+            outcome = state["outcome"] or ("running" if state["id"] == running else "lost")
+            times = report.columns if report else {}
+            rows.append({**state, "outcome": outcome, "moved_s": None, "restored_s": None, **times})
+        links = {key: summary.link for key, summary in summaries.items() if summary.link is not None}
+        return {
+            "stopped": describe_kill_switch(stop) if stop else "",
+            "running": running,
+            "drills": sorted(rows, key=lambda row: row["id"], reverse=True),
+            "faults": check_links(links, *chain_ends),
+        }
+
+    async def _read_chain_ends(self) -> list[bytes | None]:
+        entries = await asyncio.gather(
+            *(entry_at(self._store, key) for key in (HEAD, keys.DRILLS_CHECKPOINT))
+        )
+        return [entry.value if entry else None for entry in entries]
+
+
+async def overview(store: Store, now: float) -> View:
+    """`DrillIndex.overview` for a caller that asks only once."""
+    return await DrillIndex(store).overview(now)
+
+
+async def read_drill(store: Store, drill_id: str) -> View:
+    """A drill's state, and its report once it is over. Raises NotFound."""
+    entry, report = await asyncio.gather(
+        entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
+    )
+    state = read(entry, State)
+    if state is None:
+        raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
+    return {"state": msgspec.to_builtins(state), "report": read(report, dict)}
+
+
+def _summarize(entry: Entry) -> Summary:
+    if entry.key.endswith("/report"):
+        measured = read(entry, _Measured)
+        times = (
+            {"moved_s": measured.times.moved_99, "restored_s": measured.times.restored} if measured else {}
+        )
+        return Summary(entry.mod_revision, len(entry.value), times, link_of(entry.value))
+    state = read(entry, State)
+    names = ("id", "title", "owner", "reason", "wall_time_s", "plan", "clusters", "phase", "outcome")
+    columns = {name: getattr(state, name) for name in names} if state else {}
+    return Summary(entry.mod_revision, len(entry.value), columns, None)

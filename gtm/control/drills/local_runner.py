@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs drills inside a manager, on a schedule or on request from the dashboard.
+
+Faults that need a lab are rejected.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+import structlog
+from immutables import Map
+
+from gtm.control.drills.repository import DrillRepository
+from gtm.control.manager_protocol import Manager
+from gtm.control.views import fleet
+from gtm.control.views.alerts import active_incidents
+from gtm.control.writes.transactions import Actor
+from gtm.drill.manager_api import ManagerStatus, Targets, unserved_sources
+from gtm.drill.probes import NoLab
+from gtm.drill.records import Event, State
+from gtm.drill.report.result import Report
+from gtm.drill.runner import Runner
+from gtm.incidents.wording import alert_text
+from gtm.model.document import DrillPlanSpec
+from gtm.model.world import World
+from gtm.waiting import cancel_and_wait
+
+_log = structlog.get_logger()
+
+
+class LocalDrills:
+    """The drills that this process runs for API callers. `run` cancels and undoes them at shutdown."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._manager = manager
+        self._running: set[asyncio.Task[Report]] = set()
+
+    async def run(self, _application: object) -> AsyncIterator[None]:
+        """Cancel the running drills at shutdown (an aiohttp cleanup context)."""
+        yield
+        await cancel_and_wait(*self._running)
+
+    async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
+        """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
+        control = LocalControl(self._manager, spec, actor, plan_name)
+        runner = Runner(control, NoLab(), None, lambda text: _log.info("drill", what=text))
+        task = asyncio.create_task(runner.run(spec))
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
+        awaited: set[asyncio.Future[Any]] = {task, control.begun}
+        await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
+        if not control.begun.done():
+            await task
+        return await control.begun
+
+
+def remaining_request_rates(world: World, clusters: Iterable[str]) -> dict[str, float]:
+    """Return the request rate at each cluster's gateways, over both listeners. Gateways report it only while
+    their cluster is drained, and a cluster with no such report is omitted.
+    """
+    rates_by_cluster = {}
+    for cluster in clusters:
+        gateway_reports = [
+            status.remaining for status in world.gateways.get(cluster, Map()).values() if status.remaining
+        ]
+        if gateway_reports:
+            rates = [
+                traffic.requests_per_second
+                for by_listener in gateway_reports
+                for traffic in by_listener.values()
+            ]
+            rates_by_cluster[cluster] = round(sum(rates), 1)
+    return rates_by_cluster
+
+
+class LocalControl:
+    """Implements `gtm.drill.manager_api.Control` inside a manager. The drill may come from a DrillPlan.
+
+    `begun` resolves to the drill's state once the lock is acquired.
+    """
+
+    def __init__(self, manager: Manager, spec: DrillPlanSpec, actor: Actor, plan_name: str = "") -> None:
+        self._manager = manager
+        self._spec = spec
+        self._actor = actor
+        self._plan_name = plan_name
+        self._repository = DrillRepository(manager)
+        self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
+
+    async def begin(self) -> State:
+        state = await self._repository.begin(self._spec, self._actor, plan_name=self._plan_name)
+        self.begun.set_result(state)
+        return state
+
+    async def approved(self, drill: str) -> str:
+        """Return the actor. Applying the schedule or starting the drill here counts as approval."""
+        return self._actor.name if drill else ""
+
+    async def enter(self, drill: str, phase: int) -> Sequence[str]:
+        """Repeat the safety checks, set a phase's overrides and inject its faults. Return what agents did."""
+        await self._repository.enter(drill, phase, self._actor)
+        return await self._repository.wait_for_agents(drill) if phase == 1 else ()
+
+    async def beat(
+        self, drill: str, phase: str, events: Sequence[Event], progress: Mapping[str, object]
+    ) -> str:
+        """Send a heartbeat. Return why the drill must end, or "" if it can continue.
+
+        This runner generates no load, so the remaining traffic comes from the gateways' reports.
+        """
+        remaining_rates = remaining_request_rates(self._manager.world, self._spec.clusters)
+        return await self._repository.beat(
+            drill, phase, events, {**progress, "still_coming": remaining_rates}
+        )
+
+    async def restore(self, drill: str) -> None:
+        await self._repository.restore(drill, self._actor)
+
+    async def finish(self, drill: str, outcome: str, report: Mapping[str, object]) -> None:
+        await self._repository.finish(drill, outcome, report, self._actor)
+
+    async def status(self) -> ManagerStatus:
+        manager = self._manager
+        incidents = active_incidents(manager)
+        value = {
+            "alarms": [alert_text(incident) for incident in incidents],
+            "incidents": msgspec.to_builtins(incidents),
+            "settled": manager.settled(),
+            "digests": manager.digests(),
+            "gateways": fleet.gateway_views(
+                manager.world, manager.assignment_digests(), connected=manager.connected
+            ),
+        }
+        return msgspec.convert(value, type=ManagerStatus)
+
+    async def targets(self) -> Targets:
+        rows = fleet.service_views(self._manager.plan)
+        return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
+
+    async def unserved(self, service: str) -> Sequence[str]:
+        service_plan = self._manager.plan.services.get(service)
+        return (
+            unserved_sources(fleet.plain(service_plan)["routes"]) if service_plan is not None else ["anybody"]
+        )

@@ -1,0 +1,249 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads a rollout from etcd and writes the operators' commands, each with its audit record.
+
+A command reads the record from etcd and replaces it by compare-and-swap, because the driver rewrites an
+active record every few seconds. `pause` and `abort` depend on no lock and no safety check.
+"""
+
+import asyncio
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from gtm.control.drills.kill_switch import entry_at, read, require_no_drill
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.rollouts import admission
+from gtm.control.views.rollouts import RolloutRow, recency, run_row, unstarted_row
+from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
+from gtm.model.document import Rollout
+from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
+from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.rollout import RolloutRecord
+from gtm.model.world import World
+from gtm.retry import Backoff
+from gtm.rollout import commands
+from gtm.rollout.commands import start_errors
+from gtm.store import codec, keys
+from gtm.store.protocol import Compare, Put
+
+_MAX_REASON_LENGTH = 500
+"""A run keeps up to 50 reasons in one record, so it shortens them. The audit log has the whole text."""
+_RETRY_FOR_S = 20.0
+"""How long a command is retried after conflicts. This is shorter than the client's timeout."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredRun:
+    """A run, and the etcd revision that last changed it."""
+
+    service: ServiceKey
+    record: RolloutRecord
+    mod_revision: int
+
+
+class RolloutRepository:
+    """One request's access to the Rollout `namespace/name`."""
+
+    def __init__(self, manager: Manager, namespace: str, name: str) -> None:
+        self._manager = manager
+        self._key = DocumentKey("Rollout", namespace, name)
+        self._name = sanitize_input(f"{namespace}/{name}")
+
+    async def show(self) -> RolloutRow:
+        """Return the rollout as etcd holds it, so that no manager shows an earlier run. Raises NotFound."""
+        if self._manager.connected:
+            with suppress(StoreUnavailable):
+                return self._row(await self._stored_run())
+        known = [
+            StoredRun(service, record, 0)
+            for service, record in self._manager.world.rollouts.items()
+            if service.namespace == self._key.namespace
+        ]
+        try:
+            return replace(self._row(self._latest(known)), stale=True)
+        except NotFound as error:  # it may have been applied since
+            text = f"{self._name}: etcd is unreachable, and the last known state has no such Rollout"
+            raise StoreUnavailable(text) from error
+
+    async def start(self, actor: Actor, trigger: str) -> RolloutRow:
+        """Start a run. If the latest run has this `trigger`, return it and change nothing."""
+        if resource_file_of(self._manager):
+            raise ConfigError(["rollouts need the agents' traffic signals, and `gtm up` has no agents"])
+
+        async def attempt() -> StoredRun:
+            manager = self._manager
+            run = await self._stored_run()
+            if run and trigger and run.record.trigger == trigger:
+                return run
+            if run and run.record.active:
+                raise GuardRefused(f"rollout {self._name} is {run.record.phase}; wait for it or abort it")
+            world = manager.world
+            plan = manager.plan
+            rollout = self._resource(world)
+            # The checks read `world`, so it must include every change that the caller has already made.
+            compares = [await self._require_loaded(world, keys.document(self._key))]
+            if rollout is None:
+                raise self._not_found()
+            compares.append(await self._require_loaded(world, keys.rollout(rollout.service)))
+            if errors := start_errors(world, rollout):
+                raise ConfigError([f"{self._key}: {error}" for error in errors])
+            record = commands.start(
+                world,
+                rollout,
+                run_id=uuid.uuid4().hex[:12],
+                actor=actor.name,
+                reason=actor.reason[:_MAX_REASON_LENGTH],
+                trigger=trigger,
+                plan=plan.services.get(str(rollout.service)),
+            )
+            compares += await self._require_locks_free(actor)
+            refusals = await asyncio.to_thread(admission.check_start, world, plan, rollout.service, record)
+            transactions.raise_unless_forced(refusals, actor)
+            # Changing this counter also stops a drill that checked for rollouts a moment ago.
+            unchanged, bump = transactions.overrides_guard(world)
+            run = StoredRun(rollout.service, record, 0)
+            return await self._commit(run, "start", actor, [*compares, *unchanged], refusals, [bump])
+
+        return await self._retry(attempt)
+
+    async def pause(self, actor: Actor, run_id: str) -> RolloutRow:
+        """Keep the current split until `resume`."""
+        return await self._change("pause", commands.pause, actor, run_id)
+
+    async def abort(self, actor: Actor, run_id: str) -> RolloutRow:
+        """Return all traffic to the old version."""
+        return await self._change("abort", commands.abort, actor, run_id)
+
+    async def resume(self, actor: Actor, run_id: str) -> RolloutRow:
+        """End an operator's pause."""
+        return await self._change("resume", commands.resume, actor, run_id, check=lambda _record: [])
+
+    async def promote(
+        self, actor: Actor, run_id: str, *, full: bool, wave_and_step: tuple[int, int] | None
+    ) -> RolloutRow:
+        """Move past the step `wave_and_step` (wave and step, from 1), or else past the step that is current
+        now.
+        """
+
+        def promote(record: RolloutRecord, now: float, by: str, reason: str) -> RolloutRecord:
+            nonlocal wave_and_step
+            current = (record.wave + 1, record.step + 1)
+            wave_and_step = wave_and_step or current  # a retry must not promote the following step
+            if wave_and_step != current and not full:
+                raise GuardRefused(f"rollout {self._name} is at another step: {record.message}")
+            return commands.promote(record, now, by, reason, skip_all_steps=full)
+
+        def check(record: RolloutRecord) -> list[str]:
+            return admission.check_promotion(record, actor.name, full=full)
+
+        return await self._change("promote", promote, actor, run_id, check=check)
+
+    async def _change(
+        self,
+        verb: str,
+        command: Callable[[RolloutRecord, float, str, str], RolloutRecord],
+        actor: Actor,
+        run_id: str,
+        *,
+        check: Callable[[RolloutRecord], list[str]] | None = None,
+    ) -> RolloutRow:
+        """Apply `command`. With `check`, the locks and the common safety checks apply too."""
+
+        async def attempt() -> StoredRun:
+            manager = self._manager
+            run = await self._stored_run()
+            if run is None:
+                if self._resource(manager.world) is None:
+                    raise self._not_found()
+                raise GuardRefused(f"rollout {self._name} has not been started; see `gtm rollout start`")
+            if run_id not in ("", run.record.run_id):
+                raise GuardRefused(f"rollout {self._name} was started again; see `gtm rollout status`")
+            record = command(run.record, manager.world.clock, actor.name, actor.reason[:_MAX_REASON_LENGTH])
+            if record == run.record:
+                return run
+            compares = [Compare(keys.rollout(run.service), run.mod_revision)]
+            refusals = []
+            if check is not None:
+                compares += await self._require_locks_free(actor)
+                refusals = check(run.record)
+                refusals += admission.check_settled(manager.world, manager.plan, run.service, record)
+                transactions.raise_unless_forced(refusals, actor)
+            return await self._commit(StoredRun(run.service, record, 0), verb, actor, compares, refusals)
+
+        return await self._retry(attempt)
+
+    async def _retry(self, attempt: Callable[[], Awaitable[StoredRun]]) -> RolloutRow:
+        return self._row(await Backoff(0.02, 0.5).call(attempt, retry_on=StaleWrite, timeout_s=_RETRY_FOR_S))
+
+    async def _commit(
+        self,
+        run: StoredRun,
+        verb: str,
+        actor: Actor,
+        compares: Sequence[Compare],
+        overruled: Sequence[str],
+        extra_puts: Sequence[Put] = (),
+    ) -> StoredRun:
+        puts = [Put(keys.rollout(run.service), codec.encode(run.record)), *extra_puts]
+        details = {
+            "rollout": self._name,
+            "service": str(run.service),
+            "run_id": run.record.run_id,
+            "overruled": list(overruled),
+        }
+        store = self._manager.store
+        world = self._manager.world
+        await transactions.commit(store, world, compares, puts, actor, f"{verb}-rollout", details)
+        return run
+
+    async def _require_locks_free(self, actor: Actor) -> list[Compare]:
+        store = self._manager.store
+        drill = await require_no_drill(store, self._manager.world.clock)
+        return [drill, *await transactions.require_unlocked(store, actor)]
+
+    async def _require_loaded(self, world: World, key: str) -> Compare:
+        """Return the compare that keeps `key` unchanged. Raises StaleWrite if `world` is behind on it."""
+        entry = await entry_at(self._manager.store, key)
+        if entry and entry.mod_revision > world.position.revision:
+            raise StaleWrite(f"{key}: this manager has not loaded it yet")
+        if entry is None and world.revisions.get(key) and key not in world.held:
+            raise StaleWrite(f"{key}: this manager has not loaded its deletion yet")
+        return Compare(key, entry.mod_revision if entry else 0)
+
+    async def _stored_run(self) -> StoredRun | None:
+        """Read the latest run. The last known good record replaces an unreadable one, so abort works."""
+        namespace = self._key.namespace
+        runs = []
+        for entry in (await self._manager.store.list(keys.rollout(ServiceKey(namespace, "")))).entries:
+            service = ServiceKey(namespace, entry.key.rpartition("/")[2])
+            if record := read(entry, RolloutRecord) or self._manager.world.rollouts.get(service):
+                runs.append(StoredRun(service, record, entry.mod_revision))
+        return self._latest(runs)
+
+    def _latest(self, runs: Sequence[StoredRun]) -> StoredRun | None:
+        own_runs = [run for run in runs if run.record.name == self._key.name]
+        return max(own_runs, key=lambda run: recency(run.record), default=None)
+
+    def _resource(self, world: World) -> Rollout | None:
+        document = world.documents.get(self._key)
+        return document if isinstance(document, Rollout) else None
+
+    def _row(self, run: StoredRun | None) -> RolloutRow:
+        world = self._manager.world
+        if run is not None:
+            loaded_record = world.rollouts.get(run.service)
+            planned = self._manager.plan.services.get(str(run.service))
+            is_planned = loaded_record is not None and loaded_record.events == run.record.events
+            split = planned.subset_split if planned and is_planned else None
+            return run_row(run.service, run.record, world.clock, split or None)
+        if (rollout := self._resource(world)) is None:
+            raise self._not_found()
+        return unstarted_row(rollout)
+
+    def _not_found(self) -> NotFound:
+        return NotFound([f"{self._name}: there is no such Rollout; see `gtm rollout status`"])

@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Turns changes of the ledger into failovers, shifts and returns. Pure.
+
+`gtm.notify.conditions` finds the changes, so the timeline and the notifications agree on them.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gtm.control.timeline.events import MAX_SERVICES, Draft, EventKind, StoredEvent
+from gtm.model.ledger import ServiceLedger
+from gtm.model.plan import RoutingPlan
+from gtm.model.reason import Reason
+from gtm.model.world import World
+from gtm.notify.conditions import Changes, observe, report
+from gtm.notify.message import Message
+
+GROUP_S = 60.0
+"""Services that change in the same way within this time of the first are one event."""
+RELAPSE_S = 600.0
+"""A failure within this time of the return continues the earlier event."""
+_OVERRIDDEN = (Reason.DRAINED, Reason.FORCED_DOWN)
+
+
+class _Topic(NamedTuple):
+    """A kind of health change. `undoes` names the topic that it ends."""
+
+    kind: EventKind
+    sentence: str
+    undoes: str = ""
+
+
+_TOPICS = {
+    "cluster.failover": _Topic(EventKind.FAILOVER, "{cluster} was taken out of rotation for {services}"),
+    "cluster.recovered": _Topic(
+        EventKind.RETURN, "{cluster} returned to rotation for {services}", "cluster.failover"
+    ),
+    "cluster.impaired": _Topic(EventKind.SHIFT, "{cluster} became impaired for {services}"),
+    "cluster.unimpaired": _Topic(
+        EventKind.RETURN, "{cluster} is no longer impaired for {services}", "cluster.impaired"
+    ),
+    "address.failed": _Topic(EventKind.FAILOVER, "An address of {cluster} failed for {services}"),
+    "address.recovered": _Topic(
+        EventKind.RETURN, "An address of {cluster} recovered for {services}", "address.failed"
+    ),
+}
+_UNDONE_BY = {topic.undoes: name for name, topic in _TOPICS.items() if topic.undoes}
+_STAGE_TOPICS = {
+    "lost": "cluster.failover",
+    "waiting": "cluster.failover",
+    "ramp": "cluster.recovered",
+    "shift": "cluster.impaired",
+}
+
+
+def record_changes(
+    draft: Draft, before: Changes, world: World, plan: RoutingPlan, *, backfill: bool
+) -> Changes:
+    """Add the changes since `before` to the draft. Those that do not fit stay in the result.
+
+    Only a `backfill` takes the times from the ledger, because plan time lags for a moment after an outage.
+    """
+    changes = observe(before, world, plan)
+    for cluster in sorted(changes.waiting()):
+        if draft.is_full:
+            break
+        changes, messages = report(changes, cluster, plan)
+        for message in messages:
+            if message.type in _TOPICS:
+                at_s = draft.unix_time(_failure_time(message, world)) if backfill else draft.now_s
+                _record(draft, message, at_s)
+    return changes
+
+
+def record_stages(draft: Draft, before: Mapping[str, str], world: World) -> dict[str, str]:
+    """Add a step for each stage that differs from `before`, and return the stages that are now recorded."""
+    recorded = dict(before)
+    stages = _stages(world)
+    for key in sorted({*before, *stages}):
+        stage, _, cluster = key.partition(" ")
+        text, services = stages.get(key, ("", set()))
+        if draft.is_full or text == before.get(key, ""):
+            continue
+        topic = _STAGE_TOPICS.get(stage, "")
+        event = _latest(draft, topic, cluster, services)
+        ramp_ended = f"The ramp of {cluster} ended"
+        if not text:
+            del recorded[key]
+            is_ramp = stage == "ramp" and not _is_leaving(world, cluster, event.services if event else ())
+            if event and is_ramp and event.steps[-1].text == before[key]:
+                draft.save(event, draft.now_s, [ramp_ended])
+            continue
+        recorded[key] = text
+        if event and stage == "ramp" and event.steps[-1].text in (text, ramp_ended):
+            event = None  # that return has had its ramp
+        # A drained cluster can be lost or ramp up without a failover or a return before it.
+        if stage in ("lost", "ramp") and (event is None or event.updated_s < draft.now_s - GROUP_S):
+            event = _new_event(draft, topic, cluster, draft.now_s).including(services)
+        if event:
+            draft.save(event, draft.now_s, [text])
+    return recorded
+
+
+def _is_leaving(world: World, cluster: str, services: Collection[str]) -> bool:
+    """Return whether a drain or a failure, which has an event of its own, has interrupted a ramp."""
+    service_names = set(services)
+    return any(
+        path.partition("/")[0] == cluster
+        for service, ledger in world.service_ledgers.items()
+        for path in (*ledger.out, *ledger.drains)
+        if str(service) in service_names
+    )
+
+
+def _stages(world: World) -> dict[str, tuple[str, set[str]]]:
+    """Return the sentence and the services of each stage that a cluster is in, by `<stage> <cluster>`."""
+    texts = {
+        f"lost {name}": f"{name} is lost: it sends no heartbeat, and the witnesses cannot reach it"
+        for name, ledger in world.cluster_ledgers.items()
+        if ledger.lost and name in world.clusters()
+    }
+    services = defaultdict[str, set[str]](set)
+    percents = dict[str, int]()
+    for service, ledger in world.service_ledgers.items():
+        for key, text in _recoveries(ledger):
+            texts[key] = text
+            services[key].add(str(service))
+        for cluster, impairment in (ledger.impaired or {}).items():
+            if impairment.is_confirmed and impairment.percent < 100:
+                percents[cluster] = min(impairment.percent, percents.get(cluster, 100))
+                services[f"shift {cluster}"].add(str(service))
+    for cluster, percent in percents.items():
+        lowest = " for the most affected service" if len(services[f"shift {cluster}"]) > 1 else ""
+        texts[f"shift {cluster}"] = f"{cluster} keeps {percent} % of its share{lowest}"
+    return {key: (text, services[key]) for key, text in texts.items()}
+
+
+def _recoveries(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
+    for path in ledger.returned.keys() - ledger.drains.keys():
+        cluster = path.partition("/")[0]
+        if path not in ledger.out:
+            yield f"ramp {cluster}", f"{cluster} began to ramp up"
+        elif ledger.out[path].reason not in _OVERRIDDEN:
+            yield f"waiting {cluster}", f"{cluster} recovered and began to wait for failback"
+
+
+def _record(draft: Draft, message: Message, at_s: float) -> None:
+    topic = _TOPICS[message.type]
+    cluster = message.cluster
+    event = _continued_event(draft, message, at_s) or _new_event(draft, message.type, cluster, at_s)
+    event = event.including(message.services)
+    summary = topic.sentence.format(cluster=cluster, services=_describe(event.services))
+    if event.relapses:
+        summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
+    step = topic.sentence.format(cluster=cluster, services=_describe(message.services))
+    at_s = max(at_s, event.updated_s) if event.relapses else at_s
+    draft.save(event, at_s, [step, *message.details], summary)
+
+
+def _continued_event(draft: Draft, message: Message, at_s: float) -> StoredEvent | None:
+    """Return the event that a change belongs to. A relapse turns the return before it into steps."""
+    earlier = _latest(draft, message.type, message.cluster, message.services)
+    opposite = _UNDONE_BY.get(message.type) or _TOPICS[message.type].undoes
+    undone = _latest(draft, opposite, message.cluster, message.services)
+    if earlier and _covers(earlier, message.services):
+        if undone is None or undone.started_s < earlier.started_s:
+            if at_s < earlier.updated_s + RELAPSE_S:
+                return earlier
+        elif _is_relapse(message, earlier) and at_s < undone.updated_s + RELAPSE_S:
+            draft.remove(undone)
+            return replace(earlier, steps=(*earlier.steps, *undone.steps), relapses=earlier.relapses + 1)
+    latest = _latest(draft, message.type, message.cluster, ())
+    if latest is None or (undone and undone.started_s >= latest.started_s):
+        return None
+    return latest if abs(at_s - latest.started_s) < GROUP_S else None
+
+
+def _is_relapse(message: Message, earlier: StoredEvent) -> bool:
+    """One service that fails after a whole cluster has returned is no relapse of that cluster."""
+    return message.type in _UNDONE_BY and 2 * len(message.services) >= len(earlier.services)
+
+
+def _covers(event: StoredEvent, services: Collection[str]) -> bool:
+    return len(event.services) > MAX_SERVICES or set(services) <= set(event.services)
+
+
+def _latest(draft: Draft, topic: str, cluster: str, services: Collection[str]) -> StoredEvent | None:
+    """Return a cluster's latest event with this topic. If `services` are given, it must have one of them."""
+    service_names = set(services)
+    candidates = (
+        event
+        for event in draft.events.values()
+        if (event.topic, event.clusters) == (topic, (cluster,))
+        and (
+            not service_names
+            or len(event.services) > MAX_SERVICES
+            or not service_names.isdisjoint(event.services)
+        )
+    )
+    return max(candidates, key=lambda event: event.started_s, default=None)
+
+
+def _new_event(draft: Draft, topic: str, cluster: str, at_s: float) -> StoredEvent:
+    event = draft.event(f"{topic} {cluster} {at_s:.3f}", _TOPICS[topic].kind, at_s, [cluster])
+    return replace(event, topic=topic)
+
+
+def _failure_time(message: Message, world: World) -> float:
+    """Return the plan time of a change. The ledger has it only for a failover."""
+    if message.type != "cluster.failover":
+        return world.clock
+    services = set(message.services)
+    times = (
+        removal.at
+        for service, ledger in world.service_ledgers.items()
+        for path, removal in ledger.out.items()
+        if path.partition("/")[0] == message.cluster and str(service) in services
+    )
+    return max(times, default=world.clock)
+
+
+def _describe(services: tuple[str, ...]) -> str:
+    if len(services) > MAX_SERVICES:
+        return f"more than {MAX_SERVICES} services"
+    return services[0] if len(services) == 1 else f"{len(services)} services"

@@ -1,0 +1,206 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Turns audit records, overrides and rollout records into applies, drains, drills and rollouts. Pure."""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from gtm.control.timeline.events import Draft, EventKind, StoredEvent
+from gtm.drill.records import State
+from gtm.model.override import DRILL_PREFIX, Action, Override, names_address
+from gtm.model.rollout import RolloutPhase
+from gtm.model.syntax.quantity import render_duration
+from gtm.model.world import World
+
+_MAX_NAMED = 10
+_APPLY_VERBS = {"apply": "applied", "delete": "deleted", "rollback": "rolled back", "restore": "restored"}
+_OVERRIDE_SENTENCES = {
+    Action.DRAIN: "drained {cluster}",
+    Action.FORCE_UP: "forced {cluster} into rotation",
+    Action.FORCE_DOWN: "forced {cluster} out of rotation",
+    Action.WEIGHT: "overrode the weight of {cluster}",
+}
+_DRILL_SENTENCES = {
+    "begin-drill": "{record.who} started the drill",
+    "refuse-drill": "The scheduled drill was rejected",
+    "approve-drill": "{record.who} approved the drill",
+    "abort-drill": "{record.who} aborted the drill",
+    "drill-phase": "Phase {record.phase} began",
+    "end-drill": "The drill ended with the result {record.outcome}",
+}
+_ROLLOUT_STATES = {
+    RolloutPhase.PROGRESSING: "started",
+    RolloutPhase.PAUSED: "was paused",
+    RolloutPhase.AWAITING_APPROVAL: "began to wait for approval",
+    RolloutPhase.SUCCEEDED: "succeeded",
+    RolloutPhase.ROLLED_BACK: "was rolled back",
+    RolloutPhase.ABORTED: "was aborted",
+}
+
+
+class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of an audit record that the timeline shows."""
+
+    sequence: int
+    action: str
+    wall_time_s: float
+    who: str = ""
+    """The caller's name."""
+    why: str = ""
+    """The reason that the caller gave."""
+    documents: tuple[str, ...] = ()
+    deleted: tuple[str, ...] = ()
+    resources: int = 0
+    """The size of a bulk change, whose `documents` may be incomplete."""
+    override: str = ""
+    overrides: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+    """The IDs of the overrides that a switchover removed."""
+    drill: str = ""
+    phase: int = 0
+    outcome: str = ""
+
+    def with_reason(self, sentence: str) -> str:
+        return f"{sentence}: {self.why}" if self.why else sentence
+
+
+def record_audit(
+    draft: Draft, record: AuditRecord, world: World, drill: State | None, active_overrides: set[str]
+) -> bool:
+    """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
+    added: Sequence[str] = [record.override] if record.override else ()
+    removed: Sequence[str] = record.overrides if record.action == "remove-override" else ()
+    if record.action == "switch":
+        added = record.overrides
+        removed = record.removed
+    if record.documents:
+        _record_apply(draft, record)
+    elif drill and record.action in _DRILL_SENTENCES:
+        _record_drill(draft, record, drill)
+    for override_id in (*removed, *added):
+        if draft.is_full:
+            return False
+        if override_id in added:
+            _record_override(draft, record, override_id, world.overrides.get(override_id))
+            active_overrides.add(override_id)
+        elif override_id in active_overrides:
+            text = record.with_reason(f"{record.who} removed the override")
+            _end_override(draft, override_id, record.wall_time_s, text, "removed")
+            active_overrides.remove(override_id)
+    return True
+
+
+def record_overrides(draft: Draft, world: World, active_overrides: set[str]) -> None:
+    """Match the active overrides to the state, after every audit record that the state includes is recorded.
+
+    The audit log lacks expiries, and has no record of its own for an override that a backup restored.
+    """
+    for override_id in sorted({*active_overrides, *world.overrides}):
+        override = world.overrides.get(override_id)
+        if draft.is_full or override_id.startswith(DRILL_PREFIX):
+            continue
+        if override is None:
+            _end_override(draft, override_id, draft.now_s, "The override no longer exists", "ended")
+            active_overrides.remove(override_id)
+        elif override.expires_at is not None and override.expires_at <= world.clock:
+            if override_id in active_overrides:
+                at_s = draft.unix_time(override.expires_at)
+                _end_override(draft, override_id, at_s, "The override expired", "expired")
+                active_overrides.remove(override_id)
+        elif override_id not in active_overrides:
+            at_s = draft.unix_time(override.created_at)
+            record = AuditRecord(
+                sequence=0, action="", wall_time_s=at_s, who=override.owner, why=override.reason
+            )
+            _record_override(draft, record, override_id, override)
+            active_overrides.add(override_id)
+
+
+def record_rollouts(
+    draft: Draft, before: Mapping[str, tuple[str, int]], world: World
+) -> dict[str, tuple[str, int]]:
+    """Add the rollout steps after `before`. Return each service's run and its last recorded step."""
+    recorded = {str(key): before[str(key)] for key in world.rollouts if str(key) in before}
+    for key, run in world.rollouts.items():
+        service = str(key)
+        run_id, last_step = before.get(service, ("", 0))
+        steps = [step for step in run.events if run_id != run.run_id or step.number > last_step]
+        if draft.is_full or not steps:
+            continue
+        versions = f"from {run.old_version} to {run.new_version}"
+        summary = f"Rollout {run.name} of {service} {versions} {_ROLLOUT_STATES[run.phase]}"
+        if run.phase in (RolloutPhase.PAUSED, RolloutPhase.ROLLED_BACK):
+            summary += f": {run.message}"
+        for step in steps:
+            at_s = draft.unix_time(step.at)
+            event = draft.event(f"rollout {service} {run.run_id}", EventKind.ROLLOUT, at_s, run.clusters)
+            draft.save(event.including([service]), at_s, [step.message], summary)
+        recorded[service] = (run.run_id, steps[-1].number)
+    return recorded
+
+
+def _record_apply(draft: Draft, record: AuditRecord) -> None:
+    count = max(record.resources, len(record.documents))
+    resources = [name.partition("/") for name in record.documents]
+    kinds = {kind for kind, _, _ in resources} if count == len(resources) else set()
+    names = sorted(name for _, _, name in resources)
+    source = f"audit {record.sequence} {record.wall_time_s}"
+    # Any other mix of resources may affect every service.
+    event = draft.event(source, EventKind.APPLY, record.wall_time_s, names if kinds == {"Cluster"} else ())
+    event = event.including(names if kinds == {"GlobalService"} else ())
+    subject = record.documents[0] if count == 1 else f"{count} resources"
+    summary = record.with_reason(f"{record.who} {_APPLY_VERBS.get(record.action, 'changed')} {subject}")
+    written = len(record.documents) - len(record.deleted) if count == len(resources) else count
+    steps = [
+        f"{name} was {'written' if index < written else 'deleted'}"
+        for index, name in enumerate(record.documents[:_MAX_NAMED])
+    ]
+    if count > _MAX_NAMED:
+        steps.append(f"Audit record {record.sequence} covers {count - _MAX_NAMED} more")
+    draft.save(event, record.wall_time_s, steps, summary)
+
+
+def _override_event(draft: Draft, override_id: str, at_s: float) -> tuple[StoredEvent, Action, str]:
+    """Return an override's event, action and cluster. A removed one has only `<action>-<cluster>-<hex>`."""
+    action = next((action for action in Action if override_id.startswith(f"{action}-")), Action.DRAIN)
+    cluster = override_id.removeprefix(f"{action}-").rpartition("-")[0]
+    clusters = (cluster,) if cluster and not names_address(cluster) else ()
+    return draft.event(f"override {override_id}", EventKind.DRAIN, at_s, clusters), action, cluster
+
+
+def _record_override(draft: Draft, record: AuditRecord, override_id: str, override: Override | None) -> None:
+    event, action, cluster = _override_event(draft, override_id, record.wall_time_s)
+    if event.steps:
+        return
+    if override:
+        action = override.action
+        cluster = override.cluster
+    sentence = f"{record.who} {_OVERRIDE_SENTENCES[action].format(cluster=cluster)}"
+    if override and override.weight is not None:
+        sentence += f" with {override.weight}"
+    if override and override.service:
+        event = event.including([override.service])
+        sentence = f"{sentence} for {override.service}"
+    steps = [record.with_reason(sentence)]
+    if override and override.expires_at is not None:
+        lifetime_s = round(override.expires_at - override.created_at, 3)
+        steps.append(f"It was set to expire after {render_duration(lifetime_s)}")
+    draft.save(event, record.wall_time_s, steps)
+
+
+def _end_override(draft: Draft, override_id: str, at_s: float, text: str, outcome: str) -> None:
+    event, _, _ = _override_event(draft, override_id, at_s)
+    subject = event.steps[0].text if event.steps else f"Override {override_id}"
+    draft.save(event, max(at_s, event.updated_s), [text], f"{subject} ({outcome})")
+
+
+def _record_drill(draft: Draft, record: AuditRecord, drill: State) -> None:
+    event = draft.event(f"drill {drill.id}", EventKind.DRILL, record.wall_time_s, drill.clusters)
+    text = _DRILL_SENTENCES[record.action].format(record=record)
+    summary = f'{drill.owner} started the drill "{drill.title}"'
+    if record.action == "refuse-drill":
+        summary = f'The scheduled drill "{drill.title}" was rejected'
+    elif record.outcome:
+        summary = f'The drill "{drill.title}" by {drill.owner} ended with the result {record.outcome}'
+    is_automatic = record.action in ("drill-phase", "end-drill")
+    draft.save(event, record.wall_time_s, [text if is_automatic else record.with_reason(text)], summary)

@@ -1,0 +1,182 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Collects a process's facts for `gtm.incidents`, and offers the result as a list, as text and as metrics.
+
+Incidents never affect routing.
+"""
+
+import asyncio
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import Executor
+from dataclasses import replace
+from typing import Protocol, runtime_checkable
+
+from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+
+from gtm.control.demand.forecaster import forecaster_of
+from gtm.control.diagnostics.etcd_space import database_of, etcd_shortage
+from gtm.control.diagnostics.service_health import services_failing_open
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.local_answers import local_answers_of
+from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR
+from gtm.incidents.compute import compute_activity, compute_incidents
+from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.resources import routing_findings
+from gtm.incidents.wording import alert_text
+from gtm.model.ids import Side
+from gtm.model.incident import Activity, Incident
+from gtm.model.plan import Liveness, RoutingPlan
+from gtm.model.world import World
+from gtm.policy.finding import Finding
+from gtm.store.etcd.space import Database
+
+UPDATE_EVERY_S = 2.0
+LARGE_FLEET = 20_000
+"""Above this many services times clusters, a scrape does not compute the list on the event loop."""
+MAX_REUSE_S = 10.0
+
+
+class IncidentTracker:
+    """Keeps a process's last list of incidents, which holds the times at which it first saw them."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._manager = manager
+        self._incidents: list[Incident] = []
+        self._inputs: tuple[World, RoutingPlan, ProcessFacts] | None = None
+        self._findings: list[Finding] = []
+        self._reuse_until = 0.0
+        self._lock = threading.Lock()
+
+    async def run(self) -> None:
+        """Follow the state until cancelled, so that start times do not depend on when somebody asks."""
+        analyzed: object = None
+        while True:
+            started_s = time.monotonic()
+            world = self._manager.world
+            if world.documents is not analyzed:
+                self._findings = await asyncio.to_thread(routing_findings, world)
+                analyzed = world.documents
+            if self._manager.ready:
+                await self.update_in_thread()
+            rest_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
+            await asyncio.sleep(max(UPDATE_EVERY_S, rest_s))
+
+    @property
+    def latest(self) -> list[Incident]:
+        """The list that was last computed."""
+        return list(self._incidents)
+
+    def update(self, database: Database | None = None) -> list[Incident]:
+        """Return the current list. In a very large fleet, that may be the last one that `run` computed."""
+        if time.monotonic() < self._reuse_until:
+            return list(self._incidents)
+        return self._compute(self._manager.world, self._manager.plan, self._facts(database))
+
+    async def update_in_thread(
+        self, database: Database | None = None, executor: Executor | None = None
+    ) -> list[Incident]:
+        """Return the list of the current planning cycle, without blocking the event loop."""
+        inputs = self._manager.world, self._manager.plan, self._facts(database)
+        return await asyncio.get_running_loop().run_in_executor(executor, self._compute, *inputs)
+
+    def _compute(self, world: World, plan: RoutingPlan, facts: ProcessFacts) -> list[Incident]:
+        with self._lock:
+            last_inputs = self._inputs
+            if (
+                last_inputs is None
+                or last_inputs[0] is not world
+                or last_inputs[1] is not plan
+                or last_inputs[2] != facts
+            ):
+                self._incidents = compute_incidents(world, plan, replace(facts, previous=self._incidents))
+                self._inputs = world, plan, facts
+                is_large = len(plan.services) * len(plan.clusters) > LARGE_FLEET
+                self._reuse_until = time.monotonic() + MAX_REUSE_S if is_large else 0.0
+            return list(self._incidents)
+
+    def _facts(self, database: Database | None) -> ProcessFacts:
+        manager = self._manager
+        forecaster = forecaster_of(self._manager)
+        return ProcessFacts(
+            name=manager.name,
+            now_s=float(round(time.time())),
+            state_age_s=round(manager.state_age_s()),
+            connected=manager.connected,
+            ready=manager.ready,
+            etcd_shortage=etcd_shortage(database or database_of(manager)),
+            errors=manager.faults(),
+            forecast_alerts=forecaster.alerts if forecaster else (),
+            local_answers=local_answers_of(manager),
+            resource_findings=self._findings,
+        )
+
+
+@runtime_checkable
+class TracksIncidents(Protocol):
+    """A process that runs for long enough to remember its incidents."""
+
+    incident_tracker: IncidentTracker
+
+
+def tracker_of(manager: Manager) -> IncidentTracker:
+    """Return the process's tracker, or a new one if it has none."""
+    return manager.incident_tracker if isinstance(manager, TracksIncidents) else IncidentTracker(manager)
+
+
+def active_incidents(manager: Manager, database: Database | None = None) -> list[Incident]:
+    """Return the active incidents: the most severe first, then the oldest."""
+    return tracker_of(manager).update(database)
+
+
+def current_activity(manager: Manager) -> list[Activity]:
+    """Return the rollouts, drains and drills that run as planned."""
+    incidents = tracker_of(manager).latest
+    facts = ProcessFacts(now_s=time.time(), state_age_s=manager.state_age_s(), previous=incidents)
+    return compute_activity(manager.world, facts)
+
+
+def active_alerts(manager: Manager, database: Database | None = None) -> list[str]:
+    """Return one line for each active incident."""
+    return [alert_text(incident) for incident in active_incidents(manager, database)]
+
+
+class FleetMetrics:
+    """A Prometheus collector for cluster state, read from this process's plan at scrape time."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._manager = manager
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the gauges for active clusters, their listeners and the services that fail open."""
+        silent = GaugeMetricFamily(
+            "gtm_cluster_silent", "Whether the cluster's agent is silent", labels=["cluster"]
+        )
+        out = GaugeMetricFamily(
+            "gtm_cluster_out", "Whether the listener is unreachable", labels=["cluster", "side"]
+        )
+        for name, verdict in self._manager.plan.clusters.items():
+            if not verdict.active:
+                continue
+            silent.add_metric([name], verdict.liveness is not Liveness.FRESH)
+            for side in Side:
+                is_out = verdict.liveness is Liveness.LOST or side in verdict.sides_out
+                out.add_metric([name, side.value], is_out)
+        fails_open = GaugeMetricFamily(
+            "gtm_service_fails_open",
+            "1 while a service has no cluster in rotation and fails open; otherwise absent",
+            labels=["service"],
+        )
+        for service in services_failing_open(self._manager.plan):
+            fails_open.add_metric([service], 1)
+        yield from (silent, out, fails_open)
+        incidents = active_incidents(self._manager)
+        by_kind = GaugeMetricFamily(
+            "gtm_incidents", "Active incidents; absent if there are none", labels=["kind", "severity"]
+        )
+        counts = Counter((incident.kind, incident.severity.value) for incident in incidents)
+        for labels, count in sorted(counts.items()):
+            by_kind.add_metric(labels, count)
+        yield by_kind
+        yield GaugeMetricFamily("gtm_alarms", "Number of active alerts", value=len(incidents))

@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The in-memory decision log of this process: a bounded buffer of numbered entries, and its readers.
+
+Nothing here is written to etcd. Changes that operators make are in the audit log.
+"""
+
+import asyncio
+import secrets
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+
+import msgspec
+import structlog
+
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.decision_log import Decision, decisions_between
+from gtm.model.plan import RoutingPlan
+
+_log = structlog.get_logger()
+MAX_ENTRIES = 2000
+
+
+class Entry(Decision, frozen=True, kw_only=True):
+    """One entry of the decision log."""
+
+    id: str
+    """`<process>.<number>`. Use it in `Last-Event-ID`."""
+    at_s: float
+    """Unix time."""
+    plan_time: float
+    """The plan time in seconds. Ramps and expiries use this clock."""
+    position: str
+    """The etcd position of the decision, as `epoch.revision`."""
+
+
+class DecisionBuffer:
+    """Records the differences between a manager's plans while the application runs."""
+
+    def __init__(self, manager: Manager, max_entries: int = MAX_ENTRIES) -> None:
+        self._manager = manager
+        self._process = secrets.token_hex(4)
+        self._entries: deque[Entry] = deque(maxlen=max_entries)
+        self._count = 0
+        self._readers: set[asyncio.Event] = set()
+        self.started_s = time.time()
+
+    @property
+    def last_number(self) -> int:
+        """The number of the latest entry, or 0 if there is none."""
+        return self._count
+
+    def number_of(self, entry_id: str) -> int | None:
+        """Return the number in an entry id, or None if it is another process's or has left the buffer."""
+        process, _, digits = entry_id.partition(".")
+        if process != self._process or not digits.isascii() or not digits.isdigit():
+            return None
+        number = int(digits[:18])
+        return number if self._first - 1 <= number <= self._count else None
+
+    def after(self, number: int) -> list[Entry] | None:
+        """Return the entries after `number`, oldest first, or None if some have left the buffer."""
+        if number < self._first - 1:
+            return None
+        return list(self._entries)[number - self._first + 1 :]
+
+    def latest(self) -> list[Entry]:
+        """Return all entries, newest first."""
+        return list(reversed(self._entries))
+
+    def subscribe(self, changed: asyncio.Event) -> Callable[[], None]:
+        """Set `changed` whenever entries are added. Return a function that unsubscribes."""
+        self._readers.add(changed)
+        return lambda: self._readers.discard(changed)
+
+    async def run(self, _application: object) -> AsyncIterator[None]:
+        """Record decisions while the application runs (an aiohttp cleanup context)."""
+        task = asyncio.create_task(self._follow(), name="decision log")
+        task.add_done_callback(_log_failure)
+        yield
+        task.cancel()
+        await asyncio.wait({task})
+
+    @property
+    def _first(self) -> int:
+        return self._count - len(self._entries) + 1
+
+    async def _follow(self) -> None:
+        changed = asyncio.Event()
+        unsubscribe = self._manager.subscribe(lambda _cycle: changed.set())
+        before = (self._manager.world, self._manager.plan)
+        try:
+            while True:
+                await changed.wait()
+                changed.clear()
+                after = (self._manager.world, self._manager.plan)
+                if before[1].services:  # the first plan has no predecessor
+                    self._add(await asyncio.to_thread(decisions_between, before, after), after[1])
+                before = after
+        finally:
+            unsubscribe()
+
+    def _add(self, decisions: list[Decision], plan: RoutingPlan) -> None:
+        now = time.time()
+        for decision in decisions:
+            self._count += 1
+            self._entries.append(
+                Entry(
+                    id=f"{self._process}.{self._count}",
+                    at_s=now,
+                    plan_time=plan.plan_time,
+                    position=str(plan.position),
+                    **msgspec.structs.asdict(decision),
+                )
+            )
+        for reader in self._readers:
+            reader.set()
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    """Log a failure of the decision log. It must be visible, but must not stop the manager."""
+    error = None if task.cancelled() else task.exception()
+    if error is not None:
+        _log.error("decision_log_ended", exc_info=error)

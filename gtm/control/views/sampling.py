@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The background loop that takes samples for the dashboard's charts."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+import structlog
+
+from gtm.control.manager_protocol import Manager
+from gtm.waiting import cancel_and_wait
+
+_log = structlog.get_logger()
+PAUSE_FACTOR = 10
+"""The loop rests at least this many times as long as a sample took, so that it never crowds out planning."""
+MAX_PAUSE_S = 30.0
+
+
+@asynccontextmanager
+async def sampling(
+    manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float
+) -> AsyncIterator[None]:
+    """Call `take_sample` every `every_s` seconds while the manager has a state, until the block ends."""
+    task = asyncio.create_task(_sample(manager, take_sample, every_s), name="history")
+    try:
+        yield
+    finally:
+        await cancel_and_wait(task)
+
+
+async def _sample(manager: Manager, take_sample: Callable[[], Awaitable[None]], every_s: float) -> None:
+    while True:
+        if not manager.ready:
+            await asyncio.sleep(1.0)
+            continue
+        started_s = time.monotonic()
+        try:
+            await take_sample()
+        except Exception:  # a gap in a chart must not stop the manager
+            _log.exception("history_sample_failed")
+        await asyncio.sleep(max(every_s, min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))))

@@ -1,0 +1,379 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Each service's health, request rate, errors and latency, beside its planned split. Pure.
+
+The measurements come from `gtm.model.signals`, so they count attempts at the serving cluster. Silent clusters
+count in no total.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from typing import Literal, get_args
+
+import msgspec
+
+from gtm.control.views.time_series import SeriesStore, TimeSeries
+from gtm.incidents import figures
+from gtm.model.ids import ServiceKey
+from gtm.model.impairment import ImpairmentState
+from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.report import LocalityHealth
+from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
+from gtm.model.world import World
+from gtm.routing.inputs.demand import Demand, changed_services, demand_of, offered_load
+
+Health = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
+FAILING_RATIO = 0.05
+FAILING_ERRORS = 5
+"""Fewer errors than this are too small a sample to call a cluster failing."""
+DEGRADED_BELOW = 0.85
+"""A few endpoints are always restarting, so a cluster is degraded only below this healthy fraction."""
+CHARTED_CLUSTERS = 8
+GRAPHED_SERVICES = 14
+MAX_RESPONSE_POINTS = 200_000
+_METRICS = ("requests_per_s", "error_ratio", "p50_ms", "p99_ms", "planned_share", "measured_share")
+
+
+class MeasuredTraffic(msgspec.Struct, frozen=True, kw_only=True):
+    """What the gateways measured."""
+
+    requests_per_s: float | None = None
+    """Attempts per second, or null without data."""
+    error_ratio: float | None = None
+    """The failed fraction of the attempts, or null without data. Failures are 5xx responses, resets, timeouts
+    and gRPC's server-side codes."""
+    client_error_ratio: float | None = None
+    """The fraction of the attempts that got a 4xx response. Null unless every signal counts statuses."""
+    success_ratio: float | None = None
+    """The remaining fraction: responses below 400, and attempts that still wait. Null if 4xx is unknown."""
+    p50_ms: float | None = None
+    """The median latency, or null without data."""
+    p99_ms: float | None = None
+    """The 99th percentile of latency, or null without data."""
+
+
+class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
+    """One service, over all its clusters."""
+
+    service: str
+    """The service, as `namespace/name`."""
+    hosts: tuple[str, ...]
+    """The service's DNS host names."""
+    health: Health
+    """The first that applies. `down`: no endpoint is healthy. `impaired`: a cluster has a gray failure.
+    `failing`: a cluster fails 5 % of its requests. `recovering`: a cluster is returning from a gray failure.
+    `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints."""
+    affected: list[str]
+    """The clusters that cause this health."""
+    healthy: int
+    """The number of healthy endpoints outside silent clusters."""
+    total: int
+    """The number of endpoints outside silent clusters."""
+
+
+class ClusterTraffic(MeasuredTraffic, frozen=True, kw_only=True):
+    """One service in one cluster."""
+
+    cluster: str
+    """The cluster."""
+    impaired: bool
+    """Whether the cluster has a gray failure, or has not fully returned from one."""
+    planned_share: float
+    """The planned fraction of the traffic. Sources are weighted by demand, or clients equally without it."""
+    measured_share: float | None
+    """The cluster's fraction of the measured attempts, or null without data."""
+
+
+class SubsetTraffic(MeasuredTraffic, frozen=True, kw_only=True):
+    """One subset of a service, over the clusters that report."""
+
+    subset: str
+    """The subset."""
+    healthy: int
+    """The number of healthy endpoints."""
+    total: int
+    """The number of endpoints."""
+    measured_share: float | None
+    """The subset's fraction of the service's attempts, or null without data. Subsets can overlap."""
+
+
+class ServiceTraffic(msgspec.Struct, frozen=True, kw_only=True):
+    """One service's traffic, now and over time."""
+
+    summary: ServiceSummary
+    """The totals."""
+    clusters: list[ClusterTraffic]
+    """Impaired and failing clusters first, then by planned share."""
+    history: TimeSeries
+    """The numeric fields of the first 8 clusters. Errors and latency are the highest of each step."""
+    responses: TimeSeries = msgspec.field(default_factory=lambda: TimeSeries(at_s=[], series=[]))
+    """The service's `requests_per_s` in the series `success`, `client_error` and `error`."""
+    subsets: list[SubsetTraffic] = []
+    """The subsets that have endpoints or signals, by name."""
+
+
+class GraphEdge(msgspec.Struct, frozen=True, kw_only=True):
+    """The traffic from a source to a service, or from a service to a cluster."""
+
+    service: str
+    """The service."""
+    peer: str
+    """The source or the cluster."""
+    requests_per_s: float | None
+    """A source's smoothed demand or a cluster's attempts, or null without data."""
+    error_ratio: float | None = None
+    """The failed fraction of a cluster's attempts. Null for a source, and without data."""
+
+
+class ServiceGraph(msgspec.Struct, frozen=True, kw_only=True):
+    """The worst and busiest services, with their sources and clusters."""
+
+    services: list[ServiceSummary]
+    """At most 14 services."""
+    matching: int
+    """The number of services that match the query."""
+    callers: list[GraphEdge]
+    """The edges from sources."""
+    backends: list[GraphEdge]
+    """The edges to clusters."""
+
+
+class TrafficTable:
+    """The current traffic and its history. An update recomputes only the services that changed."""
+
+    def __init__(self) -> None:
+        self._world = World()
+        self._plans = dict[str, ServicePlan]()
+        self._demand: Demand = {}
+        self._demand_in_effect: Demand = {}
+        self._silent = figures.SilentClusters()
+        self._reporting = self._unreachable = frozenset[str]()
+        self._summaries: dict[str, ServiceSummary] = {}
+        self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
+        self._responses = SeriesStore(("requests_per_s",), max_points=MAX_RESPONSE_POINTS)
+
+    def update(self, at_s: float, world: World, plan: RoutingPlan, *, connected: bool = True) -> None:
+        """Take in a planning cycle. Without etcd, the signals are not current and count as no data."""
+        demand = demand_of(world, self._demand)
+        fleet = (
+            figures.SilentClusters.of(plan),
+            frozenset(world.heartbeats if connected else ()),
+            frozenset(name for name, verdict in plan.clusters.items() if verdict.sides_out),
+        )
+        fleet_changed = fleet != (self._silent, self._reporting, self._unreachable)
+        demand_changed = changed_services(self._demand, demand)
+        changed = [
+            name
+            for name, service in plan.services.items()
+            if fleet_changed
+            or name in demand_changed
+            or service is not self._plans.get(name)
+            or world.signals.get(key := ServiceKey.parse(name)) is not self._world.signals.get(key)
+        ]
+        self._world, self._plans, self._demand = world, plan.services, demand
+        self._silent, self._reporting, self._unreachable = fleet
+        self._demand_in_effect = figures.demand_in_effect(demand, self._silent)
+        for name in self._summaries.keys() - plan.services.keys():
+            del self._summaries[name]
+            self._history.record(at_s, name, {})
+            self._responses.record(at_s, name, {})
+        for name in changed:
+            self._summaries[name] = self._summary(name)
+            values = {row.cluster: _values(row) for row in self._clusters(name)}
+            self._history.record(at_s, name, values)
+            self._responses.record(at_s, name, _response_rates(self._summaries[name]))
+
+    def services(self, search: str = "") -> list[ServiceSummary]:
+        """Return the services whose name or host contains `search`, the worst first and then the busiest."""
+        order = get_args(Health)
+        search_text = search.lower()
+        return sorted(
+            (
+                row
+                for row in self._summaries.values()
+                if search_text in " ".join((row.service, *row.hosts)).lower()
+            ),
+            key=lambda row: (order.index(row.health), -(row.requests_per_s or 0), row.service),
+        )
+
+    def service(self, name: str, now_s: float, range_s: float) -> ServiceTraffic | None:
+        """Return one service with its history, or None if it does not exist."""
+        if name not in self._summaries:
+            return None
+        summary = self._summaries[name]
+        rows = sorted(self._clusters(name), key=lambda row: _urgency(row, summary.affected))
+        names = [*dict.fromkeys([*(row.cluster for row in rows), *self._history.names(name)])]
+        history = self._history.read(name, sorted(names[:CHARTED_CLUSTERS]), now_s, range_s)
+        return ServiceTraffic(
+            summary=summary,
+            clusters=rows,
+            history=history,
+            responses=self._responses.read(name, self._responses.names(name), now_s, range_s),
+            subsets=self._subsets(name, summary.requests_per_s),
+        )
+
+    def graph(self, search: str = "") -> ServiceGraph:
+        """Return the graph of the first services of `services`."""
+        matching = self.services(search)
+        shown = sorted(matching[:GRAPHED_SERVICES], key=lambda row: (row.health == "healthy", row.service))
+        callers = []
+        backends = []
+        demand = figures.current_demand(self._demand, self._silent)
+        for name in (row.service for row in shown):
+            rates = offered_load(demand, name)
+            routes = figures.live_routes(self._plans[name], self._silent)
+            callers += [
+                GraphEdge(service=name, peer=source, requests_per_s=rates.get(source))
+                for source in (str(route.source) for route in routes)
+                if rates.get(source) or not rates
+            ]
+            backends += [
+                GraphEdge(
+                    service=name,
+                    peer=row.cluster,
+                    requests_per_s=row.requests_per_s,
+                    error_ratio=row.error_ratio,
+                )
+                for row in self._clusters(name)
+            ]
+        return ServiceGraph(services=shown, matching=len(matching), callers=callers, backends=backends)
+
+    def _signals(self, name: str) -> dict[str, Signal]:
+        if not self._reporting:
+            return {}
+        return figures.current_signals(self._world, ServiceKey.parse(name), self._silent)
+
+    def _summary(self, name: str) -> ServiceSummary:
+        plan = self._plans[name]
+        signals = self._signals(name)
+        silent = self._silent
+        healthy, total = figures.endpoint_counts(plan, silent)
+        # A STALE cluster still gets traffic, so a silent agent does not make a service down.
+        is_up = any(counts.healthy for cluster, counts in plan.clusters.items() if cluster not in silent.lost)
+        causes: dict[Health, list[str]] = {
+            "impaired": _impaired(plan, ImpairmentState.IMPAIRED),
+            "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],
+            "recovering": _impaired(plan, ImpairmentState.RECOVERING),
+            "degraded": sorted(
+                cluster
+                for cluster, counts in plan.clusters.items()
+                if silent.includes(cluster)
+                or cluster in self._unreachable
+                or counts.healthy < DEGRADED_BELOW * counts.total
+            ),
+        }
+        health: Health = next((state for state in causes if causes[state]), "healthy") if is_up else "down"
+        return ServiceSummary(
+            service=name,
+            hosts=plan.hosts,
+            health=health,
+            affected=causes.get(health, []),
+            healthy=healthy,
+            total=total,
+            **_measure(signals.values()),
+        )
+
+    def _clusters(self, name: str) -> list[ClusterTraffic]:
+        plan = self._plans[name]
+        signals = self._signals(name)
+        planned = figures.planned_shares(plan, offered_load(self._demand_in_effect, name), self._silent)
+        impaired = _impaired(plan, ImpairmentState.IMPAIRED, ImpairmentState.RECOVERING)
+        total_rate = sum(signal.requests_per_second for signal in signals.values())
+        rows = []
+        for cluster in sorted(plan.clusters.keys() | signals.keys()):
+            signal = signals.get(cluster)
+            share = round(signal.requests_per_second / total_rate, 3) if signal and total_rate else None
+            rows.append(
+                ClusterTraffic(
+                    cluster=cluster,
+                    impaired=cluster in impaired,
+                    planned_share=round(planned.get(cluster, 0.0), 3),
+                    measured_share=share,
+                    **_measure([signal] if signal else []),
+                )
+            )
+        return rows
+
+    def _subsets(self, name: str, service_rate: float | None) -> list[SubsetTraffic]:
+        endpoints = defaultdict[str, list[LocalityHealth]](list)
+        for cluster, report in (self._world.services.get(ServiceKey.parse(name)) or {}).items():
+            for counts in report.localities:
+                if counts.subset and not self._silent.includes(cluster):
+                    endpoints[counts.subset].append(counts)
+        signals = defaultdict[str, list[Signal]](list)
+        for service_signal in self._signals(name).values():
+            for subset, signal in service_signal.subsets.items():
+                signals[subset].append(signal)
+        rows = []
+        for subset in sorted(endpoints.keys() | signals.keys()):
+            measured = _measure(signals[subset])
+            rate = measured.get("requests_per_s")
+            # The windows of a subset and of its service differ, so the quotient can exceed 1.
+            share = round(min(1.0, rate / service_rate), 3) if rate is not None and service_rate else None
+            rows.append(
+                SubsetTraffic(
+                    subset=subset,
+                    healthy=sum(counts.healthy for counts in endpoints[subset]),
+                    total=sum(counts.total for counts in endpoints[subset]),
+                    measured_share=share,
+                    **measured,
+                )
+            )
+        return rows
+
+
+def _measure(signals: Collection[Signal]) -> dict[str, float | None]:
+    """Return the fields of `MeasuredTraffic`. Windows differ, so counts are weighted as rates."""
+    rate = sum(signal.requests_per_second for signal in signals)
+    if not rate:
+        return {"requests_per_s": 0.0} if signals else {}
+    latency = _merged_latency(signals)
+    error_ratio = sum(signal.errors / signal.window_s for signal in signals) / rate
+    fields = {
+        "requests_per_s": round(rate, 3),
+        "error_ratio": round(error_ratio, 5),
+        "p50_ms": latency_quantile_ms(latency, 0.5),
+        "p99_ms": latency_quantile_ms(latency, 0.99),
+    }
+    if all(signal.by_outcome for signal in signals if signal.attempts):
+        client_error_ratio = sum(signal.client_errors / signal.window_s for signal in signals) / rate
+        fields["client_error_ratio"] = round(client_error_ratio, 5)
+        fields["success_ratio"] = round(max(0.0, 1 - error_ratio - client_error_ratio), 5)
+    return fields
+
+
+def _response_rates(traffic: MeasuredTraffic) -> dict[str, list[float]]:
+    """Return the attempts per second of each response class that is known."""
+    ratios = {
+        "success": traffic.success_ratio,
+        "client_error": traffic.client_error_ratio,
+        "error": traffic.error_ratio,
+    }
+    rate = traffic.requests_per_s or 0.0
+    return {name: [ratio * rate] for name, ratio in ratios.items() if ratio is not None}
+
+
+def _merged_latency(signals: Collection[Signal]) -> tuple[int, ...]:
+    if len(signals) == 1:
+        return next(iter(signals)).latency
+    return merge_latency(
+        [round(3600 * count / signal.window_s) for count in signal.latency] for signal in signals
+    )
+
+
+def _impaired(plan: ServicePlan, *states: ImpairmentState) -> list[str]:
+    return sorted(
+        cluster for cluster, impairment in (plan.impaired or {}).items() if impairment.state in states
+    )
+
+
+def _is_failing(signal: Signal) -> bool:
+    return signal.errors >= FAILING_ERRORS and signal.error_ratio >= FAILING_RATIO
+
+
+def _urgency(row: ClusterTraffic, affected: Iterable[str]) -> tuple[bool, float, float]:
+    errors = row.error_ratio or 0.0
+    return row.cluster not in affected, -errors if errors >= FAILING_RATIO else 0.0, -row.planned_share
+
+
+def _values(row: ClusterTraffic) -> list[float | None]:
+    return [getattr(row, metric) for metric in _METRICS]

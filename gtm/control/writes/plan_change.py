@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computes the diff, findings and failed safety checks of a resource change before it is made. Pure.
+
+Apply, rollback, restore and `gtm analyze` all use these rules.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+from immutables import Map
+
+from gtm.control.writes.findings import findings_of
+from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
+from gtm.dns.zones.size_limits import check_zone_sizes
+from gtm.model.document import Document, GlobalService
+from gtm.model.errors import ConfigError
+from gtm.model.ids import DocumentKey
+from gtm.model.world import World
+from gtm.policy import diff, load
+from gtm.policy.finding import Finding, Severity
+from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.xds.listener_changes import drain_warnings
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlannedChange:
+    """A planned change. It fails a safety check if it adds an error or empties the fleet."""
+
+    documents: Sequence[Document]
+    changes: list[str]
+    findings: list[Finding]
+    failed_checks: list[str]
+    diff: Sequence[str] = ()
+
+    def to_response(self) -> dict[str, object]:
+        findings = [str(finding) for finding in self.findings]
+        return {"changes": self.changes, "findings": findings, "refused": self.failed_checks}
+
+    def diff_response(self, *, dry_run: bool) -> dict[str, object]:
+        """Return the response field that only a dry run has."""
+        return {"diff": self.diff} if dry_run else {}
+
+
+def prepare_text(world: World, text: str) -> PlannedChange:
+    """Plan applying the manifests in `text`. Raises ConfigError with all their validation errors."""
+    documents, findings = load.load_documents(text)
+    errors = [str(finding) for finding in findings if finding.severity is Severity.ERROR]
+    if errors:
+        raise ConfigError(errors)
+    check_zone_sizes(document for document in documents if world.documents.get(document.key) != document)
+    return prepare(world, documents, findings=findings)
+
+
+def prepare(
+    world: World,
+    documents: Sequence[Document],
+    deleted: Collection[DocumentKey] = (),
+    *,
+    findings: Sequence[Finding] = (),
+) -> PlannedChange:
+    """Plan writing `documents` and deleting `deleted`. `findings` are listed first in the result."""
+    changed = with_changes_applied(world, documents, deleted)
+    present = world.documents
+    merged = changed.documents
+    stored = [document for document in present.values() if not is_implied(document)]
+    proposed = [document for document in merged.values() if not is_implied(document)]
+    changes = diff.diff(stored, proposed)
+    unchanged = sorted(document.key for document in documents if present.get(document.key) == document)
+    restored = [f"restored {key}" for key in unchanged if is_missing_from_store(world, key)]
+    before = {
+        str(finding) for finding in findings_of(list(present.values()), world.created, changed_documents=())
+    }
+    changed_documents = [document for document in documents if present.get(document.key) != document]
+    after = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
+    errors = [str(finding) for finding in after if finding.severity is Severity.ERROR]
+    errors += [
+        (
+            f"{document.key}: spec.mode: observe removes the service from DNS and the gateways, and "
+            "it may be serving traffic"
+        )
+        for document in documents
+        if _is_observed(document) and document.key in present and not _is_observed(present[document.key])
+    ]
+    return PlannedChange(
+        documents=documents,
+        changes=[*map(str, changes), *restored],
+        diff=[*(line for change in changes for line in change.lines()), *restored],
+        findings=[*findings, *after, *drain_warnings(world, changed)],
+        failed_checks=[
+            *(error for error in errors if error not in before),
+            *check_not_emptying(world, documents, deleted),
+        ],
+    )
+
+
+def deletion_warnings(world: World, deleted: Collection[DocumentKey]) -> list[str]:
+    """Return the warnings about the connections that deleting these resources closes."""
+    return [str(finding) for finding in drain_warnings(world, with_changes_applied(world, (), deleted))]
+
+
+def with_changes_applied(
+    world: World, documents: Iterable[Document], deleted: Collection[DocumentKey] = ()
+) -> World:
+    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
+    return world.evolve(documents=Map(remaining | {document.key: document for document in documents}))
+
+
+def _is_observed(document: Document) -> bool:
+    return isinstance(document, GlobalService) and document.spec.mode == "observe"

@@ -1,0 +1,486 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Writes every change that an operator can make. Each change is safety-checked, audited and atomic.
+
+The API and `--break-glass` call the same functions. No change is written without its audit record.
+"""
+
+import asyncio
+import time
+import uuid
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.writes import audit_log, audit_store
+from gtm.control.writes.bulk import Check, audited_names, write_bulk
+from gtm.model.document import Cluster, Document, GlobalService, Witness
+from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
+from gtm.model.ids import DocumentKey
+from gtm.model.override import Override
+from gtm.model.world import World
+from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.retry import Backoff
+from gtm.routing.guards.overrides import check_switch
+from gtm.routing.guards.wait_period import override_end_records
+from gtm.store import codec, keys
+from gtm.store.bulk.staging import Progress, Staged, finish, no_progress
+from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, Previous, Write, size_of
+from gtm.store.codec import Confirm
+from gtm.store.fold import fold_batch
+from gtm.store.protocol import Change, Committed, Compare, Delete, Put, Store
+
+MAX_WEIGHT = 1_000_000
+_ATTEMPTS = 10
+_MAX_SINGLE_OPERATIONS = 1024
+_MAX_SINGLE_BYTES = 5 * 1024 * 1024
+"""A change up to this size is tried as one transaction first, because etcd's limits may be raised."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Actor:
+    """Who makes a change, how they authenticated, and why. `forced` overrides failed safety checks."""
+
+    name: str
+    reason: str
+    forced: bool = False
+    auth_method: str = ""
+
+
+def is_missing_from_store(world: World, key: DocumentKey) -> bool:
+    """Return whether a resource is still in effect but missing from etcd: deleted in bulk, or unreadable."""
+    stored = keys.document(key)
+    return stored in world.held or stored in world.rejected
+
+
+async def apply_documents(
+    store: Store,
+    world: World,
+    documents: Sequence[Document],
+    actor: Actor,
+    *,
+    on_progress: Progress = no_progress,
+) -> list[str]:
+    """Write the resources that differ from the stored ones, and return their names in order.
+
+    Raises StaleWrite if one of them was changed concurrently, and ConfigError if etcd's limits are below its
+    defaults.
+    """
+    changed = await asyncio.to_thread(_changed, world, documents)
+    return await change_documents(store, world, changed, [], actor, "apply", on_progress=on_progress)
+
+
+def _changed(world: World, documents: Sequence[Document]) -> list[Document]:
+    return [
+        document
+        for document in documents
+        if world.documents.get(document.key) != document or is_missing_from_store(world, document.key)
+    ]
+
+
+async def delete_documents(
+    store: Store, world: World, targets: Sequence[DocumentKey], actor: Actor
+) -> list[str]:
+    """Delete resources. Raises ConfigError for unknown ones and GuardRefused for a bulk deletion.
+
+    Followers keep a bulk deletion pending until it is confirmed. A forced one is confirmed immediately.
+    """
+    return await change_documents(store, world, [], deletable(world, targets), actor, "delete")
+
+
+def deletable(world: World, targets: Sequence[DocumentKey]) -> list[DocumentKey]:
+    """Return `targets` without duplicates. Raises ConfigError if it is empty or names an unknown resource."""
+    unique_keys = list(dict.fromkeys(targets))
+    if not unique_keys:
+        raise ConfigError(["name at least one resource"])
+    written = {key for key in unique_keys if key in world.documents and not is_implied(world.documents[key])}
+    missing = [key for key in unique_keys if key not in written and keys.document(key) not in world.rejected]
+    if missing:
+        raise ConfigError([f"{key}: there is no such resource; see `gtm get`" for key in missing])
+    return unique_keys
+
+
+async def change_documents(
+    store: Store,
+    world: World,
+    written: Sequence[Document],
+    deleted: Sequence[DocumentKey],
+    actor: Actor,
+    action: str,
+    *,
+    details: Mapping[str, object] | None = None,
+    on_progress: Progress = no_progress,
+) -> list[str]:
+    """Write and delete resources as one safety-checked change, and return their names.
+
+    Raises GuardRefused, StaleWrite and ConfigError as `apply_documents` and `delete_documents` do.
+    """
+    if not (written or deleted):
+        return []
+    is_bulk_deletion = await asyncio.to_thread(guard_documents, world, written, deleted, actor)
+    revision = await write_documents(
+        store,
+        world,
+        written,
+        deleted,
+        actor,
+        action,
+        details=details,
+        confirm_deletion=is_bulk_deletion,
+        on_progress=on_progress,
+    )
+    if is_bulk_deletion:
+        await accept_deletions(store, world, revision, actor, len(deleted))
+    return [str(key) for key in (*(document.key for document in written), *deleted)]
+
+
+def guard_documents(
+    world: World, written: Sequence[Document], deleted: Sequence[DocumentKey], actor: Actor
+) -> bool:
+    """Raise GuardRefused if the change would empty the fleet. Return whether it is a bulk deletion, which
+    followers keep pending until it is confirmed.
+    """
+    raise_unless_forced(check_not_emptying(world, written, deleted), actor)
+    return _would_be_pending(world, deleted)
+
+
+def check_not_emptying(
+    world: World, written: Sequence[Document], deleted: Collection[DocumentKey]
+) -> list[str]:
+    """Return the failed safety checks of a change: a bulk deletion, or no active cluster left."""
+    refusals = []
+    if _would_be_pending(world, deleted):
+        refusals.append(
+            f"this deletes {len(deleted)} of {len(world.documents)} resources, more than 30 % of "
+            "all resources, clusters or hosts at once: delete fewer at a time"
+        )
+    remaining = {key: document for key, document in world.documents.items() if key not in deleted}
+    remaining |= {document.key: document for document in written}
+    had_active_cluster = any(cluster.spec.state == "active" for cluster in world.clusters().values())
+    has_targets = any(
+        isinstance(document, GlobalService) and document.spec.targets for document in remaining.values()
+    )
+    if (
+        had_active_cluster
+        and not has_targets
+        and not any(
+            isinstance(document, Cluster) and document.spec.state == "active"
+            for document in remaining.values()
+        )
+    ):
+        refusals.append("this leaves no active cluster, so no traffic would be served: keep one active")
+    return refusals
+
+
+async def write_documents(
+    store: Store,
+    world: World,
+    written: Sequence[Document],
+    deleted: Sequence[DocumentKey],
+    actor: Actor,
+    action: str,
+    *,
+    create_only: Sequence[Put] = (),
+    extra_guards: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
+    details: Mapping[str, object] | None = None,
+    confirm_deletion: bool = False,
+    on_progress: Progress = no_progress,
+) -> int:
+    """Write one change with its audit record, and return its revision. Call `guard_documents` first.
+
+    `create_only` are puts of keys that must not exist yet, and `extra_guards` is compared and written
+    besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion` lets
+    whoever finishes that bulk change confirm its mass deletion.
+    """
+    writes, previous, before = await asyncio.to_thread(_encode, world, written, deleted)
+    names = [str(key) for key in (*(document.key for document in written), *deleted)]
+    deleted_keys = [keys.document(key) for key in deleted]
+    guard_compares, guard_puts = extra_guards
+    other_compares = [*(Compare(put.key, 0) for put in create_only), *guard_compares]
+    other_puts = [*create_only, *guard_puts]
+    if before is not None:
+        compares = [
+            *(Compare(previous_value.key, previous_value.mod_revision) for previous_value in previous),
+            *other_compares,
+        ]
+        operations = [
+            *(Delete(key) if value is None else Put(key, value) for key, value in writes),
+            *other_puts,
+        ]
+        body = {"documents": names, "deleted": deleted_keys, "before": before, **(details or {})}
+        try:
+            return await _commit_after_bulk(store, world, compares, operations, actor, action, body)
+        except _Oversized:
+            if not writes:
+                raise
+
+    async def commit_staged(staged: Staged, check: Check) -> Committed:
+        body = {
+            "documents": audited_names(names),
+            "deleted": audited_names(deleted_keys),
+            "before": "",
+            "bulk": staged.id,
+            "resources": len(names),
+            **(details or {}),
+        }
+        compares = [*staged.compares, *other_compares]
+        puts = [*staged.operations, *other_puts]
+        return await commit(store, world, compares, puts, actor, action, body, check=check)
+
+    confirm_as = (actor.name, actor.reason) if confirm_deletion else None
+    return await write_bulk(
+        store, writes, previous, commit_staged, confirm_as=confirm_as, on_progress=on_progress
+    )
+
+
+def _encode(
+    world: World, written: Sequence[Document], deleted: Sequence[DocumentKey]
+) -> tuple[list[Write], list[Previous], str | None]:
+    """The new and previous values, and the audit record's `before`, which is None for a bulk change."""
+    values = [
+        *((document.key, codec.encode(document)) for document in written),
+        *((key, None) for key in deleted),
+    ]
+    writes: list[Write] = [(keys.document(key), value) for key, value in values]
+    previous = [
+        Previous(
+            stored,
+            _stored(world, key),
+            world.revisions.get(stored, 0),
+            world.created.get(key, 0),
+            value is None,
+        )
+        for (key, value), (stored, _) in zip(values, writes, strict=True)
+    ]
+    if len(writes) > _MAX_SINGLE_OPERATIONS or size_of(writes) > _MAX_SINGLE_BYTES:
+        return writes, previous, None
+    old_values = {previous_value.key: previous_value.value for previous_value in previous}
+    before = audit_log.pack(old_values)
+    # Replacing what only a bulk change could store must be possible to roll back too.
+    return writes, previous, before if before or size_of(old_values.items()) <= MAX_INLINE_BYTES else None
+
+
+async def _commit_after_bulk(
+    store: Store,
+    world: World,
+    compares: Sequence[Compare],
+    operations: Sequence[Put | Delete],
+    actor: Actor,
+    action: str,
+    details: Mapping[str, object],
+) -> int:
+    """Commit one transaction. A pending bulk change would overwrite it, so finish such a change first."""
+    compares = [*compares, Compare(PENDING, 0)]
+    try:
+        return (await commit(store, world, compares, operations, actor, action, details)).revision
+    except StaleWrite:
+        await finish(store)
+    return (await commit(store, world, compares, operations, actor, action, details)).revision
+
+
+def _stored(world: World, key: DocumentKey) -> bytes | None:
+    """Return a resource's value in etcd, or None if it has none, even while it is still in effect."""
+    document = None if keys.document(key) in world.held else world.documents.get(key)
+    return codec.encode(document) if document is not None and not is_implied(document) else None
+
+
+async def write_override(store: Store, world: World, override: Override, actor: Actor) -> str:
+    """Write an override and return its id. Raises GuardRefused, with the forecast, if a safety check fails.
+
+    Raises StaleWrite if any override changed after `world`, because the forecast is then out of date.
+    """
+    refusals = await asyncio.to_thread(check_switch, world, (), [override])
+    raise_unless_forced(refusals, actor)
+    override_id = f"{override.action.value}-{override.cluster}-{uuid.uuid4().hex[:8]}"
+    compares, bump = overrides_guard(world)
+    compares += await require_unlocked(store, actor)
+    put = Put(keys.override(override_id), codec.encode(override))
+    details = {"override": override_id, "overruled": refusals}
+    await commit(store, world, compares, [put, bump], actor, override.action.value, details)
+    return override_id
+
+
+async def remove_overrides(store: Store, world: World, ids: Sequence[str], actor: Actor) -> list[str]:
+    """Remove overrides by id; raises ConfigError for unknown ones, GuardRefused within a waitPeriod."""
+    unique_ids = removable(world, ids)
+    refusals = await asyncio.to_thread(check_switch, world, unique_ids, ())
+    raise_unless_forced(refusals, actor)
+    compares, bump = overrides_guard(world)
+    compares += await require_unlocked(store, actor)
+    details = {"overrides": unique_ids, "overruled": refusals}
+    await commit(
+        store, world, compares, [*removals(world, unique_ids), bump], actor, "remove-override", details
+    )
+    return unique_ids
+
+
+def removable(world: World, ids: Sequence[str]) -> list[str]:
+    """Return `ids` without duplicates. Raises ConfigError for an unknown id."""
+    unique_ids = list(dict.fromkeys(ids))
+    known = {*world.overrides, *(key.removeprefix(keys.override("")) for key in world.rejected)}
+    missing = [override_id for override_id in unique_ids if override_id not in known]
+    if missing:
+        raise ConfigError(
+            [f"override {override_id}: not found; see `gtm override list`" for override_id in missing]
+        )
+    return unique_ids
+
+
+def raise_unless_forced(refusals: Sequence[str], actor: Actor) -> None:
+    """Raise GuardRefused if a safety check failed and the change is not forced."""
+    if refusals and not actor.forced:
+        raise GuardRefused("\n".join([*refusals, "Use --force with a reason to override the safety checks"]))
+
+
+def removals(world: World, ids: Sequence[str]) -> list[Put | Delete]:
+    """Return the operations that delete these overrides and record the time of their removal."""
+    records = [
+        Put(keys.cleared(name), codec.encode(record))
+        for name, record in override_end_records(world, ids).items()
+    ]
+    return [*(Delete(keys.override(override_id)) for override_id in ids), *records]
+
+
+async def locked(store: Store) -> str:
+    """Return who locked overrides and why, or "" if they are unlocked."""
+    entries = (await store.list(keys.OVERRIDES_LOCK)).entries
+    return entries[0].value.decode(errors="replace") if entries else ""
+
+
+async def lock_refusals(store: Store) -> list[str]:
+    """Return the error for changing overrides while they are locked, or nothing if they are unlocked."""
+    text = await locked(store)
+    return [f"overrides are locked ({text}). See `gtm override unlock`"] if text else []
+
+
+async def require_unlocked(store: Store, actor: Actor) -> list[Compare]:
+    """Return the compares that keep overrides unlocked until commit. Raises GuardRefused if locked."""
+    if actor.forced:
+        return []
+    if refusals := await lock_refusals(store):
+        raise GuardRefused("\n".join(refusals))
+    return [Compare(keys.OVERRIDES_LOCK, 0)]
+
+
+async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
+    """Confirm the pending bulk deletion, and return the number of its keys."""
+    if not world.held:
+        raise ConfigError(["no deletion is pending; see `gtm status`"])
+    await accept_deletions(store, world, world.position.revision, actor, len(world.held))
+    return len(world.held)
+
+
+async def accept_deletions(store: Store, world: World, revision: int, actor: Actor, key_count: int) -> None:
+    """Tell all followers that the bulk deletions up to revision `revision` are intended."""
+    record = Confirm(owner=actor.name, reason=actor.reason, at=revision)
+    put = Put(keys.CONFIRM, codec.encode(record))
+    await commit(store, world, [], [put], actor, "confirm", {"keys": key_count, "revision": revision})
+
+
+async def record(
+    store: Store, world: World, actor: Actor, action: str, details: Mapping[str, object]
+) -> None:
+    """Write an audit record for an action outside etcd, which changes no key."""
+    await commit(store, world, [], [], actor, action, details)
+
+
+def _would_be_pending(world: World, targets: Collection[DocumentKey]) -> bool:
+    """Return whether followers would keep this deletion pending, by running their own rule."""
+    revision = world.position.revision + 1
+    changes = [Change(keys.document(key), None, revision) for key in targets]
+    return len(fold_batch(world, changes, revision).held) > len(world.held)
+
+
+def overrides_guard(world: World) -> tuple[list[Compare], Put]:
+    """Return the compare and put that make a change fail if another override changed after its checks."""
+    revision = world.revisions.get(keys.OVERRIDES_REVISION, 0)
+    return [Compare(keys.OVERRIDES_REVISION, revision)], Put(
+        keys.OVERRIDES_REVISION, str(revision + 1).encode()
+    )
+
+
+async def commit(
+    store: Store,
+    world: World,
+    compares: Sequence[Compare],
+    operations: Sequence[Put | Delete],
+    actor: Actor,
+    action: str,
+    details: Mapping[str, object],
+    *,
+    check: Check | None = None,
+) -> Committed:
+    """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
+    body = {
+        "who": actor.name,
+        "proof": actor.auth_method,
+        "why": actor.reason,
+        "forced": actor.forced,
+        "action": action,
+        "plan_time": world.clock,
+        "wall_time_s": round(time.time(), 3),
+        **details,
+    }
+
+    async def append() -> Committed:
+        head = await audit_store.read_head(store)
+        if check is not None:
+            await check(head)
+        compare = Compare(audit_log.HEAD, head.mod_revision)
+        try:
+            return await store.commit(
+                [*compares, compare], [*operations, *audit_log.next_records(head, body)]
+            )
+        except RecordError as error:
+            raise _Oversized([_oversized(operations, error)]) from error
+        except StaleWrite:
+            # Retry only a race for the end of the audit log. The caller's own compares would fail again.
+            if (await audit_store.read_head(store)).mod_revision == head.mod_revision:
+                raise
+            raise _HeadMoved("the audit log changed with every attempt") from None
+
+    return await Backoff(0.01, 2.0).call(append, retry_on=_HeadMoved, attempts=_ATTEMPTS)
+
+
+class _Oversized(ConfigError):
+    """etcd rejected a transaction for its size."""
+
+
+class _HeadMoved(StaleWrite):
+    """Another change was appended to the audit log first."""
+
+
+def _oversized(operations: Sequence[Put | Delete], error: RecordError) -> str:
+    """Describe the oversized transaction and how to fix it."""
+    sizes = {operation.key: len(operation.value) for operation in operations if isinstance(operation, Put)}
+    largest = max(sizes, key=lambda key: sizes[key], default="")
+    return (
+        f"{len(operations)} changes don't fit into one transaction: {error}. They have "
+        f"{sum(sizes.values())} bytes, the largest is {largest} with {sizes.get(largest, 0)} "
+        "bytes. By default etcd allows 1572864 bytes and 128 changes (--max-request-bytes, "
+        "--max-txn-ops). Change less at once"
+    )
+
+
+def check_file_owned(
+    manager: Manager, written: Sequence[Document], deleted: Collection[DocumentKey], *, dry_run: bool
+) -> list[str]:
+    """Reject changes to resources from the file of `gtm up`, because the next reload would undo them.
+
+    Return the errors of a dry run. Raise GuardRefused for a real change, even if it is forced.
+    """
+    file = resource_file_of(manager)
+    if file is None:
+        return []
+    stored = manager.world.documents
+    changed = [*(document.key for document in written if stored.get(document.key) != document), *deleted]
+    refusals = [
+        f"{key}: comes from {file.path}; edit that file instead"
+        for key in changed
+        if key in file.owned_resources
+    ]
+    refusals += [
+        f"{key}: `gtm up` is its own only witness" for key in changed if key.kind == Witness.__name__
+    ]
+    if refusals and not dry_run:
+        raise GuardRefused("\n".join(refusals))
+    return refusals

@@ -1,0 +1,178 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What `gtm doctor` finds in fleets that lack one thing, and that it finds nothing in one that lacks none."""
+
+import pytest
+from immutables import Map
+from msgspec.structs import replace
+
+from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks
+from gtm.model.document import DnsZone
+from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
+from gtm.model.vote import GatewayReachability, Vantage
+from gtm.model.world import World
+from gtm.store.protocol import Member
+from tests.simulation.scripted import ScriptedFleet
+from tests.support import fleet_records
+
+NOW = 1_700_000_000.0
+CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
+PLANNERS = {"m1": ("s1", "eu"), "m2": ("s2", "us"), "m3": ("s3", "ap")}
+MEMBERS = tuple(Member(f"etcd-{number}", f"10.0.{number}.1") for number in range(3))
+ZONE = DnsZone.model_validate(
+    {
+        "metadata": {"name": "z"},
+        "spec": {
+            "origin": "example.org",
+            "soa": {"mname": "ns1.example.org", "rname": "h.example.org"},
+            "ns": ["ns1.example.org"],
+        },
+    }
+)
+
+
+def sound(clusters: dict[str, str] = CLUSTERS, planners: dict[str, tuple[str, str]] = PLANNERS) -> World:
+    """Planners with every role, identities in their first half, two gateways a cluster, and a DNS zone."""
+    found = ScriptedFleet(clusters, planners)
+    found.run(30)
+    world = found.world
+    beats = {
+        name: replace(
+            beat,
+            wall_time_s=NOW - 3,
+            version="1.0.0",
+            roles=("manager", "dns") if name in planners else (),
+            identity_from_s=NOW - 10_000,
+            identity_until_s=NOW + 50_000,
+        )
+        for name, beat in world.heartbeats.items()
+    }
+    ports = GatewayPorts(ingress=15443, public=8443)
+    more = Gateway(name="second", addresses=("192.0.2.9",), ports=ports)
+    profiles = {
+        name: replace(each, gateways=(each.gateways[0], more)) for name, each in world.profiles.items()
+    }
+    documents = world.documents.set(ZONE.key, ZONE)
+    return world.evolve(heartbeats=Map(beats), profiles=Map(profiles), documents=documents)
+
+
+@pytest.fixture(scope="module")
+def world() -> World:
+    return sound()
+
+
+def risks(world: World, **more: object) -> list[Risk]:
+    parts = {"now_s": NOW, "heartbeat_s": 5.0, "etcd_members": MEMBERS, **more}
+    return find_risks(DoctorInput(world=world, **parts))
+
+
+def told(world: World, **more: object) -> list[tuple[str, str]]:
+    found = risks(world, **more)
+    assert all(risk.remedy for risk in found)
+    return [(risk.rule, risk.what) for risk in found]
+
+
+def with_beat(world: World, name: str, **changes: object) -> World:
+    return world.evolve(heartbeats=world.heartbeats.set(name, replace(world.heartbeats[name], **changes)))
+
+
+def test_nothing_is_found_where_nothing_is_lacking(world: World) -> None:
+    assert told(world) == []
+
+
+def test_load_balancers_that_no_witness_reaches_are_told(world: World) -> None:
+    place = Gateway(
+        name="192.0.2.7:443", addresses=("192.0.2.7",), ports=GatewayPorts(public=443), connect_only=True
+    )
+    unseen = world.evolve(profiles=world.profiles.set("eu", ClusterProfile(gateways=(place,))))
+    what = "no automatic failover if eu goes down: no witness reaches its load balancers"
+    assert ("balancers", what) in told(unseen)
+    sight = Vantage(gateways={place.name: GatewayReachability(public=True)})
+    vantages = unseen.vantages.set("us", unseen.vantages["us"].set("eu", sight))
+    assert "balancers" not in dict(told(unseen.evolve(vantages=vantages)))
+
+
+def test_one_cluster_is_called_a_trial() -> None:
+    (rule, what), *_ = told(sound({"eu": "eu"}))
+    assert rule == "trial"
+    assert "eu is the only active cluster: if it goes down" in what
+
+
+def test_no_more_losses_are_planned_for_when_nobody_waits(world: World) -> None:
+    services = {key: Map({"eu": reports["eu"]}) for key, reports in world.services.items()}
+    alone = world.evolve(services=Map(services))
+    assert "capacity" in dict(told(alone))
+    assert "capacity" not in dict(told(alone, is_client_waiting=lambda: False))
+
+
+def test_a_loss_that_nobody_could_vote_on(world: World) -> None:
+    mute = world
+    for name in ("m2", "m3", "ap"):
+        mute = mute.evolve(heartbeats=mute.heartbeats.delete(name))
+    found = told(mute)
+    assert (
+        "witnesses",
+        "no automatic failover if eu goes down: too few witnesses at other sites can vote",
+    ) in found
+    assert "ap, m2, m3 can't vote now" in next(r.remedy for r in risks(mute) if r.rule == "witnesses")
+
+
+def test_a_region_that_holds_the_majority_of_witnesses() -> None:
+    clusters = {"eu-1": "eu", "eu-2": "eu", "us": "us"}
+    found = told(sound(clusters, {"m1": ("s1", "eu"), "m2": ("s2", "us")}))
+    assert ("witnesses", "no automatic failover if region eu (eu-1, eu-2) goes down") in found
+
+
+def test_a_service_that_is_in_one_cluster_alone(world: World) -> None:
+    only = Map({fleet_records.WEB: Map({"eu": world.services[fleet_records.WEB]["eu"]})})
+    found = [what for rule, what in told(world.evolve(services=only)) if rule == "capacity"]
+    assert len(found) == 1
+    assert found[0].startswith("without eu, shop/web from ")
+
+
+def test_single_gateways_and_processes_and_their_sites(world: World) -> None:
+    lone = world.profiles.set("eu", fleet_records.profile("eu"))
+    if len(lone["eu"].gateways) > 1:
+        lone = lone.set("eu", replace(lone["eu"], gateways=lone["eu"].gateways[:1]))
+    assert [rule for rule, _ in told(world.evolve(profiles=lone))] == ["gateways"]
+    without_dns = with_beat(with_beat(world, "m2", roles=("manager",)), "m3", roles=("manager",))
+    assert told(without_dns) == [
+        ("processes", "m1 is the only DNS node: without it DNS queries are not answered"),
+    ]
+    together = sound(planners={"m1": ("s1", "eu"), "m2": ("s1", "eu")})
+    assert any("all managers are at one site, s1 (m1, m2)" in what for _, what in told(together))
+
+
+@pytest.mark.parametrize(
+    ("hosts", "finding"),
+    [
+        (["a", "b", "c"], ""),
+        (["a"], "a runs 1 of 1"),
+        (["a", "b"], "runs 1 of 2"),
+        (["a", "a", "b"], "a runs 2 of 3"),
+        (["a", "a", "b", "b", "c"], ""),
+        ([], ""),
+    ],
+)
+def test_members_of_etcd_on_one_host(world: World, hosts: list[str], finding: str) -> None:
+    found = told(world, etcd_members=tuple(Member(str(number), host) for number, host in enumerate(hosts)))
+    assert [rule for rule, _ in found] == (["store"] if finding else [])
+    assert not finding or finding in found[0][1]
+
+
+def test_what_ends_soon_and_what_differs(world: World) -> None:
+    late = with_beat(world, "m1", identity_until_s=NOW + 100)
+    assert [rule for rule, _ in told(late)] == ["identities"]
+    for wall_s, way in ((NOW + 60, "60 s ahead of"), (NOW - 60, "60 s behind")):
+        assert told(with_beat(world, "us", wall_time_s=wall_s)) == [
+            ("clocks", f"the clock of us is {way} this process's")
+        ]
+    assert told(with_beat(world, "us", version="0.9.0"))[0][1].startswith(
+        "versions differ (0.9.0: us; 1.0.0: "
+    )
+    alarm = "trust domain eu.test: our last CA expires at 2023-11-15 00:00 UTC. Renew it"
+    assert risks(world, trust_bundle_alerts=[alarm])[0].remedy == "Renew it"
+
+
+def test_deletions_that_are_held(world: World) -> None:
+    held = world.evolve(held=Map({"config/cluster/eu": 7}), rejected=Map({"config/cluster/us": "no JSON"}))
+    assert [rule for rule, _ in told(held)] == ["records", "records"]
