@@ -42,7 +42,7 @@ from gtm.drill.records import State
 from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.plan import RoutingPlan
-from gtm.routing.whatif.impact import Loss, Outlook
+from gtm.routing.simulation.impact import Loss, Outlook
 
 _Schema = Mapping[str, object]
 _REASON: _Schema = {"properties": {"reason": {"pattern": r"\S"}}, "required": ["reason"]}

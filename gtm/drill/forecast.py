@@ -26,9 +26,9 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.compute import Replanned, replan
-from gtm.routing.whatif.impact import ForecastBaseline, compute_impact, forecast_baseline
-from gtm.routing.whatif.plan_diff import Comparison, compare_with_baseline
-from gtm.routing.whatif.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
+from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline
+from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
+from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
 
 Shares = dict[str, dict[str, int]]
 """Percent by `service from source` and cluster."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The effect of a change on callers, as numbers and text. gtm.routing.whatif.impact computes it."""
+"""The effect of a change on callers, as numbers and text. gtm.routing.simulation.impact computes it."""
 
 import msgspec
 

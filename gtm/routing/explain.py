@@ -23,9 +23,9 @@ from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs, ledger_key
+from gtm.routing.simulation.cluster_load import service_loads
+from gtm.routing.simulation.plan_diff import compare_plans
 from gtm.routing.target_status import target_statuses
-from gtm.routing.whatif.cluster_load import service_loads
-from gtm.routing.whatif.plan_diff import compare_plans
 
 CONSTRAINT_REASONS = (
     Reason.PANIC,

@@ -22,9 +22,9 @@ from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.world import World
 from gtm.routing.compute import PlanMemory, Replanned, replan
-from gtm.routing.whatif.cluster_load import plan_loads
-from gtm.routing.whatif.impact import Outlook, forecast_baseline, forecast_from_baseline
-from gtm.routing.whatif.scenarios import without_clusters
+from gtm.routing.simulation.cluster_load import plan_loads
+from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.scenarios import without_clusters
 from gtm.store import keys
 from gtm.telemetry.responsive import tune_interpreter_for_latency
 from tests.benchmarks.routing_worlds import Size, large_world

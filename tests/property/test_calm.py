@@ -13,7 +13,7 @@ from gtm.model.document import CapacityPart, GlobalService
 from gtm.model.ids import Position
 from gtm.model.world import World
 from gtm.routing.compute import PlanMemory, replan
-from gtm.routing.whatif.scenarios import apply_facts
+from gtm.routing.simulation.scenarios import apply_facts
 from tests.property.test_balance import load
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, report

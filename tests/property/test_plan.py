@@ -47,8 +47,13 @@ from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.strategies import TIERED
-from gtm.routing.whatif.plan_diff import compare_plans
-from gtm.routing.whatif.scenarios import settle_ledgers, with_drain, with_override_changes, without_cluster
+from gtm.routing.simulation.plan_diff import compare_plans
+from gtm.routing.simulation.scenarios import (
+    settle_ledgers,
+    with_drain,
+    with_override_changes,
+    without_cluster,
+)
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, cluster_document, gateways, profile, service
 

@@ -12,8 +12,8 @@ from gtm.model.document_base import Metadata
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
-from gtm.routing.whatif.impact import forecast_baseline, forecast_from_baseline
-from gtm.routing.whatif.scenarios import apply_facts, settle_ledgers, without_clusters
+from gtm.routing.simulation.impact import forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers, without_clusters
 from tests.property.test_plan import NAMES, overrides, reports, routings, service_ledgers, wild, worlds
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB

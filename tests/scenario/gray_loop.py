@@ -10,7 +10,7 @@ from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.signals import Signal, latency_bucket
 from gtm.routing.compute import compute_plan
-from gtm.routing.whatif.scenarios import settle_and_plan
+from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support.fleet_records import WEB, report
 from tests.unit.routing import worlds
 

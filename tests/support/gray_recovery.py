@@ -9,7 +9,7 @@ from gtm.lab.topology import RAMP_EVERY_S, RAMP_STEP
 from gtm.model.document import Routing
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.routing.explain import explain_service
-from gtm.routing.whatif.scenarios import settle_and_plan
+from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support.fleet_records import WEB
 from tests.support.signal_traffic import INTERVAL_S, SimulatedAgent, Traffic, draw, report
 from tests.unit.routing import worlds

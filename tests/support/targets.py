@@ -7,7 +7,7 @@ from gtm.model.plan import Source, SourceKind
 from gtm.model.vote import AddressVote, Heartbeat, TargetVotes
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.whatif.scenarios import settle_ledgers
+from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import keys
 from gtm.store.fold import restore_world
 

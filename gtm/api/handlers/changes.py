@@ -36,8 +36,8 @@ from gtm.model.syntax.target_address import canonical_address
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
-from gtm.routing.whatif.impact import Outlook, forecast
-from gtm.routing.whatif.scenarios import with_override_changes
+from gtm.routing.simulation.impact import Outlook, forecast
+from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.store.bulk.staging import Progress, no_progress
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS
 from gtm.supervision import contained

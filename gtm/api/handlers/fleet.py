@@ -36,9 +36,9 @@ from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.routing import explain
 from gtm.routing.compute import replan
-from gtm.routing.whatif import scenarios
-from gtm.routing.whatif.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
-from gtm.routing.whatif.losses import after_loss
+from gtm.routing.simulation import scenarios
+from gtm.routing.simulation.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
+from gtm.routing.simulation.losses import after_loss
 from gtm.store.etcd.compaction import Maintenance
 from gtm.store.etcd.space import Database
 from gtm.store.etcd.store import EtcdStore

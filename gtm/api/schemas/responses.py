@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import State
-from gtm.routing.whatif.impact import Outlook
+from gtm.routing.simulation.impact import Outlook
 
 
 class AuditRow(Struct):

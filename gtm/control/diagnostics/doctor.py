@@ -28,8 +28,8 @@ from gtm.health.target_quorum import target_voters
 from gtm.model.document import Cluster
 from gtm.model.world import World
 from gtm.routing.compute import Replanned, replan
-from gtm.routing.whatif.plan_diff import compare_with_baseline, comparison_baseline
-from gtm.routing.whatif.scenarios import without_clusters
+from gtm.routing.simulation.plan_diff import compare_with_baseline, comparison_baseline
+from gtm.routing.simulation.scenarios import without_clusters
 from gtm.store.etcd.space import Database
 from gtm.store.protocol import Member
 

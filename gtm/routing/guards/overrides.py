@@ -17,7 +17,7 @@ from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import compute_plan
 from gtm.routing.guards.wait_period import check_wait
-from gtm.routing.whatif.scenarios import settle_ledgers, with_override_changes
+from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 
 MIN_HEALTHY_PERCENT = 50
 """The percentage of all endpoints that must remain healthy and in rotation."""

@@ -11,8 +11,8 @@ from gtm.health.overrides import in_force
 from gtm.model.override import DRILL_PREFIX, ClearedOverrides, Override
 from gtm.model.syntax.quantity import humanize_duration, render_duration
 from gtm.model.world import World
-from gtm.routing.whatif.plan_diff import ShareChange, compare_worlds
-from gtm.routing.whatif.scenarios import settle_ledgers, with_override_changes
+from gtm.routing.simulation.plan_diff import ShareChange, compare_worlds
+from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 
 Waits = dict[str, tuple[float, str]]
 """The remaining wait in seconds and a description of the last override, by service."""

@@ -12,9 +12,9 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.world import World
-from gtm.routing.whatif.scenarios import with_demand
+from gtm.routing.simulation.scenarios import with_demand
 from tests.simulation.scripted import ScriptedFleet
-from tests.unit.routing.whatif.test_impact import fleet as loaded
+from tests.unit.routing.simulation.test_impact import fleet as loaded
 
 
 @pytest.fixture(scope="module")

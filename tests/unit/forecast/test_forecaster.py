@@ -17,12 +17,12 @@ from gtm.forecast.steps import DAY, HISTORY_DAYS, HOUR, STEP_S
 from gtm.model.document import Routing
 from gtm.model.errors import ConfigError
 from gtm.routing.compute import compute_plan
-from gtm.routing.whatif.scenarios import with_demand, with_drain, without_cluster
+from gtm.routing.simulation.scenarios import with_demand, with_drain, without_cluster
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from tests.support.fleet_records import WEB
-from tests.unit.routing.whatif.test_impact import fleet
+from tests.unit.routing.simulation.test_impact import fleet
 from tests.unit.routing.worlds import CLIENTS, world
 
 SERVICE = str(WEB)

@@ -14,8 +14,8 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import GATEWAY_FACTOR, GATEWAY_PANIC_PERCENT, explain_service
 from gtm.routing.guards.overrides import check_override
-from gtm.routing.whatif.plan_diff import ShareChange, compare_plans, compare_worlds
-from gtm.routing.whatif.scenarios import (
+from gtm.routing.simulation.plan_diff import ShareChange, compare_plans, compare_worlds
+from gtm.routing.simulation.scenarios import (
     failure_combinations,
     with_demand,
     with_drain,

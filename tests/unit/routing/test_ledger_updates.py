@@ -9,9 +9,9 @@ from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, ServiceLedger, Withdrawal
 from gtm.model.override import Action
 from gtm.routing.compute import compute_plan
+from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers
 from gtm.routing.timing.flap_damping import decayed_penalty, penalty_after_failure, reuse_at
 from gtm.routing.timing.ramp import StepRamp, resume_ramp
-from gtm.routing.whatif.scenarios import apply_facts, settle_ledgers
 from tests.support.fleet_records import WEB, report
 from tests.unit.routing.worlds import (
     NOW,

@@ -14,7 +14,7 @@ from gtm.model.vote import Heartbeat
 from gtm.policy.analysis.rules import analyze
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import explain_service
-from gtm.routing.whatif.losses import after_loss
+from gtm.routing.simulation.losses import after_loss
 from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from tests.support.targets import CDN, FRA1, FRA2, NYC, WEB, answers_of, fleet, results, service, voted

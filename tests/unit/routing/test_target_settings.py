@@ -27,7 +27,7 @@ from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
-from gtm.routing.whatif.scenarios import settle_ledgers
+from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import codec
 from tests.support.dns import ask
 from tests.support.targets import (

@@ -15,7 +15,7 @@ from gtm.model.vote import UNRESOLVED, AddressVote, Heartbeat, TargetVotes
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.local_plan import LocalResults, plan_with_local_results
-from gtm.routing.whatif.scenarios import settle_ledgers
+from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from gtm.store.state_file import dump_world, load_world

@@ -11,7 +11,7 @@ from gtm.model.override import Action, Override
 from gtm.model.report import Served, ServiceReport
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.whatif.scenarios import settle_ledgers
+from gtm.routing.simulation.scenarios import settle_ledgers
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.simulation.scripted import ScriptedFleet
 from tests.support.fleet_records import WEB

@@ -30,7 +30,7 @@ from gtm.routing.inputs.demand import (
     next_demand_expiry,
     offered_load,
 )
-from gtm.routing.whatif.cluster_load import plan_loads
+from gtm.routing.simulation.cluster_load import plan_loads
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import NOW, cluster_source, shares, world
 

@@ -15,9 +15,9 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.inputs.demand import changed_services, demand_of, offered_load
-from gtm.routing.whatif.cluster_load import LoadChange, plan_loads
-from gtm.routing.whatif.plan_diff import compare_worlds
-from gtm.routing.whatif.scenarios import without_cluster
+from gtm.routing.simulation.cluster_load import LoadChange, plan_loads
+from gtm.routing.simulation.plan_diff import compare_worlds
+from gtm.routing.simulation.scenarios import without_cluster
 from tests.support.fleet_records import CLIENTS, WEB
 from tests.unit.routing.worlds import NOW, cluster_source, facts, override, reasons, shares, world
 

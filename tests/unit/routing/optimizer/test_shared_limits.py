@@ -17,7 +17,7 @@ from gtm.model.report import GatewayLimits, LoadReport, ServiceLoad
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
-from gtm.routing.whatif.cluster_load import plan_loads
+from gtm.routing.simulation.cluster_load import plan_loads
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, report
 from tests.unit.routing.worlds import cluster_source, world

@@ -12,7 +12,7 @@ from gtm.model.ledger import BudgetedShares, ServiceLedger
 from gtm.model.override import Action
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.whatif.scenarios import apply_facts, settle_ledgers
+from gtm.routing.simulation.scenarios import apply_facts, settle_ledgers
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB, report
 from tests.unit.routing.worlds import NOW, facts, override, plan, reasons, route, shares, world

@@ -9,7 +9,7 @@ from gtm.model.override import Action
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
-from gtm.routing.whatif.scenarios import settle_ledgers
+from gtm.routing.simulation.scenarios import settle_ledgers
 from tests.support.fleet_records import CLIENTS, WEB, report
 from tests.unit.routing.worlds import NOW, override, world
 

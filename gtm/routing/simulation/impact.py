@@ -21,7 +21,7 @@ from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of, offered_load
 from gtm.routing.inputs.distance import Regions, TrafficSource, round_trip_ms, traffic_sources
-from gtm.routing.whatif.plan_diff import (
+from gtm.routing.simulation.plan_diff import (
     ClusterTotal,
     Comparison,
     ComparisonBaseline,

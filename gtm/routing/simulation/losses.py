@@ -21,7 +21,7 @@ from gtm.model.world import World
 from gtm.routing.compute import Replanned, replan
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import involved_clusters
-from gtm.routing.whatif.scenarios import mark_cluster_lost, settle_and_plan
+from gtm.routing.simulation.scenarios import mark_cluster_lost, settle_and_plan
 
 _LOST = AddressVote(healthy=False, reason="the site is lost")
 

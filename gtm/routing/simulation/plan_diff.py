@@ -14,7 +14,7 @@ from gtm.model.plan import Route, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of
-from gtm.routing.whatif.cluster_load import LoadChange, PlanWithLoads, load_changes, plan_loads
+from gtm.routing.simulation.cluster_load import LoadChange, PlanWithLoads, load_changes, plan_loads
 
 
 class ShareChange(msgspec.Struct, frozen=True, kw_only=True):

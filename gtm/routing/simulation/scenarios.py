@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds hypothetical fleet states for forecasts: a lost cluster, a failed link, a drain, other demand.
 
-Nothing is written to the store. `gtm.routing.whatif.impact` evaluates the results.
+Nothing is written to the store. `gtm.routing.simulation.impact` evaluates the results.
 """
 
 import dataclasses
