@@ -145,11 +145,13 @@ def _with_new_shares(
         return None
     narrowed = translation
     if previous.scoped_catalog is not None:
-        replanned = [key for key in replanned if key in previous.translation.ways]
-        ways = previous.translation.ways
-        ways = {**ways, **{key: translation.ways[key] for key in replanned}} if replanned else ways
+        replanned = [key for key in replanned if key in previous.translation.service_peers]
+        peers = previous.translation.service_peers
+        peers = (
+            {**peers, **{key: translation.service_peers[key] for key in replanned}} if replanned else peers
+        )
         narrowed = replace(
-            previous.translation, plan=translation.plan, reports=translation.reports, ways=ways
+            previous.translation, plan=translation.plan, reports=translation.reports, service_peers=peers
         )
     position = translation.plan.position
     resources = previous.snapshot.resources
@@ -186,9 +188,15 @@ def _narrow(
     scoped = scope_catalog(scopes, cluster, translation.plan, translation.splits, old) if scopes else None
     if scoped is None:
         return translation, None
-    ways = {key: translation.ways[key] for key in scoped.catalog.services if key in translation.ways}
+    peers = {
+        key: translation.service_peers[key]
+        for key in scoped.catalog.services
+        if key in translation.service_peers
+    }
     imports = scoped.imports(translation.imports, previous.translation.imports if previous else None)
-    return replace(translation, catalog=scoped.catalog, ways=ways, imports=imports, splits=None), scoped
+    return replace(
+        translation, catalog=scoped.catalog, service_peers=peers, imports=imports, splits=None
+    ), scoped
 
 
 def add_marker(position: Position, resources: Mapping[str, Named]) -> XdsSnapshot:
@@ -234,18 +242,18 @@ def _resources_without_endpoints(
     services = catalog.services.values()
     exported = _served_by(catalog, cluster)
     hosts = [split_hosts.get(key, parts.hosts) for key, parts in catalog.services.items()]
-    service_security = [security for parts in services for security in parts.secured]
-    public_security = [security for parts in services for security in parts.entered]
+    service_security = [security for parts in services for security in parts.jwt_policies]
+    public_security = [security for parts in services for security in parts.public_jwt_policies]
     telemetry = catalog.telemetry
     envoy_clusters = _envoy_clusters(catalog, cluster, exported, [*service_security, *public_security])
     local_domains = frozenset(
         host for parts in services if catalog.partners for host in parts.service.hosts.domains
     )
     partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
-    tcp_ports = [port for parts in services for port in parts.entrances]
+    tcp_ports = [port for parts in services for port in parts.tcp_listeners]
     egress_listener = memo.call("", listeners.build_egress_listener, cluster, service_security, telemetry)
     public_listener = memo.call(
-        "", listeners.build_public_listener, cluster, catalog.clients, public_security, telemetry
+        "", listeners.build_public_listener, cluster, catalog.client_localities, public_security, telemetry
     )
     all_listeners = [
         tcp_proxy.with_filter_chains(egress_listener, [port.egress for port in tcp_ports]),
@@ -256,43 +264,44 @@ def _resources_without_endpoints(
         memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, partner_hosts),
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
-    if catalog.anchors.pem:
+    if catalog.trust_bundles.pem:
         plaintext = any(parts.service.accepts_plaintext for parts in exported)
         ingress_listener = listeners.build_ingress_listener(
-            cluster, catalog.callers, service_security, telemetry, catalog.partners, plaintext=plaintext
+            cluster, catalog.gateway_ids, service_security, telemetry, catalog.partners, plaintext=plaintext
         )
-        ingress_chains = [port.ingress for parts in exported for port in parts.entrances]
+        ingress_chains = [port.ingress for parts in exported for port in parts.tcp_listeners]
         all_listeners.append(
             tcp_proxy.with_filter_chains(
-                ingress_listener, [tcp_proxy.wildcard_ingress_chain(catalog.callers), *ingress_chains]
+                ingress_listener, [tcp_proxy.wildcard_ingress_chain(catalog.gateway_ids), *ingress_chains]
             )
         )
         route_configs.append(
-            virtual_hosts.build_ingress_routes([parts.hosts for parts in exported], cluster, catalog.callers)
+            virtual_hosts.build_ingress_routes(
+                [parts.hosts for parts in exported], cluster, catalog.gateway_ids
+            )
         )
     secrets = catalog.secrets
     if catalog.identity is not None:
-        domain = catalog.anchors.domains.get(cluster)
+        domain = catalog.trust_bundles.domains.get(cluster)
         secrets = {
             **secrets,
-            names.WORKLOAD_TRUST: workload_validator(catalog.identity, catalog.anchors, cluster),
+            names.WORKLOAD_TRUST: workload_validator(catalog.identity, catalog.trust_bundles, cluster),
         }
         route_configs = [workload_identity.forward_caller(routes, cluster) for routes in route_configs]
         all_listeners = [
             workload_identity.identify_callers(listener, cluster, domain) for listener in all_listeners
         ]
     sidecar_resources = _sidecar_resources(catalog, cluster, memo)
+    patches, plugins = catalog.shared_patches, catalog.plugins
     patched_listeners = [
-        catalog.plugins.listener(catalog.shared.listener(listener, memo), memo) for listener in all_listeners
+        plugins.add_to_listener(patches.listener(listener, memo), memo) for listener in all_listeners
     ]
     return {
         **sidecar_resources,
         SECRET: secrets,
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
-        LISTENER: {resource.name: resource for resource in (*patched_listeners, *catalog.shared.listeners)},
-        ROUTE: {
-            routes.name: catalog.plugins.routing(catalog.shared.routing(routes)) for routes in route_configs
-        },
+        LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.listeners)},
+        ROUTE: {routes.name: plugins.enable_in_routes(patches.routing(routes)) for routes in route_configs},
     }
 
 
@@ -305,16 +314,18 @@ def _envoy_clusters(
         *access_logs_metrics.collector_clusters(catalog.telemetry),
         *(parts.egress for parts in services),
         *(parts.local for parts in exported),
-        *(subset.egress for parts in services for subset in parts.narrower),
-        *(subset.local for parts in exported for subset in parts.narrower),
-        *(pinned_cluster for parts in services for pinned_cluster in parts.pinned),
-        *catalog.shared.clusters,
-        *federation.egress_clusters(catalog.partners, cluster, catalog.anchors.domains.get(cluster, "")),
+        *(subset.egress for parts in services for subset in parts.variants),
+        *(subset.local for parts in exported for subset in parts.variants),
+        *(pinned_cluster for parts in services for pinned_cluster in parts.pinned_clusters),
+        *catalog.shared_patches.clusters,
+        *federation.egress_clusters(
+            catalog.partners, cluster, catalog.trust_bundles.domains.get(cluster, "")
+        ),
     ]
 
 
 def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, Named]:
-    domain = catalog.anchors.domains.get(cluster)
+    domain = catalog.trust_bundles.domains.get(cluster)
     if catalog.sidecars is None or domain is None:
         return {}
     exported = (key for key, parts in catalog.services.items() if cluster in parts.exporters)
@@ -323,7 +334,7 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
-    findings = (*catalog.findings, *catalog.idle, *map(str, catalog.outcomes))
-    if catalog.anchors.pem or cluster in catalog.sources.dns_only:
+    findings = (*catalog.findings, *catalog.unserved_findings, *map(str, catalog.patch_problems))
+    if catalog.trust_bundles.pem or cluster in catalog.inputs.dns_only:
         return findings
     return (*findings, f"{cluster}: no ingress listener, because no trust bundle is available")

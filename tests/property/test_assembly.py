@@ -155,11 +155,11 @@ def test_step_by_step_is_as_from_nothing(world: World, changes: list[list[Change
             for type_url, message in ((ENDPOINT, ClusterLoadAssignment), (ROUTE, RouteConfiguration)):
                 for made in whole.snapshot.of(type_url).values():
                     assert message.FromString(made.body).SerializeToString(deterministic=True) == made.body
-            for ways in edition.ways.values():
+            for ways in edition.service_peers.values():
                 # Who shares an address takes the long way to the same localities.
-                found = serialised_localities(ways, cluster, edition.catalog.places)
+                found = serialised_localities(ways, cluster, edition.catalog.localities)
                 assert found == serialised_localities(
-                    replace_value(ways, shares_doors=True), cluster, edition.catalog.places
+                    replace_value(ways, has_duplicate_addresses=True), cluster, edition.catalog.localities
                 )
             known = before.snapshot if before else None
             assert check_snapshot(stepped.snapshot, known) == check_snapshot(whole.snapshot) == []
@@ -175,15 +175,22 @@ def _held(catalog: Catalog) -> list[object]:
             each.egress,
             each.local,
             each.hosts,
-            each.secured,
-            each.entered,
-            each.entrances,
+            each.jwt_policies,
+            each.public_jwt_policies,
+            each.tcp_listeners,
             each.patches,
-            [one.egress for one in each.narrower],
+            [one.egress for one in each.variants],
         )
         for each in catalog.services.values()
     ]
-    return [*services, catalog.findings, catalog.outcomes, catalog.telemetry, catalog.secrets, catalog.idle]
+    return [
+        *services,
+        catalog.findings,
+        catalog.patch_problems,
+        catalog.telemetry,
+        catalog.secrets,
+        catalog.unserved_findings,
+    ]
 
 
 def _follow(world: World, changes: list[Change]) -> bool:

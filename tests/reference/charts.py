@@ -55,7 +55,9 @@ def gateway_files() -> dict[str, str]:
         "bootstrap-spire.json": _bootstrap(SpireAgent(PurePath("/run/spire/@SOCKET@"))),
         # The template replaces the two limits.
         "overload-manager.json": json.dumps(render_overload_manager(0), indent=2) + "\n",
-        **render_file_secrets(cluster=CLUSTER, trust_domain=TRUST_DOMAIN, identity=mounted, mounted=True),
+        **render_file_secrets(
+            cluster=CLUSTER, trust_domain=TRUST_DOMAIN, identity=mounted, is_kubernetes_secret=True
+        ),
     }
     return {f"deploy/helm/gtm-cluster-agent/files/{name}": text for name, text in files.items()}
 
@@ -68,7 +70,7 @@ def _bootstrap(identity: PurePath | SpireAgent) -> str:
         locality=Locality("@REGION@", "$(ZONE)"),
         agent_address="@AGENT@:18001",
         identity=identity,
-        mounted=True,
+        is_kubernetes_secret=True,
         admin="127.0.0.1:9901",
         secrets=PurePath("/etc/envoy"),
         metrics="@LISTEN@:15090",

@@ -292,7 +292,7 @@ def bootstrap(
             locality=Locality(region or _assume("--region", cluster), zone),
             agent_address=agent or _assume("--agent", _DEFAULT_AGENT),
             identity=source,
-            mounted=mounted,
+            is_kubernetes_secret=mounted,
             admin=admin,
             secrets=secrets,
             load_reports=load_reports,
@@ -327,7 +327,9 @@ def _write_secrets(
 ) -> None:
     if directory is None or isinstance(source, SpireAgent):
         return
-    files = render_file_secrets(cluster=cluster, trust_domain=trust_domain, identity=source, mounted=mounted)
+    files = render_file_secrets(
+        cluster=cluster, trust_domain=trust_domain, identity=source, is_kubernetes_secret=mounted
+    )
     directory.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
         (directory / name).write_text(content)

@@ -34,7 +34,7 @@ from gtm.xds.nack import revert_jwt
 from gtm.xds.resource import CLUSTER
 from gtm.xds.resources.names import service_of, subset_of
 from gtm.xds.service_policies import translate_services
-from gtm.xds.translator.shared_resources import missing_subset_or_port
+from gtm.xds.translator.availability import missing_subset_or_port
 
 _MAX_NAMES = 3
 """The maximum number of routes, clusters or gateways that one finding names."""

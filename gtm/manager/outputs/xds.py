@@ -81,7 +81,7 @@ class ClientMapCache:
         if previous_spec != spec or previous_geography is not geography:
             compiled = compile_client_map(spec, geography)
             spans = {4: _spans(compiled.v4, compiled.names), 6: _spans(compiled.v6, compiled.names)}
-            self._client_ranges = ClientAddressRanges(spans=spans)
+            self._client_ranges = ClientAddressRanges(by_ip_version=spans)
             self._compiled_from = (spec, geography)
         return self._client_ranges
 

@@ -22,16 +22,16 @@ from gtm.xds.resources.listener.http_limits import CONNECTION_BUFFER_BYTES
 from gtm.xds.resources.names import INTERNAL_LISTENERS, PUBLIC_SDS, SIGNALS, agent_id, gateway_id
 from gtm.xds.server.load_reports import LATENCY_BUCKETS, render_sink
 
-_MAX_PROGRAM = 32768
+_MAX_REGEX_PROGRAM_SIZE = 32768
 """The maximum RE2 program size, the same as in Istio. Envoy's default is 100."""
 _AGENT, _ADMIN, _SPIRE = "gtm-agent", "gtm-admin", "gtm-spire"
 _HTTP_MANAGER = "envoy.extensions.filters.network.http_connection_manager"
-_ONE = r"[^.|/@]+/[^.|/@]+"
+_SERVICE_KEY = r"[^.|/@]+/[^.|/@]+"
 _STAT_TAGS = {
-    "gtm_service": rf"^cluster\.(({_ONE})(?:@\d+)?(?:\|[^.|]+)?\|(?:egress|local)\.)",
-    "gtm_port": rf"^cluster\.({_ONE}@(\d+)(?:\|[^.|]+)?\|(?:egress|local)\.)",
-    "gtm_subset": rf"^cluster\.({_ONE}(?:@\d+)?\|([^.|]+)\|(?:egress|local)\.)",
-    "gtm_reach": rf"^cluster\.({_ONE}(?:@\d+)?(?:\|[^.|]+)?\|(egress|local)\.)",
+    "gtm_service": rf"^cluster\.(({_SERVICE_KEY})(?:@\d+)?(?:\|[^.|]+)?\|(?:egress|local)\.)",
+    "gtm_port": rf"^cluster\.({_SERVICE_KEY}@(\d+)(?:\|[^.|]+)?\|(?:egress|local)\.)",
+    "gtm_subset": rf"^cluster\.({_SERVICE_KEY}(?:@\d+)?\|([^.|]+)\|(?:egress|local)\.)",
+    "gtm_reach": rf"^cluster\.({_SERVICE_KEY}(?:@\d+)?(?:\|[^.|]+)?\|(egress|local)\.)",
 }
 """Envoy stats tags, extracted from gtm's Envoy cluster names (gtm.xds.resources.names)."""
 _TLS = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3"
@@ -86,7 +86,7 @@ DYNAMIC_RESOURCES: Json = {
 }
 REGEX_LIMIT_LAYER: Json = {
     "name": "expressions",
-    "static_layer": {"re2.max_program_size.error_level": _MAX_PROGRAM},
+    "static_layer": {"re2.max_program_size.error_level": _MAX_REGEX_PROGRAM_SIZE},
 }
 _RUNTIME: Json = {
     "layers": [
@@ -112,7 +112,7 @@ def render_bootstrap(
     locality: Locality,
     agent_address: str,
     identity: PurePath | SpireAgent,
-    mounted: bool = False,
+    is_kubernetes_secret: bool = False,
     admin: str,
     secrets: PurePath | None = None,
     load_reports: bool = True,
@@ -125,8 +125,8 @@ def render_bootstrap(
     - `agent_address`, `admin` and `metrics` are `host:port` (`[::1]:1` for IPv6) or `unix:/path`. Only the
       agent's host may be a DNS name, which Envoy resolves periodically.
     - `identity` is a SPIRE agent, or a directory with `svid.pem`, `key.pem` and `bundle.pem` (a Kubernetes
-      Secret's files if `mounted`). Envoy reads the files once, at startup. To reload them on renewal, set
-      `secrets` to the directory with the files from `render_file_secrets`.
+      Secret's files if `is_kubernetes_secret`). Envoy reads the files once, at startup. To reload them on
+      renewal, set `secrets` to the directory with the files from `render_file_secrets`.
     - `load_reports` must be false for Envoy 1.36, which lacks SinkConfig.DropAction and would not start. The
       agent then gets no load or signals from this gateway.
     - `metrics` exposes the gateway's metrics, and no other part of the admin interface; '' = disabled.
@@ -135,9 +135,12 @@ def render_bootstrap(
     """
     spire: list[Json] = []
     if isinstance(identity, SpireAgent):
-        common, spire = _spire_identity(cluster, trust_domain), [_http2(_SPIRE, f"unix:{identity.socket}")]
+        common, spire = (
+            _spire_identity(cluster, trust_domain),
+            [_http2_cluster(_SPIRE, f"unix:{identity.socket}")],
+        )
     elif secrets is None:
-        common = _static_identity(cluster, trust_domain, _files(identity, mounted))
+        common = _static_identity(cluster, trust_domain, _identity_files(identity, is_kubernetes_secret))
     else:
         common = _file_sds_identity(secrets)
     features = (INTERNAL_LISTENERS, *([SIGNALS] if load_reports else []), LOG_CONTROL)
@@ -161,8 +164,8 @@ def render_bootstrap(
             "clusters": [
                 agent_cluster(agent_address, common),
                 *spire,
-                *([_http2(PUBLIC_SDS, f"unix:{public_sds}")] if public_sds else []),
-                _upstream(_ADMIN, admin),
+                *([_http2_cluster(PUBLIC_SDS, f"unix:{public_sds}")] if public_sds else []),
+                _static_cluster(_ADMIN, admin),
                 timer,
             ],
             "listeners": [*([_metrics_listener(metrics)] if metrics else []), poller],
@@ -181,7 +184,7 @@ def admin_and_limits(admin: str, memory_limit_bytes: int) -> Json:
     return fields
 
 
-def _upstream(name: str, address: str) -> Json:
+def _static_cluster(name: str, address: str) -> Json:
     return {
         "name": name,
         "type": "STATIC" if address.startswith("unix:") or is_address(_host(address)) else "STRICT_DNS",
@@ -223,19 +226,19 @@ def _metrics_listener(address: str) -> Json:
     }
 
 
-def _http2(name: str, address: str, filters: Sequence[Json] = ()) -> Json:
+def _http2_cluster(name: str, address: str, filters: Sequence[Json] = ()) -> Json:
     options = {
         "@type": f"type.googleapis.com/{_HTTP_OPTIONS}",
         "explicit_http_config": {"http2_protocol_options": {}},
         **({"http_filters": filters} if filters else {}),
     }
-    return {**_upstream(name, address), "typed_extension_protocol_options": {_HTTP_OPTIONS: options}}
+    return {**_static_cluster(name, address), "typed_extension_protocol_options": {_HTTP_OPTIONS: options}}
 
 
 def agent_cluster(address: str, identity: Json, filters: Sequence[Json] = ()) -> Json:
     """Return the Envoy cluster of the agent, with these TLS context fields and upstream HTTP filters."""
     return {
-        **_http2(_AGENT, address, filters),
+        **_http2_cluster(_AGENT, address, filters),
         # Use TCP keepalive to detect a lost agent. gRPC would treat HTTP/2 pings on an idle stream as abuse.
         "upstream_connection_options": {
             "tcp_keepalive": {"keepalive_probes": 3, "keepalive_time": 10, "keepalive_interval": 5}
@@ -262,13 +265,13 @@ def _tls(identity: Json) -> Json:
 
 
 def render_file_secrets(
-    *, cluster: ClusterName, trust_domain: str, identity: PurePath, mounted: bool = False
+    *, cluster: ClusterName, trust_domain: str, identity: PurePath, is_kubernetes_secret: bool = False
 ) -> Mapping[str, str]:
     """Return the SDS files, by name, for the `secrets` directory of `render_bootstrap`.
 
     Envoy reloads the key, certificate and trust bundle whenever a file in `identity` is renamed.
     """
-    watched, files = {"path": str(identity)}, _files(identity, mounted)
+    watched, files = {"path": str(identity)}, _identity_files(identity, is_kubernetes_secret)
     certificate: Json = {
         "@type": f"{_TLS}.Secret",
         "name": _CERTIFICATE,
@@ -294,7 +297,7 @@ def agent_trust_secret(cluster: ClusterName, trust_domain: str, bundle: PurePath
             # The default validator suffices for one trust domain and one identity, and it supports reloading.
             "trusted_ca": {"filename": str(bundle)},
             "watched_directory": {"path": str(bundle.parent)},
-            "match_typed_subject_alt_names": [_agent_name(cluster, trust_domain)],
+            "match_typed_subject_alt_names": [_agent_san_matcher(cluster, trust_domain)],
         },
     }
 
@@ -317,7 +320,7 @@ def _static_identity(cluster: ClusterName, trust_domain: str, files: Sequence[st
                     "trust_domains": [trust_bundle],
                 },
             },
-            "match_typed_subject_alt_names": [_agent_name(cluster, trust_domain)],
+            "match_typed_subject_alt_names": [_agent_san_matcher(cluster, trust_domain)],
         },
     }
 
@@ -338,30 +341,30 @@ def _spire_identity(cluster: ClusterName, trust_domain: str) -> Json:
         "grpc_services": [{"envoy_grpc": {"cluster_name": _SPIRE}}],
     }
 
-    def ask(spiffe_id: str) -> Json:
+    def secret_config(spiffe_id: str) -> Json:
         return {"name": spiffe_id, "sds_config": {"api_config_source": spire, "resource_api_version": "V3"}}
 
     return {
-        "tls_certificate_sds_secret_configs": [ask(gateway_id(trust_domain, cluster))],
+        "tls_certificate_sds_secret_configs": [secret_config(gateway_id(trust_domain, cluster))],
         # SPIRE supplies only the trust bundle, so the agent's SPIFFE ID must be checked here.
         "combined_validation_context": {
             "default_validation_context": {
-                "match_typed_subject_alt_names": [_agent_name(cluster, trust_domain)]
+                "match_typed_subject_alt_names": [_agent_san_matcher(cluster, trust_domain)]
             },
-            "validation_context_sds_secret_config": ask(f"spiffe://{trust_domain}"),
+            "validation_context_sds_secret_config": secret_config(f"spiffe://{trust_domain}"),
         },
     }
 
 
-def _files(identity: PurePath, mounted: bool) -> list[str]:
-    return [str(identity / name) for name in (SECRET_NAMES if mounted else SVID_FILE_NAMES)]
+def _identity_files(identity: PurePath, is_kubernetes_secret: bool) -> list[str]:
+    return [str(identity / name) for name in (SECRET_NAMES if is_kubernetes_secret else SVID_FILE_NAMES)]
 
 
 def _key_files(files: Sequence[str]) -> Json:
     return {"certificate_chain": {"filename": files[0]}, "private_key": {"filename": files[1]}}
 
 
-def _agent_name(cluster: ClusterName, trust_domain: str) -> Json:
+def _agent_san_matcher(cluster: ClusterName, trust_domain: str) -> Json:
     return {"san_type": "URI", "matcher": {"exact": agent_id(trust_domain, cluster)}}
 
 

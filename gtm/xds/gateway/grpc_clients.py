@@ -28,26 +28,26 @@ GatewaySockets = Collection[tuple[str, int]]
 
 
 def build_grpc_client_snapshot(
-    assignment: XdsSnapshot, gateways: GatewaySockets, held: Collection[str], told: XdsSnapshot | None
+    assignment: XdsSnapshot,
+    gateways: GatewaySockets,
+    gateway_hosts: Collection[str],
+    previous: XdsSnapshot | None,
 ) -> XdsSnapshot:
     """Build a snapshot that routes the assignment's egress hosts to `gateways` (address, port).
 
-    A new host is added only once the gateways have it (`held`), because they reject calls to unknown hosts.
-    `told` is the previous snapshot. After a start it is None, and clients may already know every host.
+    A new host is added only once it is in `gateway_hosts`, because gateways reject calls to unknown hosts.
+    `previous` is the previous snapshot. After a start it is None, and clients may already know every host.
     """
     routing = assignment.of(ROUTE).get(ListenerName.EGRESS)
-    known = told.of(LISTENER) if told is not None else {}
-    hosts = [
-        host
-        for host in (_hosts(routing) if routing is not None else ())
-        if told is None or host in known or host in held
-    ]
+    known = previous.of(LISTENER) if previous is not None else {}
+    egress_hosts = _hosts(routing) if routing is not None else ()
+    hosts = [host for host in egress_hosts if previous is None or host in known or host in gateway_hosts]
     stat_prefix = str(assignment.position)
     return XdsSnapshot(
         position=assignment.position,
         resources={
             LISTENER: {host: known.get(host) or _listener(host, stat_prefix) for host in hosts},
-            ROUTE: {_NAME: _routing()},
+            ROUTE: {_NAME: _route_configuration()},
             CLUSTER: {_NAME: _cluster()},
             ENDPOINT: {_NAME: _endpoints(tuple(sorted(gateways)))},
         },
@@ -73,7 +73,7 @@ def _listener(host: str, stat_prefix: str) -> Resource:
 
 
 @lru_cache(maxsize=1)
-def _routing() -> Resource:
+def _route_configuration() -> Resource:
     message = route_pb2.RouteConfiguration(name=_NAME)
     # The gateway routes by the authority that the client sends.
     route = message.virtual_hosts.add(name=_NAME, domains=["*"]).routes.add()

@@ -144,14 +144,17 @@ def add_local_endpoints(
     known = before.endpoints if before else {}
     selected = before.selections if before else {}
     same_clusters = before is not None and before.assignment.of(CLUSTER) is assignment.of(CLUSTER)
-    selections = selected if same_clusters else _selections(assignment)
+    selections = selected if same_clusters else _endpoint_selectors(assignment)
     if same_clusters and not changed and not removed_names(old, assignment.of(ENDPOINT)):
         updates = changed_resources(old, assignment.of(ENDPOINT)).items()
-        filled = {name: _fill(resource, _matching(name, services, selections)) for name, resource in updates}
+        filled = {
+            name: _fill_local_endpoints(resource, _matching_endpoints(name, services, selections))
+            for name, resource in updates
+        }
         updated = UpdatedResources(known, filled) if filled else known
         return LocalizedAssignment(assignment=assignment, endpoints=updated, selections=selections)
 
-    def stands(name: str) -> bool:
+    def is_still_valid(name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
         if name not in known or not (same_clusters or selections.get(name) == selected.get(name)):
             return False
@@ -159,13 +162,15 @@ def add_local_endpoints(
 
     endpoints = {
         name: known[name]
-        if old.get(name) is resource and stands(name)
-        else _fill(resource, _matching(name, services, selections))
+        if old.get(name) is resource and is_still_valid(name)
+        else _fill_local_endpoints(resource, _matching_endpoints(name, services, selections))
         for name, resource in assignment.of(ENDPOINT).items()
     }
     local_clusters = [name for name in assignment.of(CLUSTER) if names.is_local_cluster(name)]
     endpoints |= {
-        name: known[name] if stands(name) else _local(name, _matching(name, services, selections))
+        name: known[name]
+        if is_still_valid(name)
+        else _build_local_assignment(name, _matching_endpoints(name, services, selections))
         for name in local_clusters
     }
     return LocalizedAssignment(assignment=assignment, endpoints=endpoints, selections=selections)
@@ -174,19 +179,19 @@ def add_local_endpoints(
 def read_subsets(assignment: XdsSnapshot) -> dict[ServiceKey, dict[str, Mapping[str, str]]]:
     """Return the label selector of each subset, by service and subset name."""
     subsets: dict[ServiceKey, dict[str, Mapping[str, str]]] = {}
-    for name, selection in sorted(_selections(assignment).items()):
+    for name, selection in sorted(_endpoint_selectors(assignment).items()):
         subset = names.subset_of(name)
         if subset and not names.is_local_cluster(name):
             subsets.setdefault(names.service_of(name), {})[subset] = selection.labels
     return subsets
 
 
-def has_labels(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
+def has_labels(labels: Mapping[str, str], selector: Mapping[str, str]) -> bool:
     """Return whether an endpoint's labels match a subset's selector."""
-    return all(labels.get(key) == value for key, value in wanted.items())
+    return all(labels.get(key) == value for key, value in selector.items())
 
 
-def _selections(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
+def _endpoint_selectors(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
     """Return `LocalizedAssignment.selections`. Envoy clusters without a subset or port are not parsed."""
     port_marker = names.PORT_METADATA.encode()
     return {
@@ -196,7 +201,7 @@ def _selections(assignment: XdsSnapshot) -> dict[str, EndpointSelector]:
     }
 
 
-def _matching(
+def _matching_endpoints(
     name: str, services: Services, selections: Mapping[str, EndpointSelector]
 ) -> tuple[LocalEndpoint, ...]:
     """Return the local endpoints of an Envoy cluster, with the target port for that cluster."""
@@ -205,36 +210,40 @@ def _matching(
     if selector is None:
         return endpoints
     matching = (endpoint for endpoint in endpoints if has_labels(endpoint.labels, selector.labels))
-    return tuple(at_port for endpoint in matching if (at_port := _at_port(endpoint, selector)) is not None)
+    return tuple(
+        at_port for endpoint in matching if (at_port := _with_target_port(endpoint, selector)) is not None
+    )
 
 
-def _at_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> LocalEndpoint | None:
+def _with_target_port(endpoint: LocalEndpoint, selector: EndpointSelector) -> LocalEndpoint | None:
     """Return the endpoint with the target of the selected service port, or None if it has no such port.
 
     The service's first port matches even if this cluster gives it a different number.
     """
-    port = endpoint.ports.get(selector.port, 0 if selector.further else endpoint.port)
+    port = endpoint.ports.get(selector.port, 0 if selector.is_additional_port else endpoint.port)
     if port == endpoint.port:
         return endpoint
     return replace(endpoint, port=port) if port else None
 
 
 def build_gateway_snapshot(
-    filled: LocalizedAssignment, gateway: LocalGateway, keys: GatewayKeys
+    localized: LocalizedAssignment, gateway: LocalGateway, keys: GatewayKeys
 ) -> XdsSnapshot:
     """Build one gateway's snapshot. It has the assignment's position and no marker."""
-    assignment = filled.assignment
+    assignment = localized.assignment
     trusted = {
         name: secret for name, secret in assignment.of(SECRET).items() if name not in names.AGENT_SECRETS
     }
     has_key_pair = keys.public_certificate_chain is not None and keys.public_private_key is not None
-    listeners = _bind(assignment, gateway, public_tls=has_key_pair or bool(gateway.public_secret))
+    listeners = _bind_shared_listeners(
+        assignment, gateway, public_tls=has_key_pair or bool(gateway.public_secret)
+    )
     return XdsSnapshot(
         position=assignment.position,
         resources={
             SECRET: trusted | {resource.name: resource for resource in _key_pairs(keys)},
             CLUSTER: assignment.of(CLUSTER),
-            ENDPOINT: filled.endpoints,
+            ENDPOINT: localized.endpoints,
             LISTENER: {listener.name: listener for listener, _, _ in listeners}
             | _bind_ports(assignment, gateway)
             | _patch_listeners(assignment, gateway),
@@ -252,7 +261,7 @@ def _key_pairs(keys: GatewayKeys) -> Iterator[Resource]:
         )
 
 
-def _bind(
+def _bind_shared_listeners(
     assignment: XdsSnapshot, gateway: LocalGateway, *, public_tls: bool
 ) -> list[tuple[Resource, Resource, list[Resource]]]:
     """Return the gateway's enabled listeners, each with its route configuration and extension configs."""
@@ -312,10 +321,10 @@ def _patch_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str
 def ports_taken(assignment: XdsSnapshot, gateway: LocalGateway) -> tuple[int, ...]:
     """Return the service ports that the gateway cannot bind because a built-in listener uses them."""
     built_in_ports = {gateway.egress, gateway.ingress, gateway.public}
-    return tuple(port for port, _ in _ports(assignment, gateway) if port in built_in_ports)
+    return tuple(port for port, _ in _served_port_listeners(assignment, gateway) if port in built_in_ports)
 
 
-def _ports(assignment: XdsSnapshot, gateway: LocalGateway) -> Iterator[tuple[int, Resource]]:
+def _served_port_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> Iterator[tuple[int, Resource]]:
     """Yield the per-port service listeners whose callers this gateway serves (egress or public)."""
     for name, resource in assignment.of(LISTENER).items():
         port = names.port_of(name)
@@ -332,7 +341,7 @@ def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Res
     taken = ports_taken(assignment, gateway)
     return {
         listener.name: _bind_port(listener, gateway.address, port)
-        for port, listener in _ports(assignment, gateway)
+        for port, listener in _served_port_listeners(assignment, gateway)
         if port not in taken
     }
 
@@ -369,7 +378,7 @@ def _count_healthy(group: Iterable[LocalEndpoint]) -> int:
     return sum(endpoint.health is EndpointHealth.HEALTHY for endpoint in group)
 
 
-def _fill(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
+def _fill_local_endpoints(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     """Replace a load assignment's local-cluster placeholder, and renumber priorities to skip empty ones."""
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     if not any(_is_placeholder(group) for group in message.endpoints):
@@ -379,7 +388,7 @@ def _fill(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     for group in message.endpoints:
         levels[group.priority].append(group)
     filled = empty_assignment(resource.name)
-    filled_levels = (_fill_level(groups, zones) for _, groups in sorted(levels.items()))
+    filled_levels = (_fill_priority(groups, zones) for _, groups in sorted(levels.items()))
     for level, groups in enumerate(groups for groups in filled_levels if groups):
         for group in groups:
             group.priority = level
@@ -387,7 +396,7 @@ def _fill(resource: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     return make_resource(ENDPOINT, resource.name, filled)
 
 
-def _fill_level(
+def _fill_priority(
     groups: list[endpoint_components_pb2.LocalityLbEndpoints], zones: tuple[_Zone, ...]
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
@@ -423,7 +432,7 @@ def _zone_group(
     )
 
 
-def _local(name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
+def _build_local_assignment(name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
     """Build the ingress's load assignment, which spreads traffic evenly over the local endpoints."""
     zones = _zones(endpoints)
     message = empty_assignment(name)

@@ -34,7 +34,7 @@ class Partner:
     """A Federation and its trust bundle in PEM format."""
 
     document: Federation
-    anchors: str
+    trust_bundle: str
 
     @property
     def name(self) -> str:
@@ -59,12 +59,12 @@ class Partner:
         )
 
 
-def read_partners(documents: Iterable[Federation], anchors: Mapping[str, str]) -> tuple[Partner, ...]:
+def read_partners(documents: Iterable[Federation], trust_bundles: Mapping[str, str]) -> tuple[Partner, ...]:
     """Return the Federations whose trust bundle is known. The others cannot be authenticated."""
     return tuple(
-        Partner(document=document, anchors=anchors[document.spec.trust_domain])
+        Partner(document=document, trust_bundle=trust_bundles[document.spec.trust_domain])
         for document in documents
-        if document.spec.trust_domain in anchors
+        if document.spec.trust_domain in trust_bundles
     )
 
 
@@ -72,7 +72,7 @@ def partner_validators(partners: Iterable[Partner]) -> list[Resource]:
     """Build the validation contexts for each partner's inbound callers and outbound gateways."""
     validators = []
     for partner in partners:
-        trust_bundles, outbound = {partner.trust_domain: partner.anchors}, partner.document.spec.outbound
+        trust_bundles, outbound = {partner.trust_domain: partner.trust_bundle}, partner.document.spec.outbound
         if partner.callers:
             validators.append(
                 secrets.validator(names.caller_trust(partner.name), trust_bundles, partner.callers)

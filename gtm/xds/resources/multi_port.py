@@ -30,30 +30,34 @@ def port_header_matcher(port: int, *, plaintext: bool) -> route_components_pb2.H
 
 def prepend_port_routes(
     host: route_components_pb2.VirtualHost,
-    other: route_components_pb2.VirtualHost,
-    only: route_components_pb2.HeaderMatcher,
+    port_host: route_components_pb2.VirtualHost,
+    port_matcher: route_components_pb2.HeaderMatcher,
     *,
-    bare: bool,
+    is_non_http_host: bool,
 ) -> None:
-    """Prepend the routes of `other`, restricted to requests that match `only`, to `host`.
+    """Prepend the routes of `port_host`, restricted to requests that match `port_matcher`, to `host`.
 
-    `bare` means that `host` belongs to a non-HTTP port and has no settings to preserve.
+    `is_non_http_host` means that `host` belongs to a non-HTTP port and has no settings to preserve.
     """
-    for name, config in other.typed_per_filter_config.items() if bare else ():
-        if name not in host.typed_per_filter_config:
-            host.typed_per_filter_config[name].CopyFrom(config)
+    if is_non_http_host:
+        for name, config in port_host.typed_per_filter_config.items():
+            if name not in host.typed_per_filter_config:
+                host.typed_per_filter_config[name].CopyFrom(config)
     has_loop_guard = bool(host.routes) and host.routes[0].name == LOOP_GUARD_ROUTE
-    port_routes = [route for route in other.routes if not (has_loop_guard and route.name == LOOP_GUARD_ROUTE)]
+    port_routes = [
+        route for route in port_host.routes if not (has_loop_guard and route.name == LOOP_GUARD_ROUTE)
+    ]
     for route in port_routes:
-        route.match.headers.append(only)
-        _keep_settings(route, host, other)
-    host_routes = list(host.routes)
+        route.match.headers.append(port_matcher)
+        _copy_filter_configs_to_route(route, host, port_host)
+    routes = list(host.routes)
+    position = 1 if has_loop_guard else 0
     del host.routes[:]
-    host.routes.extend([*host_routes[:has_loop_guard], *port_routes, *host_routes[has_loop_guard:]])
-    _share_settings(host, other)
+    host.routes.extend([*routes[:position], *port_routes, *routes[position:]])
+    _merge_host_settings(host, port_host)
 
 
-def _keep_settings(
+def _copy_filter_configs_to_route(
     route: route_components_pb2.Route,
     host: route_components_pb2.VirtualHost,
     port_host: route_components_pb2.VirtualHost,
@@ -73,7 +77,7 @@ def _keep_settings(
         route.typed_per_filter_config[ACCESS_FILTER].CopyFrom(pack(rbac_pb2.RBACPerRoute()))
 
 
-def _share_settings(
+def _merge_host_settings(
     host: route_components_pb2.VirtualHost, port_host: route_components_pb2.VirtualHost
 ) -> None:
     if port_host.HasField("metadata"):

@@ -20,9 +20,9 @@ def pack(message: Message) -> any_pb2.Any:
     return packed
 
 
-def pack_into(carrier: any_pb2.Any, message: Message) -> None:
-    carrier.type_url = _TYPES + message.DESCRIPTOR.full_name
-    carrier.value = message.SerializeToString(deterministic=True)
+def pack_into(target: any_pb2.Any, message: Message) -> None:
+    target.type_url = _TYPES + message.DESCRIPTOR.full_name
+    target.value = message.SerializeToString(deterministic=True)
 
 
 def as_field(number: int, message: Message) -> bytes:

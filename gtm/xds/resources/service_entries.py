@@ -22,36 +22,40 @@ _CONNECT_S = 5.0
 
 def set_external_endpoints(
     cluster: cluster_pb2.Cluster,
-    sites: ExternalEndpoints,
+    external_endpoints: ExternalEndpoints,
     labels: Mapping[str, str],
     host: str,
     tls: ClientTlsPart | None,
     protocols: transport_socket.Protocols,
 ) -> None:
-    """Replace EDS with the `sites` that match `labels`. `host` is the SNI to verify if `tls` sets none."""
-    endpoints = [site for site in sites.found if labels.items() <= dict(site.labels).items()]
+    """Replace EDS with the endpoints that match `labels`. `host` is the SNI to verify if `tls` sets none."""
+    endpoints = [
+        external for external in external_endpoints.found if labels.items() <= dict(external.labels).items()
+    ]
     cluster.ClearField("eds_cluster_config")
     if tls is not None:
         effective_tls = tls if tls.sni or host.startswith("*") else tls.model_copy(update={"sni": host})
         cluster.transport_socket.CopyFrom(transport_socket.endpoint_upstream_socket(effective_tls, protocols))
-    if sites.forwarded_port:
+    if external_endpoints.forwarded_port:
         wildcard_hosts.make_forward_proxy(cluster)
         return
     if cluster.lb_policy in {cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV}:
         # With locality weights, Envoy builds an empty hash ring from endpoints that have no locality.
         cluster.common_lb_config.ClearField("locality_weighted_lb_config")
-    if all(is_address(site.address) for site in endpoints):
+    if all(is_address(external.address) for external in endpoints):
         cluster.type = cluster_pb2.Cluster.STATIC
     else:
-        cluster.type = cluster_pb2.Cluster.LOGICAL_DNS if sites.moving else cluster_pb2.Cluster.STRICT_DNS
+        cluster.type = (
+            cluster_pb2.Cluster.LOGICAL_DNS if external_endpoints.moving else cluster_pb2.Cluster.STRICT_DNS
+        )
         # Many hosts have IPv6 addresses that the cluster cannot reach.
         cluster.dns_lookup_family = cluster_pb2.Cluster.V4_PREFERRED
         cluster.respect_dns_ttl = True
-    set_endpoints(cluster, [(site.address, site.port) for site in endpoints])
+    set_endpoints(cluster, [(external.address, external.port) for external in endpoints])
     group = cluster.load_assignment.endpoints[0]
     group.load_balancing_weight.value = 1
-    for endpoint, site in zip(group.lb_endpoints, endpoints, strict=True):
-        endpoint.load_balancing_weight.value = site.weight
+    for endpoint, external in zip(group.lb_endpoints, endpoints, strict=True):
+        endpoint.load_balancing_weight.value = external.weight
 
 
 def set_external_connect_timeout(cluster: cluster_pb2.Cluster) -> None:
@@ -59,10 +63,10 @@ def set_external_connect_timeout(cluster: cluster_pb2.Cluster) -> None:
 
 
 def strip_internal_headers(
-    options: http_protocol_options_pb2.HttpProtocolOptions, *, caller: bool = False
+    options: http_protocol_options_pb2.HttpProtocolOptions, *, strip_caller_id: bool = False
 ) -> None:
-    """Remove gtm's internal headers from requests to external hosts. `caller` adds the workload's ID."""
-    internal_headers = (*_INTERNAL_HEADERS, names.WORKLOAD_HEADER) if caller else _INTERNAL_HEADERS
+    """Remove gtm's internal headers from requests to external hosts, and optionally the workload's ID."""
+    internal_headers = (*_INTERNAL_HEADERS, names.WORKLOAD_HEADER) if strip_caller_id else _INTERNAL_HEADERS
     removals = [mutation_rules_pb2.HeaderMutation(remove=name) for name in internal_headers]
     mutation = header_mutation_pb2.HeaderMutation(
         mutations=header_mutation_pb2.Mutations(request_mutations=removals)

@@ -37,12 +37,15 @@ _Append = base_pb2.HeaderValueOption
 
 def start_sessions(route: parts.Route, session: Session) -> None:
     """Make a route return the session's cookie or header, and mark the route for `add_pinned_routes`."""
-    name, action, match = session.name, _Append.OVERWRITE_IF_EXISTS_OR_ADD, ""
     if session.is_cookie:
-        name, action, match = "set-cookie", _Append.APPEND_IF_EXISTS_OR_ADD, session.name
+        name, action = "set-cookie", _Append.APPEND_IF_EXISTS_OR_ADD
+        mark = {"header": "cookie", "cookie": session.name}
+    else:
+        name, action = session.name, _Append.OVERWRITE_IF_EXISTS_OR_ADD
+        mark = {"header": session.name, "cookie": ""}
     value = f"%UPSTREAM_METADATA({_METADATA}:{_metadata_key(session)})%"
     route.response_headers_to_add.append(route_actions.header_value_option(name, value, action))
-    route.metadata.filter_metadata[_METADATA].update({"header": "cookie" if match else name, "cookie": match})
+    route.metadata.filter_metadata[_METADATA].update(mark)
 
 
 def add_pinned_routes(host: parts.VirtualHost, clusters: Sequence[ClusterName]) -> None:
@@ -50,7 +53,7 @@ def add_pinned_routes(host: parts.VirtualHost, clusters: Sequence[ClusterName]) 
     the route's policies."""
     if not clusters:
         return
-    routes = [variant for route in host.routes for variant in _variants(route, clusters)]
+    routes = [variant for route in host.routes for variant in _pinned_route_variants(route, clusters)]
     del host.routes[:]
     host.routes.extend(routes)
     # Istio's metrics look up their destination labels here, by the name of the request's Envoy cluster.
@@ -60,7 +63,7 @@ def add_pinned_routes(host: parts.VirtualHost, clusters: Sequence[ClusterName]) 
             labels[names.pinned_cluster(name, cluster)].CopyFrom(labels[name])
 
 
-def _variants(route: parts.Route, clusters: Sequence[ClusterName]) -> Iterator[parts.Route]:
+def _pinned_route_variants(route: parts.Route, clusters: Sequence[ClusterName]) -> Iterator[parts.Route]:
     if _METADATA in route.metadata.filter_metadata:
         mark = route.metadata.filter_metadata[_METADATA]
         header, cookie = mark["header"], mark["cookie"]
@@ -109,16 +112,21 @@ def clusters_keeping_sessions(route: Route | None) -> set[ClusterName]:
 
 
 def session_assignments(
-    assignment: Resource, service: Service, local: ClusterName, keeping: Collection[ClusterName]
+    assignment: Resource,
+    service: Service,
+    local_cluster: ClusterName,
+    clusters_with_sessions: Collection[ClusterName],
 ) -> Iterator[Resource]:
     """Yield the load assignment for new sessions, and then its pinned copies."""
     for pinned in ("", *service.session_persistence.clusters):
         message = endpoint_pb2.ClusterLoadAssignment.FromString(assignment.body)
         for group in message.endpoints:
-            cluster = local if group.locality.zone == names.LOCAL_ZONE else group.locality.sub_zone[1:]
+            cluster = (
+                local_cluster if group.locality.zone == names.LOCAL_ZONE else group.locality.sub_zone[1:]
+            )
             if cluster != pinned:
                 _add_session_values(group, service.session_persistence.sessions, cluster)
-            if cluster == pinned and cluster in keeping:
+            if cluster == pinned and cluster in clusters_with_sessions:
                 group.priority, group.load_balancing_weight.value = 0, FULL_WEIGHT
             else:
                 group.priority += 1

@@ -106,7 +106,9 @@ def _tcp_filters(name: str, security: ServiceSecurity) -> list[listener_componen
 
 
 def _http_filter(name: str, port: InboundPort, trust: SidecarTrust) -> listener_components_pb2.Filter:
-    manager = http.connection_manager(name, jwt_authn_rbac.build_auth_filters([port.security], last=True))
+    manager = http.connection_manager(
+        name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
+    )
     # Path policies must see the path as the application will interpret it.
     manager.normalize_path.value = True
     manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(tls.MAX_CONNECTION_S))

@@ -19,15 +19,15 @@ _shared_load_assignment = lru_cache(maxsize=1 << 12)(endpoints.load_assignment)
 
 
 def load_assignments(
-    edition: TranslationInput, cluster: ClusterName, before: TranslationInput | None, old: Named
+    inputs: TranslationInput, cluster: ClusterName, before: TranslationInput | None, old: Named
 ) -> Named:
     """Return the load assignments by Envoy cluster. `old` came from `before`, and is returned if current."""
-    old_peers = before.ways if before else {}
-    dirty = [key for key, peers in edition.ways.items() if old_peers.get(key) is not peers]
-    changed = changed_load_assignments(edition, cluster, dirty, old)
-    if before is not None and before.catalog is not edition.catalog:
-        keys = [*dirty, *(old_peers.keys() - edition.ways.keys())]
-        if removed := _assigned(before, keys) - _assigned(edition, keys):
+    old_peers = before.service_peers if before else {}
+    dirty = [key for key, peers in inputs.service_peers.items() if old_peers.get(key) is not peers]
+    changed = changed_load_assignments(inputs, cluster, dirty, old)
+    if before is not None and before.catalog is not inputs.catalog:
+        keys = [*dirty, *(old_peers.keys() - inputs.service_peers.keys())]
+        if removed := _assignment_names(before, keys) - _assignment_names(inputs, keys):
             return UpdatedResources(
                 {name: resource for name, resource in old.items() if name not in removed}, changed
             )
@@ -35,24 +35,24 @@ def load_assignments(
 
 
 def changed_load_assignments(
-    edition: TranslationInput, cluster: ClusterName, services: Iterable[ServiceKey], old: Named
+    inputs: TranslationInput, cluster: ClusterName, services: Iterable[ServiceKey], old: Named
 ) -> dict[str, Resource]:
     """Return the load assignments of these services that differ from those in `old`."""
     return {
         resource.name: resource
         for key in services
-        for resource in _service_assignments(edition, cluster, key)
+        for resource in _service_assignments(inputs, cluster, key)
         if old.get(resource.name) != resource
     }
 
 
-def _assigned(inputs: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
+def _assignment_names(inputs: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
     """Return the names of these services' Envoy clusters that have load assignments."""
-    services = [inputs.catalog.services[key] for key in keys if key in inputs.ways]
+    services = [inputs.catalog.services[key] for key in keys if key in inputs.service_peers]
     return {
         cluster.name
         for parts in services
-        for cluster in (parts.egress, *parts.pinned, *(variant.egress for variant in parts.narrower))
+        for cluster in (parts.egress, *parts.pinned_clusters, *(variant.egress for variant in parts.variants))
     }
 
 
@@ -63,7 +63,7 @@ def _service_assignments(
     assignments, service = _planned_assignments(inputs, cluster, key), inputs.catalog.services[key].service
     if not service.session_persistence.sessions:
         return assignments
-    planned = inputs.ways[key].planned
+    planned = inputs.service_peers[key].planned
     route = planned.route(Source(SourceKind.CLUSTER, cluster)) if planned else None
     session_clusters = session_persistence.clusters_keeping_sessions(route)
     return (
@@ -80,14 +80,20 @@ def _planned_assignments(
 
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
-    localities, peers, parts = inputs.catalog.places, inputs.ways[key], inputs.catalog.services[key]
+    localities, peers, parts = (
+        inputs.catalog.localities,
+        inputs.service_peers[key],
+        inputs.catalog.services[key],
+    )
     all_fallbacks = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
     all_localities = serialised_localities(peers, cluster, localities, all_fallbacks=all_fallbacks)
     yield _shared_load_assignment(names.egress_cluster(key), tuple(all_localities))
-    for variant in parts.narrower:
+    for variant in parts.variants:
         eligible_localities = (
-            serialised_localities(peers, cluster, localities, variant.unfit, all_fallbacks=all_fallbacks)
-            if variant.unfit
+            serialised_localities(
+                peers, cluster, localities, variant.unavailable_clusters, all_fallbacks=all_fallbacks
+            )
+            if variant.unavailable_clusters
             else all_localities
         )
         yield _shared_load_assignment(variant.egress.name, tuple(eligible_localities))

@@ -32,5 +32,5 @@ def patch_findings(
             message=problem.message,
             rule="patch-unfit",
         )
-        for problem in catalog.outcomes
+        for problem in catalog.patch_problems
     ]

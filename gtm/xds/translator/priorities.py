@@ -55,63 +55,73 @@ class ServicePeers:
     """One service's plan (None if not planned yet) and the gateway addresses of its clusters.
 
     `peers` omits clusters that cannot be authenticated or have no gateway that other clusters can address.
-    `shares_doors` is true if two peers report the same address.
+    `has_duplicate_addresses` is true if two peers report the same address.
     """
 
     planned: ServicePlan | None
     peers: Mapping[ClusterName, ClusterLocality]
-    shares_doors: bool = False
+    has_duplicate_addresses: bool = False
     routing: Routing = DEFAULT_ROUTING
 
 
 def resolve_service_peers(
     planned: ServicePlan | None,
-    proved: Collection[ClusterName],
-    behind: Peers,
+    trusted_clusters: Collection[ClusterName],
+    find_peer: Peers,
     routing: Routing = DEFAULT_ROUTING,
 ) -> ServicePeers:
-    """Resolve a service's peers, for all callers. `proved` lists the clusters that can be authenticated."""
+    """Resolve a service's peers, for all callers. Only `trusted_clusters` can be authenticated."""
     peers = {}
-    for name in proved:
+    for name in trusted_clusters:
         cluster_plan = planned.clusters.get(name) if planned is not None else None
-        peer = cluster_plan and behind(name, cluster_plan.ingress_gateways)
+        peer = cluster_plan and find_peer(name, cluster_plan.ingress_gateways)
         if peer:
             peers[name] = peer
     addresses = [peer.addresses for peer in peers.values()]
     has_duplicates = len(frozenset[GatewayAddress]().union(*addresses)) < sum(map(len, addresses))
-    return ServicePeers(planned=planned, peers=peers, shares_doors=has_duplicates, routing=routing)
+    return ServicePeers(planned=planned, peers=peers, has_duplicate_addresses=has_duplicates, routing=routing)
 
 
 def serialised_localities(
-    ways: ServicePeers,
+    service_peers: ServicePeers,
     cluster: ClusterName,
-    places: Places,
-    unfit: Collection[ClusterName] = (),
+    localities: Places,
+    unavailable_clusters: Collection[ClusterName] = (),
     *,
     all_fallbacks: bool = False,
 ) -> Sequence[bytes]:
-    """Return a service's serialised localities for callers in `cluster`, without the `unfit` peers."""
-    region = places.get(cluster, Locality()).region
-    route = ways.planned.route(Source(SourceKind.CLUSTER, cluster)) if ways.planned else None
+    """Return a service's serialised localities for callers in `cluster`, without unavailable peers."""
+    region = localities.get(cluster, Locality()).region
+    route = (
+        service_peers.planned.route(Source(SourceKind.CLUSTER, cluster)) if service_peers.planned else None
+    )
     reachable = (
-        {name: peer for name, peer in ways.peers.items() if name not in unfit} if unfit else {**ways.peers}
+        {name: peer for name, peer in service_peers.peers.items() if name not in unavailable_clusters}
+        if unavailable_clusters
+        else {**service_peers.peers}
     )
     reachable[cluster] = local_cluster_locality(region)
-    if not _may_serve_locally(ways.routing, route, cluster, region):
+    if not _may_serve_locally(service_peers.routing, route, cluster, region):
         del reachable[cluster]
     if route is None:
         return serialise_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
-    if unfit:
-        route = _replace_unfit_targets(route, reachable.keys() - unfit)
+    if unavailable_clusters:
+        route = _replace_unfit_targets(route, reachable.keys() - unavailable_clusters)
     if not all_fallbacks:
-        route = _limit_fallbacks(route, ways.routing, cluster, reachable, places)
-    serialised = _priorities_fast_path(route, cluster, reachable) if not ways.shares_doors else None
+        route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, localities)
+    serialised = (
+        _priorities_fast_path(route, cluster, reachable)
+        if not service_peers.has_duplicate_addresses
+        else None
+    )
     if serialised is not None:
         return serialised
     levels = _priorities(route, cluster, reachable)
-    return serialise_localities(deduplicate_addresses(levels) if ways.shares_doors else levels)
+    return serialise_localities(
+        deduplicate_addresses(levels) if service_peers.has_duplicate_addresses else levels
+    )
 
 
 def _may_serve_locally(routing: Routing, route: Route | None, cluster: ClusterName, region: str) -> bool:
@@ -204,14 +214,14 @@ def _priorities_fast_path(
         (target.cluster, target.weight, ShareReason(target.because.reason.value)) for target in route.targets
     ]
     try:
-        groups = [reachable[name].group(0, weight, reason) for name, weight, reason in targets]
-        groups += [reachable[name].in_turn[rank] for rank, name in enumerate(names, start=1)]
+        groups = [reachable[name].serialise(0, weight, reason) for name, weight, reason in targets]
+        groups += [reachable[name].as_fallback[rank] for rank, name in enumerate(names, start=1)]
     except KeyError:
         return None
     listed = cluster in names or cluster in [name for name, _, _ in targets]
     if not listed and cluster in reachable:
         groups.append(
-            reachable[cluster].group(len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster))
+            reachable[cluster].serialise(len(names) + 1, FULL_WEIGHT, _exclusion_reason(route, cluster))
         )
     return groups
 
@@ -227,18 +237,22 @@ def _priorities(
     ]
     levels: list[Sequence[WeightedLocality]] = [targets] if targets else []
     levels += [
-        (WeightedLocality(FULL_WEIGHT, reachable[fallback.cluster], _why(fallback.because.reason, rank)),)
+        (
+            WeightedLocality(
+                FULL_WEIGHT, reachable[fallback.cluster], _cached_share_reason(fallback.because.reason, rank)
+            ),
+        )
         for rank, fallback in enumerate(route.fallbacks, start=1)
         if fallback.cluster in reachable
     ]
     del levels[_MAX_LEVELS:]
-    if local is not None and local not in [share.place for level in levels for share in level]:
+    if local is not None and local not in [share.locality for level in levels for share in level]:
         levels.append((WeightedLocality(FULL_WEIGHT, local, _exclusion_reason(route, cluster)),))
     return levels
 
 
 @lru_cache(maxsize=1 << 10)
-def _why(reason: Reason, rank: int) -> ShareReason:
+def _cached_share_reason(reason: Reason, rank: int) -> ShareReason:
     """Return a cached `ShareReason`, which all fallbacks of one rank share."""
     return ShareReason(reason.value, rank)
 
@@ -266,18 +280,21 @@ def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
     }
 
 
-def make_peer_lookup(places: Places, doors: GatewaysByCluster) -> Peers:
+def make_peer_lookup(localities: Places, gateway_addresses: GatewaysByCluster) -> Peers:
     """Return a cached peer lookup for one plan. Most of its services use the same gateways."""
 
     @cache
-    def behind(cluster: ClusterName, serving: tuple[str, ...]) -> ClusterLocality | None:
-        cluster_gateways, locality = doors.get(cluster, ()), places.get(cluster) or Locality()
+    def find_peer(cluster: ClusterName, serving_gateways: tuple[str, ...]) -> ClusterLocality | None:
+        cluster_gateways, locality = gateway_addresses.get(cluster, ()), localities.get(cluster) or Locality()
         gateways = tuple(
-            address for name, addresses in cluster_gateways if name in serving for address in addresses
+            address
+            for name, addresses in cluster_gateways
+            if name in serving_gateways
+            for address in addresses
         )
         return peer_cluster_locality(cluster, locality.region, locality.zone, gateways) if gateways else None
 
-    return behind
+    return find_peer
 
 
 def _exclusion_reason(route: Route, cluster: ClusterName) -> ShareReason:

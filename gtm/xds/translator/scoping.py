@@ -77,7 +77,9 @@ class Scopes:
     @cached_property
     def used_by_patches(self) -> frozenset[ServiceKey]:
         """The services that EnvoyFilters call, such as an external authorizer."""
-        values = (patch.value for patch in self.catalog.shared.patches.ordered if patch.value is not None)
+        values = (
+            patch.value for patch in self.catalog.shared_patches.patches.ordered if patch.value is not None
+        )
         text = b" ".join(value.SerializeToString() for value in values)
         called_names = {name.decode() for name in _EGRESS_CLUSTER.findall(text)}
         # The length byte before a serialised string may look like its first character.
@@ -104,16 +106,16 @@ class ScopedCatalog:
     scopes: Scopes
     splits: SubsetSplits | None
 
-    def imports(self, whole: Imports, before: Imports | None) -> Imports:
+    def imports(self, all_imports: Imports, before: Imports | None) -> Imports:
         """Return the ServiceImports of the cluster. An exporter needs its own, which report conflicts."""
         resources = {
-            basis.name: whole.resources[basis.name]
-            for key, basis in whole.bases.items()
-            if basis.name in whole.resources
+            inputs.name: all_imports.resources[inputs.name]
+            for key, inputs in all_imports.inputs.items()
+            if inputs.name in all_imports.resources
             and (
                 key in self.visible
-                or self.scope.name in basis.reports
-                or (basis.service is None and self.scope.imports_namespace(key.namespace))
+                or self.scope.name in inputs.reports
+                or (inputs.service is None and self.scope.imports_namespace(key.namespace))
             )
         }
         return (
@@ -140,23 +142,19 @@ def scope_catalog(
         for key, declared in scopes.declarations.items()
         if not all(scope.why_hidden(declaration, is_exporter=key in exported) for declaration in declared)
     )
-    for_callers, public = (
-        _catalog_for_callers(scopes, scope, visible, before),
-        _public_services(scopes, scope),
-    )
+    for_callers = _catalog_for_callers(scopes, scope, visible, before)
+    public = _public_services(scopes, scope)
     findings = whole.findings
-    if conflict := _conflict(whole, for_callers):
+    if conflict := _conflicting_service(whole, for_callers):
         reason = f"it would change the protocol or session persistence of {conflict}"
-        for_callers, findings = (
-            whole,
-            (*findings, f"{cluster}: exportTo of rules is ignored, because {reason}"),
-        )
+        for_callers = whole
+        findings = (*findings, f"{cluster}: exportTo of rules is ignored, because {reason}")
     for_clients = public.union(*(_destinations(whole.services[key].service) for key in public))
     needed = for_clients.union(
         exported,
         visible,
         scopes.used_by_patches,
-        *(_destinations(for_callers.services[k].service) for k in visible),
+        *(_destinations(for_callers.services[key].service) for key in visible),
     )
     split = splits.hosts_in(cluster) if splits else {}
     caller_split = (
@@ -166,18 +164,22 @@ def scope_catalog(
     for key, parts in whole.services.items():
         if key in needed:
             caller_parts = for_callers.services[key]
-            hosts = _routes(
+            hosts = _scoped_virtual_hosts(
                 split.get(key, parts.hosts),
                 caller_split.get(key, caller_parts.hosts) if key in visible else None,
                 is_public=key in public,
             )
             tcp_listeners = tuple(
-                _entrance(listener, caller_listener if key in visible else None, is_public=key in public)
-                for listener, caller_listener in zip(parts.entrances, caller_parts.entrances, strict=True)
+                _scoped_tcp_listeners(
+                    listener, caller_listener if key in visible else None, is_public=key in public
+                )
+                for listener, caller_listener in zip(
+                    parts.tcp_listeners, caller_parts.tcp_listeners, strict=True
+                )
             )
             # Public clients share the egress clusters with local callers, and keep every DestinationRule.
             shared = parts if key in for_clients else _with_egress_clusters(parts, caller_parts)
-            services[key] = replace(shared, hosts=hosts, entrances=tcp_listeners)
+            services[key] = replace(shared, hosts=hosts, tcp_listeners=tcp_listeners)
     return ScopedCatalog(
         catalog=replace(_with_services(whole, services), findings=findings),
         scope=scope,
@@ -206,7 +208,7 @@ def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
-    public = {key for key, parts in services.items() if parts.hosts.guests}
+    public = {key for key, parts in services.items() if parts.hosts.attached}
     with_hosts = {key: hosts for key, parts in services.items() if (hosts := parts.service.hosts.public)}
     for key in with_hosts:
         spec = scopes.documents[key].spec
@@ -235,12 +237,14 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
             yield from (destination.service for destination in tcp_rule.destinations if destination.service)
 
 
-def _routes(hosts: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool) -> VirtualHosts:
+def _scoped_virtual_hosts(
+    hosts: VirtualHosts, for_callers: VirtualHosts | None, *, is_public: bool
+) -> VirtualHosts:
     egress = for_callers.egress if for_callers else b""
     return replace(hosts, egress=egress, public=hosts.public if is_public else b"")
 
 
-def _entrance(
+def _scoped_tcp_listeners(
     listener: TcpListenerParts, for_callers: TcpListenerParts | None, *, is_public: bool
 ) -> TcpListenerParts:
     caller_parts = for_callers or TcpListenerParts()
@@ -252,11 +256,11 @@ def _entrance(
 def _with_egress_clusters(parts: ServiceParts, source: ServiceParts) -> ServiceParts:
     if source is parts:
         return parts
-    egress = {variant.egress.name: variant.egress for variant in source.narrower}
+    egress = {variant.egress.name: variant.egress for variant in source.variants}
     variants = tuple(
-        replace(variant, egress=egress.get(variant.egress.name, variant.egress)) for variant in parts.narrower
+        replace(variant, egress=egress.get(variant.egress.name, variant.egress)) for variant in parts.variants
     )
-    return replace(parts, egress=source.egress, narrower=variants)
+    return replace(parts, egress=source.egress, variants=variants)
 
 
 def _catalog_for_callers(
@@ -279,17 +283,20 @@ def _catalog_for_callers(
     if (keys := frozenset(hidden)) not in scopes.without_rules:
         world = _without_rules(scopes.world, hidden)
         old, reports = (before.for_callers, before.reports) if before else (scopes.catalog, world.services)
-        scopes.without_rules[keys] = read_catalog(world, old, reports, scopes.catalog.clients.territory)
+        scopes.without_rules[keys] = read_catalog(
+            world, old, reports, scopes.catalog.client_localities.client_ranges
+        )
     return scopes.without_rules[keys]
 
 
-def _conflict(whole: Catalog, for_callers: Catalog) -> ServiceKey | None:
+def _conflicting_service(whole: Catalog, for_callers: Catalog) -> ServiceKey | None:
     """Return a service that would need other listeners or pinned clusters without the hidden rules."""
-    for key, parts in whole.services.items() if for_callers is not whole else ():
+    if for_callers is whole:
+        return None
+    for key, parts in whole.services.items():
         caller_parts = for_callers.services[key]
-        if len(caller_parts.entrances) != len(parts.entrances) or len(caller_parts.pinned) > len(
-            parts.pinned
-        ):
+        has_other_listeners = len(caller_parts.tcp_listeners) != len(parts.tcp_listeners)
+        if has_other_listeners or len(caller_parts.pinned_clusters) > len(parts.pinned_clusters):
             return key
     return None
 

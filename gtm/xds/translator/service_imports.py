@@ -45,7 +45,7 @@ class Imports:
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
     declared: frozenset[ClusterName] = frozenset()
     lost: frozenset[ClusterName] = frozenset()
-    bases: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
+    inputs: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
     services: Mapping[ServiceKey, Service] = field(default_factory=dict)
     reports: Mapping[ServiceKey, object] = field(default_factory=dict)
     endpoints: Mapping[ServiceKey, object] = field(default_factory=dict)
@@ -71,22 +71,23 @@ def next_imports(
     if same_clusters and services is before.services and world.endpoints is before.endpoints:
         changed = changed_keys(world.services, before.reports)
         if all(key in world.services for key in changed):
-            keys, inputs_by_service, resources = changed, dict(before.bases), dict(before.resources)
+            keys, inputs_by_service, resources = changed, dict(before.inputs), dict(before.resources)
     for key in keys:
         reports = world.services[key]
-        shards, policy = world.endpoints.get(key, _NO_SHARDS), services.get(key)
+        shards, service = world.endpoints.get(key, _NO_SHARDS), services.get(key)
         forbidden = frozenset(cluster for cluster in reports if forbids(key, cluster))
-        inputs = before.bases.get(key)
+        inputs = before.inputs.get(key)
         resource = before.resources.get(inputs.name) if inputs else None
         if (
             not same_clusters
             or inputs is None
-            or not (inputs.reports is reports and inputs.shards is shards and inputs.service is policy)
+            or not (inputs.reports is reports and inputs.shards is shards and inputs.service is service)
             or inputs.forbidden != forbidden
         ):
-            inputs = _ImportInputs(str(key), reports, shards, policy, forbidden)
-            rebuilt = _import(key, inputs, declared, lost, profiles)
-            resource = rebuilt if rebuilt is None or resource != rebuilt else resource
+            inputs = _ImportInputs(str(key), reports, shards, service, forbidden)
+            rebuilt = _build_import(key, inputs, declared, lost, profiles)
+            if rebuilt != resource:  # otherwise keep the object, which later steps compare by identity
+                resource = rebuilt
         inputs_by_service[key] = inputs
         if resource is not None:
             resources[resource.name] = resource
@@ -98,14 +99,14 @@ def next_imports(
         profiles=profiles,
         declared=declared,
         lost=lost,
-        bases=inputs_by_service,
+        inputs=inputs_by_service,
         services=services,
         reports=world.services,
         endpoints=world.endpoints,
     )
 
 
-def _import(
+def _build_import(
     key: ServiceKey,
     inputs: _ImportInputs,
     declared: frozenset[ClusterName],
@@ -144,8 +145,8 @@ def _import(
         internal_traffic_policy=oldest.internal_traffic_policy,
         traffic_distribution=oldest.traffic_distribution,
         conflicts=merged.conflicts,
-        direct=dict(_direct(inputs, exports, lost | inputs.forbidden)) if oldest.headless else {},
-        public=dict(_public(exports.keys() - lost, profiles)) if public else {},
+        direct=dict(_direct_endpoints(inputs, exports, lost | inputs.forbidden)) if oldest.headless else {},
+        public=dict(_public_gateways(exports.keys() - lost, profiles)) if public else {},
     )
     return make_import(key, service_import)
 
@@ -159,7 +160,7 @@ def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
             yield port.number, port.gateway_port
 
 
-def _direct(
+def _direct_endpoints(
     inputs: _ImportInputs, exports: Mapping[ClusterName, Export], lost: frozenset[ClusterName]
 ) -> Iterator[tuple[str, DirectEndpoints]]:
     for cluster in sorted(exports.keys() - lost):
@@ -173,13 +174,15 @@ def _direct(
         yield cluster, DirectEndpoints(ports=target_ports, endpoints=tuple(sorted(endpoints)))
 
 
-def _public(
+def _public_gateways(
     clusters: Iterable[ClusterName], profiles: Mapping[ClusterName, ClusterProfile]
 ) -> Iterator[tuple[str, tuple[PublicGatewayPort, ...]]]:
     """Yield each cluster's public gateway addresses. Invalid ones are skipped to protect other clusters."""
     for cluster in sorted(clusters):
+        if cluster not in profiles:
+            continue
         addresses_by_port: dict[int, set[str]] = {}
-        for gateway in profiles[cluster].gateways if cluster in profiles else ():
+        for gateway in profiles[cluster].gateways:
             port = gateway.ports.public
             addresses = [
                 address

@@ -43,6 +43,7 @@ from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import count_gateways, translate_services
+from gtm.xds.translator.availability import clusters_without, unserved_message
 from gtm.xds.translator.sidecars import FleetSidecars, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
 
@@ -53,13 +54,13 @@ Reports = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
 class SubsetOrPortParts:
     """The Envoy clusters for a subset of a service, an additional port, or both.
 
-    `subset` '' means all endpoints, and `port` 0 means the first port. `unfit` lists the exporters that are
-    known to have no healthy endpoint in the subset, or to lack the port.
+    `subset` '' means all endpoints, and `port` 0 means the first port. `unavailable_clusters` lists the
+    exporters that are known to have no healthy endpoint in the subset, or to lack the port.
     """
 
     subset: str
     port: int
-    unfit: frozenset[ClusterName]
+    unavailable_clusters: frozenset[ClusterName]
     egress: Resource
     local: Resource
 
@@ -71,10 +72,10 @@ class ServiceParts:
     - `name`: the service key as text. `declared_service`: the IR derived from the documents alone.
     - `peers`: the exporters that can be authenticated, sorted.
     - `egress`, `local`: the Envoy clusters for all peers and for local endpoints only.
-    - `entrances`: the non-HTTP entry points, by port. `narrower`: the subsets and additional ports.
-    - `secured`, `entered`: the JWT settings that listeners need for its ports and for its clients.
-    - `patches`: the patches already applied to these parts. `tally`: their results.
-    - `pinned`: the copies of the egress Envoy clusters that serve persistent sessions.
+    - `tcp_listeners`: the non-HTTP entry points, by port. `variants`: the subsets and additional ports.
+    - `jwt_policies`, `public_jwt_policies`: the JWT settings for its ports and for its public clients.
+    - `patches`: the patches already applied to these parts. `patch_results`: their results.
+    - `pinned_clusters`: the copies of the egress Envoy clusters that serve persistent sessions.
     """
 
     name: str
@@ -85,13 +86,13 @@ class ServiceParts:
     egress: Resource
     local: Resource
     hosts: VirtualHosts
-    secured: tuple[ServiceSecurity, ...]
-    entered: tuple[ServiceSecurity, ...]
-    entrances: tuple[TcpListenerParts, ...] = ()
-    narrower: tuple[SubsetOrPortParts, ...] = ()
+    jwt_policies: tuple[ServiceSecurity, ...]
+    public_jwt_policies: tuple[ServiceSecurity, ...]
+    tcp_listeners: tuple[TcpListenerParts, ...] = ()
+    variants: tuple[SubsetOrPortParts, ...] = ()
     patches: tuple[Patch, ...] = ()
-    tally: PatchResults = field(default_factory=PatchResults)
-    pinned: tuple[Resource, ...] = ()
+    patch_results: PatchResults = field(default_factory=PatchResults)
+    pinned_clusters: tuple[Resource, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -99,27 +100,28 @@ class Catalog:
     """The configuration that all assignments share. `services` is ordered.
 
     - `secrets`: the TLS validation contexts, by name.
-    - `callers`: the identities that an ingress accepts. `partners`: the trusted federation partners.
-    - `findings`: problems in documents. `idle`: subsets and ports that no cluster serves.
-    - `clients`: the client localities that public listeners distinguish.
-    - `shared`: the EnvoyFilter patches that apply to all services. `outcomes`: the skipped patches.
+    - `gateway_ids`: the identities that an ingress accepts. `partners`: the trusted federation partners.
+    - `findings`: problems in documents. `unserved_findings`: subsets and ports that no cluster serves.
+    - `client_localities`: the client localities that public listeners distinguish.
+    - `shared_patches`: the EnvoyFilter patches that apply to all services.
+    - `patch_problems`: the skipped patches.
     - `telemetry`: the listeners' telemetry settings. `routing`: each GlobalService's routing settings.
-    - `sources`, `memo`: the inputs, and the cached results for the next build.
+    - `inputs`, `memo`: the inputs, and the cached results for the next build.
     """
 
     services: Mapping[ServiceKey, ServiceParts]
-    places: Mapping[ClusterName, Locality]
-    anchors: GatewayTrustBundles
+    localities: Mapping[ClusterName, Locality]
+    trust_bundles: GatewayTrustBundles
     secrets: Mapping[str, Resource]
-    callers: tuple[str, ...]
+    gateway_ids: tuple[str, ...]
     partners: tuple[Partner, ...]
     findings: tuple[str, ...]
-    clients: CountedLocalities
-    idle: tuple[str, ...]
-    shared: SharedPatches
-    outcomes: tuple[PatchProblem, ...]
+    client_localities: CountedLocalities
+    unserved_findings: tuple[str, ...]
+    shared_patches: SharedPatches
+    patch_problems: tuple[PatchProblem, ...]
     telemetry: FleetTelemetry
-    sources: "CatalogInputs"
+    inputs: "CatalogInputs"
     memo: Memo
     identity: WorkloadIdentity | None = None
     sidecars: FleetSidecars | None = None
@@ -129,7 +131,7 @@ class Catalog:
     def forbids(self, service: ServiceKey, cluster: ClusterName) -> bool:
         """Return whether a service's policy forbids a cluster for all callers."""
         policy = self.routing[service].policy if service in self.routing else None
-        return policy is not None and policy.forbids(cluster, self.places.get(cluster, Locality()).region)
+        return policy is not None and policy.forbids(cluster, self.localities.get(cluster, Locality()).region)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -143,7 +145,7 @@ class CatalogInputs:
     created: Map[DocumentKey, int]
     bundles: Map[str, str]
     trust: Mapping[str, str]
-    gateways: int
+    gateway_count: int
     dns_only: frozenset[ClusterName] = frozenset()
 
 
@@ -160,41 +162,48 @@ def _dns_only_clusters(world: World) -> frozenset[ClusterName]:
 def read_catalog(
     world: World,
     before: Catalog | None = None,
-    seen: Reports | None = None,
-    territory: ClientAddressRanges | None = None,
+    previous_reports: Reports | None = None,
+    client_ranges: ClientAddressRanges | None = None,
 ) -> Catalog:
     """Build the catalog for `world`. Return `before` itself if nothing in it has changed.
 
-    `seen` holds the reports that `before` is valid for. `territory` is the result of a file-based client map.
+    `before` is valid for `previous_reports`. `client_ranges` is the result of a file-based client map.
     """
-    sources = CatalogInputs(
+    inputs = CatalogInputs(
         documents=world.documents,
         created=world.created,
         bundles=world.bundles,
         trust={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
-        gateways=count_gateways(world),
+        gateway_count=count_gateways(world),
         dns_only=_dns_only_clusters(world),
     )
     if before is None:
-        return _rebuild_catalog(world, sources, territory, None, set())
-    changed = set(_services_with_changed_exports(before, seen or {}, world.services))
-    if not _same_inputs(before, sources, territory):
-        return _rebuild_catalog(world, sources, territory, before, changed)
+        return _rebuild_catalog(world, inputs, client_ranges, None, set())
+    changed = set(_services_with_changed_exports(before, previous_reports or {}, world.services))
+    if not _same_inputs(before, inputs, client_ranges):
+        return _rebuild_catalog(world, inputs, client_ranges, before, changed)
     if not changed:
         return before
     services = dict(before.services)
     for key in changed:
-        services[key] = _parts(
-            services[key].declared_service, before.shared.patches, world, before.anchors, services[key]
+        services[key] = _build_service_parts(
+            services[key].declared_service,
+            before.shared_patches.patches,
+            world,
+            before.trust_bundles,
+            services[key],
         )
     return replace(
-        before, services=services, idle=_idle(services), outcomes=_outcomes(before.shared, services)
+        before,
+        services=services,
+        unserved_findings=_unserved_findings(services),
+        patch_problems=_patch_problems(before.shared_patches, services),
     )
 
 
 def _rebuild_catalog(
     world: World,
-    sources: CatalogInputs,
+    inputs: CatalogInputs,
     client_ranges: ClientAddressRanges | None,
     before: Catalog | None,
     changed: set[ServiceKey],
@@ -202,28 +211,30 @@ def _rebuild_catalog(
     """Rebuild the catalog. `changed` lists the services whose exports differ from `before`."""
     memo, bundles = before.memo.next_generation() if before else Memo(), read_gateway_trust_bundles(world)
     partners = read_partners(world.federations(), bundles.federated)
-    clients = read_client_localities(world.client_map(), client_ranges, before.clients if before else None)
+    clients = read_client_localities(
+        world.client_map(), client_ranges, before.client_localities if before else None
+    )
     ir_services, conflicts = translate_services(world, clients.localities, memo)
     untrusted = [
-        name for name in world.clusters() if name not in bundles.domains and name not in sources.dns_only
+        name for name in world.clusters() if name not in bundles.domains and name not in inputs.dns_only
     ]
     trust_findings = [
         f"{name}: excluded from all routes because it has no trust bundle" for name in untrusted
     ]
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
-    services = _all_parts(
+    services = _build_all_service_parts(
         map(plugins.close_passthrough, ir_services), patches, world, bundles, before, changed
     )
-    jwt_policies = [security for parts in services.values() for security in parts.secured]
-    public_jwt = [security for parts in services.values() for security in parts.entered]
+    jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
+    public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
     shared = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
     return Catalog(
         services=services,
-        places={name: _place(document) for name, document in world.clusters().items()},
-        anchors=bundles,
+        localities={name: _locality_of(document) for name, document in world.clusters().items()},
+        trust_bundles=bundles,
         secrets=memo.call("", _validators, bundles, partners),
-        callers=bundles.gateways,
+        gateway_ids=bundles.gateways,
         partners=partners,
         findings=(
             *bundles.findings,
@@ -231,12 +242,12 @@ def _rebuild_catalog(
             *trust_findings,
             *([clients.finding] if clients.finding else []),
         ),
-        clients=clients,
-        idle=_idle(services),
-        shared=shared,
-        outcomes=_outcomes(shared, services),
+        client_localities=clients,
+        unserved_findings=_unserved_findings(services),
+        shared_patches=shared,
+        patch_problems=_patch_problems(shared, services),
         telemetry=_read_telemetry(world, ir_services),
-        sources=sources,
+        inputs=inputs,
         memo=memo,
         identity=world.workload_identity(),
         sidecars=read_sidecars(world, memo),
@@ -245,20 +256,18 @@ def _rebuild_catalog(
     )
 
 
-def _all_parts(
+def _build_all_service_parts(
     ir_services: Iterable[Service],
     patches: Patches,
     world: World,
-    anchors: GatewayTrustBundles,
+    trust_bundles: GatewayTrustBundles,
     before: Catalog | None,
     changed: set[ServiceKey],
 ) -> dict[ServiceKey, ServiceParts]:
     known: Mapping[ServiceKey, ServiceParts] = before.services if before else {}
-    if before is not None and before.callers != anchors.gateways:
-        known, changed = (
-            {key: parts for key, parts in known.items() if parts.service.is_http_only},
-            set(known),
-        )
+    if before is not None and before.gateway_ids != trust_bundles.gateways:
+        changed = set(known)
+        known = {key: parts for key, parts in known.items() if parts.service.is_http_only}
     services = {}
     for service in ir_services:
         parts = known.get(key := service.key)
@@ -267,35 +276,39 @@ def _all_parts(
             or key in changed
             or (parts.declared_service, parts.patches) != (service, patches.of(key))
         ):
-            parts = _parts(service, patches, world, anchors, parts)
+            parts = _build_service_parts(service, patches, world, trust_bundles, parts)
         services[key] = parts
     return services
 
 
-def _idle(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
+def _unserved_findings(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
     return tuple(
         f"{key}: {message}"
         for key, parts in services.items()
-        if parts.narrower
-        for message in _missing(parts)
+        if parts.variants
+        for message in _unserved_messages(parts)
     )
 
 
-def _outcomes(shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]) -> tuple[PatchProblem, ...]:
-    return patch_problems(shared.patches, [shared.tally, *(parts.tally for parts in services.values())])
+def _patch_problems(
+    shared: SharedPatches, services: Mapping[ServiceKey, ServiceParts]
+) -> tuple[PatchProblem, ...]:
+    return patch_problems(
+        shared.patches, [shared.tally, *(parts.patch_results for parts in services.values())]
+    )
 
 
-def _same_inputs(before: Catalog, sources: CatalogInputs, ranges: ClientAddressRanges | None) -> bool:
+def _same_inputs(before: Catalog, inputs: CatalogInputs, ranges: ClientAddressRanges | None) -> bool:
     """Return whether documents, bundles and the gateway count are unchanged. Exporters are not compared."""
-    old = before.sources
-    same = before.clients.territory is ranges and old.gateways == sources.gateways
+    old = before.inputs
+    same = before.client_localities.client_ranges is ranges and old.gateway_count == inputs.gateway_count
     return (
         same
-        and old.trust == sources.trust
-        and old.dns_only == sources.dns_only
-        and old.documents is sources.documents
-        and old.created is sources.created
-        and old.bundles is sources.bundles
+        and old.trust == inputs.trust
+        and old.dns_only == inputs.dns_only
+        and old.documents is inputs.documents
+        and old.created is inputs.created
+        and old.bundles is inputs.bundles
     )
 
 
@@ -306,62 +319,31 @@ def _read_telemetry(world: World, services: Iterable[Service]) -> FleetTelemetry
     return fleet_telemetry(world.telemetries(), providers, distinct.values())
 
 
-def _missing(parts: ServiceParts) -> Iterator[str]:
+def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
     """Yield a message for each subset or port of the service that no cluster has."""
-    for variant in parts.narrower:
-        if message := _lack(variant.subset, variant.port, variant.unfit, parts.exporters):
+    for variant in parts.variants:
+        if message := unserved_message(
+            variant.subset, variant.port, variant.unavailable_clusters, parts.exporters
+        ):
             yield message
-
-
-def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> str:
-    """Return a message if no exporter has this subset or port, or '' if one has it or may have it."""
-    return _lack(subset, port, _unfit(subset, port, reports), frozenset(reports))
-
-
-def _lack(subset: str, port: int, unfit: frozenset[ClusterName], exporters: frozenset[ClusterName]) -> str:
-    if not exporters or unfit != exporters or (subset and port):
-        return ""
-    if subset:
-        return f"subset {subset} has no healthy endpoint in any cluster"
-    return f"no cluster's endpoints have port {port}"
 
 
 def _services_with_changed_exports(
     before: Catalog, previous: Reports, current: Reports
 ) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
-    for key in changed_keys(current, previous) if previous else before.services:
+    candidates = changed_keys(current, previous) if previous else before.services
+    for key in candidates:
         parts, reports = before.services.get(key), current.get(key)
         if parts is not None and (
             parts.exporters != frozenset(reports or ())
             or any(
-                variant.unfit != _unfit(variant.subset, variant.port, reports or {})
-                for variant in parts.narrower
+                variant.unavailable_clusters != clusters_without(variant.subset, variant.port, reports or {})
+                for variant in parts.variants
             )
             or parts.service.has_multi_port_endpoints != _has_several_ports(parts.service, reports or {})
         ):
             yield key
-
-
-def _unfit(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> frozenset[ClusterName]:
-    """Return the clusters that report the subset with no healthy endpoint, or report only other ports.
-
-    A cluster that reports nothing about subsets or ports stays in rotation.
-    """
-    return frozenset(
-        name
-        for name, report in reports.items()
-        if (subset and _is_idle(subset, report)) or (port and _lacks(port, report))
-    )
-
-
-def _is_idle(subset: str, report: ServiceReport) -> bool:
-    healthy_counts = [locality.healthy for locality in report.localities if locality.subset == subset]
-    return bool(healthy_counts) and not any(healthy_counts)
-
-
-def _lacks(port: int, report: ServiceReport) -> bool:
-    return bool(report.ports) and all(reported.port != port for reported in report.ports)
 
 
 def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceReport]) -> bool:
@@ -369,11 +351,11 @@ def _has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceRe
     return len(service.ports) > 1 or any(len(report.ports) > 1 for report in reports.values())
 
 
-def _parts(
+def _build_service_parts(
     declared_service: Service,
     patches: Patches,
     world: World,
-    anchors: GatewayTrustBundles,
+    trust_bundles: GatewayTrustBundles,
     before: ServiceParts | None,
 ) -> ServiceParts:
     reports = world.services.get(declared_service.key, Map())
@@ -383,12 +365,19 @@ def _parts(
         if _has_several_ports(declared_service, reports)
         else declared_service
     )
-    peers = tuple(sorted(anchors.domains.keys() & exporters))
-    unfit = {(subset, port): _unfit(subset, port, reports) for subset, port in _subsets_and_ports(service)}
+    peers = tuple(sorted(trust_bundles.domains.keys() & exporters))
+    unavailable = {
+        (subset, port): clusters_without(subset, port, reports)
+        for subset, port in _subsets_and_ports(service)
+    }
     own_patches = patches.of(service.key)
     if before is not None and before.service == service and before.patches == own_patches:
         same = before.exporters == exporters and before.peers == peers
-        if same and {(variant.subset, variant.port): variant.unfit for variant in before.narrower} == unfit:
+        if (
+            same
+            and {(variant.subset, variant.port): variant.unavailable_clusters for variant in before.variants}
+            == unavailable
+        ):
             return before
     if before is not None and before.service == service and not before.patches:
         hosts = before.hosts
@@ -405,37 +394,39 @@ def _parts(
         egress=egress,
         local=local,
         hosts=hosts,
-        secured=tuple(port.security.requests for port in service.ports if port.security.requests.jwt_issuers),
-        entered=public_jwt_policies(service),
-        entrances=tuple(
-            build_tcp_listeners(service, port, anchors.gateways)
+        jwt_policies=tuple(
+            port.security.requests for port in service.ports if port.security.requests.jwt_issuers
+        ),
+        public_jwt_policies=public_jwt_policies(service),
+        tcp_listeners=tuple(
+            build_tcp_listeners(service, port, trust_bundles.gateways)
             for port in service.ports
             if port.proxies_connections
         ),
-        narrower=tuple(_narrower_parts(service, peers, unfit)),
+        variants=tuple(_build_variants(service, peers, unavailable)),
     )
-    parts = _patched(parts, own_patches, patches.targets[service.key]) if own_patches else parts
+    parts = _apply_patches(parts, own_patches, patches.targets[service.key]) if own_patches else parts
     return _with_pinned_clusters(parts) if service.session_persistence.sessions else parts
 
 
 def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
-    originals, fleet = (
-        (parts.egress, *(variant.egress for variant in parts.narrower)),
-        parts.service.session_persistence.clusters,
-    )
+    originals = (parts.egress, *(variant.egress for variant in parts.variants))
+    fleet = parts.service.session_persistence.clusters
     pinned = (copy for cluster in originals for copy in session_persistence.pinned_clusters(cluster, fleet))
-    return replace(parts, pinned=tuple(pinned))
+    return replace(parts, pinned_clusters=tuple(pinned))
 
 
-def _narrower_parts(
+def _build_variants(
     service: Service,
     peers: tuple[ClusterName, ...],
-    unfit: Mapping[tuple[str, int], frozenset[ClusterName]],
+    unavailable: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortParts]:
     ports = {port.id: port for port in service.ports}
-    for (subset, port_id), unfit_clusters in unfit.items():
+    for (subset, port_id), unavailable_clusters in unavailable.items():
         egress, local = clusters.build_egress_and_local_clusters(service, ports[port_id], peers, subset)
-        yield SubsetOrPortParts(subset=subset, port=port_id, unfit=unfit_clusters, egress=egress, local=local)
+        yield SubsetOrPortParts(
+            subset=subset, port=port_id, unavailable_clusters=unavailable_clusters, egress=egress, local=local
+        )
 
 
 def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
@@ -447,10 +438,10 @@ def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
             yield subset, port.id
 
 
-def _patched(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
+def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
     results = PatchResults()
 
-    def amended(resource: Resource, port: int = 0) -> Resource:
+    def patched_cluster(resource: Resource, port: int = 0) -> Resource:
         return patch_cluster(resource, target.for_port(port or target.port), patches, results)
 
     # All ports share the virtual hosts, so a patch for only an additional port cannot apply to them.
@@ -459,38 +450,38 @@ def _patched(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarge
 
     return replace(
         parts,
-        egress=amended(parts.egress),
-        local=amended(parts.local),
+        egress=patched_cluster(parts.egress),
+        local=patched_cluster(parts.local),
         hosts=patch_virtual_hosts(parts.hosts, first_port, on_hosts, results),
-        narrower=tuple(
+        variants=tuple(
             replace(
                 variant,
-                egress=amended(variant.egress, variant.port),
-                local=amended(variant.local, variant.port),
+                egress=patched_cluster(variant.egress, variant.port),
+                local=patched_cluster(variant.local, variant.port),
             )
-            for variant in parts.narrower
+            for variant in parts.variants
         ),
         patches=patches,
-        tally=results,
+        patch_results=results,
     )
 
 
-def _place(document: Cluster) -> Locality:
+def _locality_of(document: Cluster) -> Locality:
     locality = document.spec.locality
     return Locality(locality.region, locality.zone, locality.sub_zone)
 
 
-def _validators(anchors: GatewayTrustBundles, partners: Iterable[Partner]) -> dict[str, Resource]:
+def _validators(trust_bundles: GatewayTrustBundles, partners: Iterable[Partner]) -> dict[str, Resource]:
     validators = [
         secrets.validator(
-            names.peer_trust(name), {domain: anchors.pem[domain]}, [names.gateway_id(domain, name)]
+            names.peer_trust(name), {domain: trust_bundles.pem[domain]}, [names.gateway_id(domain, name)]
         )
-        for name, domain in anchors.domains.items()
+        for name, domain in trust_bundles.domains.items()
     ]
-    if anchors.pem:
-        validators.append(secrets.validator(names.INGRESS_TRUST, anchors.pem))
-    if anchors.domains:
-        gateways = {domain: anchors.pem[domain] for domain in anchors.domains.values()}
-        validators.append(secrets.validator(names.GATEWAY_TRUST, gateways, anchors.gateways))
+    if trust_bundles.pem:
+        validators.append(secrets.validator(names.INGRESS_TRUST, trust_bundles.pem))
+    if trust_bundles.domains:
+        gateways = {domain: trust_bundles.pem[domain] for domain in trust_bundles.domains.values()}
+        validators.append(secrets.validator(names.GATEWAY_TRUST, gateways, trust_bundles.gateways))
     validators += partner_validators(partners)
     return {resource.name: resource for resource in validators}

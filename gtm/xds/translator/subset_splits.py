@@ -45,7 +45,9 @@ class SubsetSplits:
             )
             if weights:
                 if (key, weights) not in self._built:
-                    self._built[key, weights] = _build(self.catalog, self.catalog.services[key], weights)
+                    self._built[key, weights] = _build_split_hosts(
+                        self.catalog, self.catalog.services[key], weights
+                    )
                 hosts[key] = self._built[key, weights]
         return hosts
 
@@ -61,11 +63,11 @@ def read_subset_splits(catalog: Catalog, plan: RoutingPlan, before: SubsetSplits
                 splits[key] = possible
     if before is not None and before.catalog is catalog and before.splits == splits:
         return before
-    affected = {
-        key: targets
-        for key, parts in (catalog.services.items() if splits else ())
-        if (targets := tuple(sorted(_destinations(parts.service) & splits.keys())))
-    }
+    affected = {}
+    if splits:
+        for key, parts in catalog.services.items():
+            if targets := _destinations(parts.service) & splits.keys():
+                affected[key] = tuple(sorted(targets))
     return SubsetSplits(catalog=catalog, splits=splits, affected=affected)
 
 
@@ -83,14 +85,14 @@ def _destinations(service: Service) -> set[ServiceKey]:
     return {service.key, *(destination.service for destination in destinations if destination.service)}
 
 
-def _build(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHosts:
+def _build_split_hosts(catalog: Catalog, parts: ServiceParts, weights: Weights) -> VirtualHosts:
     service = parts.service
     hosts = build_virtual_hosts(
         service.with_ports(_split_port(service, port, weights) for port in service.ports)
     )
     if not parts.patches:
         return hosts
-    target = catalog.shared.patches.targets[service.key]
+    target = catalog.shared_patches.patches.targets[service.key]
     first_port = target.for_port(target.port)
     patches = [patch for patch in parts.patches if patch.covers(first_port)]
     return patch_virtual_hosts(hosts, first_port, patches, PatchResults())

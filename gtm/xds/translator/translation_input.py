@@ -28,15 +28,15 @@ from gtm.xds.translator.subset_splits import SubsetSplits, read_subset_splits
 class TranslationInput:
     """The input for building assignments: one plan and the configuration that all clusters share.
 
-    A service's `ways` stays the same object while its shares are unchanged for all callers. `drained` lists
-    the clusters that an operator has fully drained.
+    An entry of `service_peers` stays the same object while its shares are unchanged for all callers.
+    `drained` lists the clusters that an operator has fully drained.
     """
 
     catalog: Catalog
     reports: Reports
     plan: RoutingPlan
-    doors: GatewaysByCluster
-    ways: Mapping[ServiceKey, ServicePeers]
+    gateway_addresses: GatewaysByCluster
+    service_peers: Mapping[ServiceKey, ServicePeers]
     drained: frozenset[ClusterName]
     imports: Imports
     splits: SubsetSplits | None = None
@@ -52,13 +52,15 @@ class TranslationInput:
         """
         if before.token not in self._replanned:
             self._replanned[before.token] = (
-                sorted(changed_keys(self.ways, before.ways)) if _same_config(before, self) else None
+                sorted(changed_keys(self.service_peers, before.service_peers))
+                if _same_config(before, self)
+                else None
             )
         return self._replanned[before.token]
 
 
 def _same_config(before: TranslationInput, after: TranslationInput) -> bool:
-    old, new = before.imports.bases, after.imports.bases
+    old, new = before.imports.inputs, after.imports.inputs
     return (
         before.catalog is after.catalog
         and before.scopes is after.scopes
@@ -77,27 +79,27 @@ def prepare_translation(
     world: World,
     plan: RoutingPlan,
     before: TranslationInput | None = None,
-    territory: ClientAddressRanges | None = None,
+    client_ranges: ClientAddressRanges | None = None,
 ) -> TranslationInput:
     """Prepare the translation input for a plan. Parts that are unchanged from `before` keep their identity.
 
-    `territory` is the result of a file-based client map.
+    `client_ranges` is the result of a file-based client map.
     """
     gateways = (
-        before.doors
+        before.gateway_addresses
         if before and before.plan.clusters == plan.clusters
         else gateway_addresses_by_cluster(plan)
     )
     catalog = read_catalog(
-        world, before.catalog if before else None, before.reports if before else {}, territory
+        world, before.catalog if before else None, before.reports if before else {}, client_ranges
     )
-    gateways = before.doors if before and before.doors == gateways else gateways
+    gateways = before.gateway_addresses if before and before.gateway_addresses == gateways else gateways
     return TranslationInput(
         catalog=catalog,
         reports=world.services,
         plan=plan,
-        doors=gateways,
-        ways=_resolve_peers(catalog, plan, gateways, before),
+        gateway_addresses=gateways,
+        service_peers=_resolve_peers(catalog, plan, gateways, before),
         drained=fully_drained_clusters(world, plan.plan_time),
         splits=read_subset_splits(catalog, plan, before.splits if before else None),
         scopes=before.scopes if before and before.catalog is catalog else Scopes(world, catalog),
@@ -106,7 +108,7 @@ def prepare_translation(
             before.imports.services
             if before and before.catalog is catalog
             else {key: parts.service for key, parts in catalog.services.items()},
-            frozenset(catalog.places),
+            frozenset(catalog.localities),
             frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
             before.imports if before else Imports(),
             catalog.forbids,
@@ -115,15 +117,19 @@ def prepare_translation(
 
 
 def _resolve_peers(
-    catalog: Catalog, plan: RoutingPlan, doors: GatewaysByCluster, before: TranslationInput | None
+    catalog: Catalog, plan: RoutingPlan, gateway_addresses: GatewaysByCluster, before: TranslationInput | None
 ) -> dict[ServiceKey, ServicePeers]:
     """Resolve each service's peers, reusing the results in `before` whose inputs are unchanged."""
-    reusable = before if before is not None and before.catalog.places == catalog.places else None
-    old, known = (reusable.ways, reusable.catalog.services) if reusable is not None else ({}, {})
+    reusable = before if before is not None and before.catalog.localities == catalog.localities else None
+    old, known = (reusable.service_peers, reusable.catalog.services) if reusable is not None else ({}, {})
     moved: set[ClusterName] = set()
-    if reusable is not None and reusable.doors is not doors:
-        moved = {name for name in {*reusable.doors, *doors} if reusable.doors.get(name) != doors.get(name)}
-    peers, find_peer = {}, make_peer_lookup(catalog.places, doors)
+    if reusable is not None and reusable.gateway_addresses is not gateway_addresses:
+        moved = {
+            name
+            for name in {*reusable.gateway_addresses, *gateway_addresses}
+            if reusable.gateway_addresses.get(name) != gateway_addresses.get(name)
+        }
+    peers, find_peer = {}, make_peer_lookup(catalog.localities, gateway_addresses)
     keys: Iterable[ServiceKey] = catalog.services
     if reusable is not None and reusable.catalog is catalog and not moved:
         peers, keys = dict(old), map(ServiceKey.parse, changed_keys(plan.services, reusable.plan.services))
@@ -148,8 +154,8 @@ def _resolve_peers(
 def clusters_that_lost_a_target(before: TranslationInput, after: TranslationInput) -> frozenset[ClusterName]:
     """Return the clusters whose routes lost a target. They get their new assignments first."""
     sources = set()
-    for key in changed_keys(after.ways, before.ways):
-        old, new = before.ways.get(key), after.ways.get(key)
+    for key in changed_keys(after.service_peers, before.service_peers):
+        old, new = before.service_peers.get(key), after.service_peers.get(key)
         if old is None or new is None or old.planned is None or new.planned is None:
             continue
         for old_route, new_route in zip(old.planned.routes, new.planned.routes, strict=False):

@@ -52,13 +52,13 @@ class WasmPlugins:
     by_service: Mapping[ServiceKey, _Plugins] = field(default_factory=dict)
     public: _Plugins = _NONE
 
-    def listener(self, resource: Resource, memo: Memo) -> Resource:
+    def add_to_listener(self, resource: Resource, memo: Memo) -> Resource:
         """Return the listener with the plugins' filters."""
         if not self.ordered or resource.name not in set(ListenerName):
             return resource
         return memo.call(resource.name, _add_filters, resource, self)
 
-    def routing(self, resource: Resource) -> Resource:
+    def enable_in_routes(self, resource: Resource) -> Resource:
         """Return the route configuration with the plugins enabled."""
         if not self.by_service:
             return resource
@@ -101,7 +101,7 @@ def read_wasm_plugins(world: World, memo: Memo) -> WasmPlugins:
     if not world.documents_of(WasmPlugin):
         return _NO_PLUGINS
     by_kind = DocumentsByKind(world, memo)
-    documents = memo.call("", _in_order, by_kind.of(WasmPlugin))
+    documents = memo.call("", _sort_plugins, by_kind.of(WasmPlugin))
     index = memo.call("plugins", by_target, documents)
     selected = {
         service.service: tuple(plugin.key for plugin in plugins)
@@ -111,7 +111,7 @@ def read_wasm_plugins(world: World, memo: Memo) -> WasmPlugins:
     return memo.call("", _assemble, documents, selected)
 
 
-def _in_order(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
+def _sort_plugins(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
     return sorted(
         documents, key=lambda plugin: (_PHASES.index(plugin.spec.phase), -plugin.spec.priority, plugin.key)
     )
@@ -162,7 +162,7 @@ def _add_filters(resource: Resource, plugins: WasmPlugins) -> Resource:
         for phase, plugin in plugins.ordered:
             if plugin in always or plugin in scoped:
                 placeholder = wasm.build_placeholder(plugin, disabled=plugin in scoped)
-                manager.http_filters.insert(_position(manager, phase), placeholder)
+                manager.http_filters.insert(_end_of_phase(manager, phase), placeholder)
         for _, plugin in plugins.ordered:
             if plugin in scoped and not plugin.fails_open:
                 manager.http_filters.insert(len(manager.http_filters) - 1, wasm.build_guard(plugin))
@@ -175,7 +175,7 @@ def _serves_own_gateways(manager: HttpConnectionManager) -> bool:
     return any(http_filter.name == CALLERS_FILTER for http_filter in manager.http_filters)
 
 
-def _position(manager: HttpConnectionManager, phase: str) -> int:
+def _end_of_phase(manager: HttpConnectionManager, phase: str) -> int:
     """Return the index at which a phase ends. The last phases end before the router."""
     access = (ACCESS_FILTER, *(http_filter.name for http_filter in rbac_rewrites.build_rewrite_filters()))
     following = {"AUTHN": (JWT_FILTER, *access), "AUTHZ": access}.get(phase, ())
@@ -203,13 +203,15 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -
     uniform = all(cluster_plugins == host_plugins for cluster_plugins in needed.values())
     # Envoy chooses the filters before JWT claims are known, and the claims can then select any route.
     shared = all_needed if uniform or any(route.match.dynamic_metadata for route in host.routes) else _NONE
-    _configure(host, shared, _NONE)
+    _set_filter_configs(host, shared, _NONE)
+    if shared:
+        return True
     guarded = _fail_closed(all_needed)
-    for route in () if shared else host.routes:
+    for route in host.routes:
         enabled = []
-        for name, target in _targets(route):
+        for name, target in _route_targets(route):
             enabled.append(needed.get(name, _NONE))
-            _configure(target, enabled[-1], guarded - enabled[-1])
+            _set_filter_configs(target, enabled[-1], guarded - enabled[-1])
         # A mirrored request bypasses the filters of its destination.
         mirrors = route.route.request_mirror_policies
         for index in reversed(range(len(mirrors))):
@@ -220,13 +222,15 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always: _Plugins) -
     return True
 
 
-def _targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteTarget]]:
+def _route_targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteTarget]]:
     """Return a route's weighted clusters, or else the route itself, each with its Envoy cluster or ''."""
     weighted = route.route.weighted_clusters.clusters
     return [(cluster.name, cluster) for cluster in weighted] or [(route.route.cluster, route)]
 
 
-def _configure(target: VirtualHost | rbac_rewrites.RouteTarget, enabled: _Plugins, skipped: _Plugins) -> None:
+def _set_filter_configs(
+    target: VirtualHost | rbac_rewrites.RouteTarget, enabled: _Plugins, skipped: _Plugins
+) -> None:
     for plugin in enabled:
         target.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))
     for plugin in skipped:

@@ -45,7 +45,7 @@ def catalog_of(text):
 def host_of(text, name, build=build_egress_routes):
     catalog = catalog_of(text)
     resource = build([each.hosts for each in catalog.services.values()], "eu")
-    return read_table(catalog.plugins.routing(resource)).hosts[name]
+    return read_table(catalog.plugins.enable_in_routes(resource)).hosts[name]
 
 
 @pytest.mark.parametrize(

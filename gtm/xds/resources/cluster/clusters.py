@@ -48,9 +48,11 @@ _UNACKNOWLEDGED_MS = 4000
 def build_egress_and_local_clusters(
     service: Service, port: Port, peers: Sequence[ClusterName], subset: str = ""
 ) -> tuple[Resource, Resource]:
-    base, base_copy = _base(service, port, subset), cluster_pb2.Cluster()
+    base, base_copy = _build_base_cluster(service, port, subset), cluster_pb2.Cluster()
     base_copy.CopyFrom(base)
-    return _egress(base, service, port, peers, subset), _local(base_copy, service, port, subset)
+    return _build_egress_cluster(base, service, port, peers, subset), _build_local_cluster(
+        base_copy, service, port, subset
+    )
 
 
 def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
@@ -60,7 +62,7 @@ def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
     return names.local_tcp_cluster(service.key, port.number, subset)
 
 
-def _egress(
+def _build_egress_cluster(
     cluster: cluster_pb2.Cluster, service: Service, port: Port, peers: Sequence[ClusterName], subset: str
 ) -> Resource:
     """Build the cluster that holds the local endpoints and the gateways of all peers.
@@ -90,7 +92,7 @@ def _egress(
         )
         return make_resource(CLUSTER, name, cluster)
     # An HTTP request names its service. Other protocols name it in the SNI.
-    protocols = ("h2",) if _speaks_http2(port, subset) else ()
+    protocols = ("h2",) if _uses_http2(port, subset) else ()
     host = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
     cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
@@ -137,7 +139,7 @@ def _peer_socket_match(peer: ClusterName, protocols: tuple[str, ...], host: str)
     return bytes(cluster.SerializeToString())
 
 
-def _local(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> Resource:
+def _build_local_cluster(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> Resource:
     """Build the cluster of local endpoints, which the ingress listener routes to."""
     name = local_cluster_name(service, port, subset)
     cluster.name = name
@@ -151,7 +153,7 @@ def _tls(port: Port, subset: str) -> ClientTlsPart | None:
     return port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
 
 
-def _speaks_http2(port: Port, subset: str) -> bool:
+def _uses_http2(port: Port, subset: str) -> bool:
     return port.protocol == "http" and destination_rule.speaks_http2(
         port.backend.endpoint_policy(subset), port.backend.use_http2
     )
@@ -160,18 +162,18 @@ def _speaks_http2(port: Port, subset: str) -> bool:
 def _protocols(port: Port, subset: str) -> transport_socket.Protocols:
     if port.protocol != "http":
         return ()
-    return ("h2",) if _speaks_http2(port, subset) else ("http/1.1",)
+    return ("h2",) if _uses_http2(port, subset) else ("http/1.1",)
 
 
 class EndpointSelector(NamedTuple):
     """The labels and service port that select the endpoints of an Envoy cluster.
 
-    `port` is 0 if there is only one. Unless `further` is set it is the first, which every endpoint serves.
+    `port` is 0 if there is only one. Every endpoint serves the first port, but may lack an additional one.
     """
 
     labels: Mapping[str, str]
     port: int
-    further: bool
+    is_additional_port: bool
 
 
 @lru_cache(maxsize=1 << 12)
@@ -182,7 +184,7 @@ def endpoint_selector_of(body: bytes) -> EndpointSelector:
     return EndpointSelector(
         labels={key: value.string_value for key, value in labels.items()},
         port=int(port["number"].number_value),
-        further=port["further"].bool_value,
+        is_additional_port=port["further"].bool_value,
     )
 
 
@@ -207,9 +209,9 @@ def _default_cluster(*, fail_open: bool) -> bytes:
     return bytes(cluster.SerializeToString())
 
 
-def _base(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
+def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster.FromString(_default_cluster(fail_open=port.backend.fail_open))
-    rule, http2 = port.backend.endpoint_policy(subset), _speaks_http2(port, subset)
+    rule, http2 = port.backend.endpoint_policy(subset), _uses_http2(port, subset)
     is_external = port.backend.external_endpoints is not None
     if is_external:
         service_entries.set_external_connect_timeout(cluster)
@@ -234,7 +236,9 @@ def _base(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
             settings = cluster.metadata.filter_metadata[names.CONCURRENCY_METADATA].fields["settings"]
             settings.string_value = port.backend.adaptive_concurrency.model_dump_json(exclude_none=True)
         if is_external:
-            service_entries.strip_internal_headers(options, caller=service.callers.workload_trust is not None)
+            service_entries.strip_internal_headers(
+                options, strip_caller_id=service.callers.workload_trust is not None
+            )
             wildcard_hosts.require_requested_name(options, service, port, subset)
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     if service.has_multi_port_endpoints:
@@ -289,5 +293,8 @@ def explicit_http_options(*, http2: bool) -> http_protocol_options_pb2.HttpProto
     # Envoy rejects `auto_config` in a cluster that also has a plaintext transport socket match.
     options = http_protocol_options_pb2.HttpProtocolOptions()
     explicit = options.explicit_http_config
-    (explicit.http2_protocol_options if http2 else explicit.http_protocol_options).SetInParent()
+    if http2:
+        explicit.http2_protocol_options.SetInParent()
+    else:
+        explicit.http_protocol_options.SetInParent()
     return options

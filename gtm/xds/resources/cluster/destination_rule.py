@@ -68,29 +68,31 @@ def apply_http_options(
             ping.timeout.CopyFrom(seconds(http.http2_keep_alive.timeout))
 
 
-def hash_policies(part: ConsistentHashPart | None) -> list[route_components_pb2.RouteAction.HashPolicy]:
+def hash_policies(settings: ConsistentHashPart | None) -> list[route_components_pb2.RouteAction.HashPolicy]:
     """Return the route hash policies for consistent hashing, or [] if it is not configured."""
-    if part is None:
+    if settings is None:
         return []
     policy_type = route_components_pb2.RouteAction.HashPolicy
-    if part.http_header_name is not None:
-        return [policy_type(header=policy_type.Header(header_name=part.http_header_name))]
-    if part.http_query_parameter_name is not None:
-        return [policy_type(query_parameter=policy_type.QueryParameter(name=part.http_query_parameter_name))]
-    if part.http_cookie is not None:
-        cookie = policy_type.Cookie(name=part.http_cookie.name, path=part.http_cookie.path or "")
-        if part.http_cookie.ttl is not None:
-            cookie.ttl.CopyFrom(seconds(part.http_cookie.ttl))
-        for attribute in part.http_cookie.attributes:
+    if settings.http_header_name is not None:
+        return [policy_type(header=policy_type.Header(header_name=settings.http_header_name))]
+    if settings.http_query_parameter_name is not None:
+        return [
+            policy_type(query_parameter=policy_type.QueryParameter(name=settings.http_query_parameter_name))
+        ]
+    if settings.http_cookie is not None:
+        cookie = policy_type.Cookie(name=settings.http_cookie.name, path=settings.http_cookie.path or "")
+        if settings.http_cookie.ttl is not None:
+            cookie.ttl.CopyFrom(seconds(settings.http_cookie.ttl))
+        for attribute in settings.http_cookie.attributes:
             cookie.attributes.add(name=attribute.name, value=attribute.value)
         return [policy_type(cookie=cookie)]
     return [policy_type(connection_properties=policy_type.ConnectionProperties(source_ip=True))]
 
 
-def speaks_http2(policy: EndpointPolicyPart, otherwise: bool) -> bool:
-    """Return whether endpoints use HTTP/2. `otherwise` is the default from the service's protocol."""
+def speaks_http2(policy: EndpointPolicyPart, default: bool) -> bool:
+    """Return whether endpoints use HTTP/2. `default` is the default from the service's protocol."""
     http = policy.connection_pool.http if policy.connection_pool is not None else None
-    return otherwise or (http is not None and http.h2_upgrade_policy == "UPGRADE")
+    return default or (http is not None and http.h2_upgrade_policy == "UPGRADE")
 
 
 def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart) -> None:

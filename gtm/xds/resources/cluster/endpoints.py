@@ -63,7 +63,7 @@ class ClusterLocality:
     It is serialised once for each priority and weight, and shared by all services and source clusters.
     """
 
-    __slots__ = ("_groups", "_message", "addresses", "in_turn")
+    __slots__ = ("_groups", "_message", "addresses", "as_fallback")
 
     def __init__(
         self,
@@ -73,22 +73,24 @@ class ClusterLocality:
         self._message = message
         self._groups: dict[tuple[int, int, ShareReason], bytes] = {}
         self.addresses = addresses
-        self.in_turn = _FallbackCache(self)
+        self.as_fallback = _FallbackCache(self)
 
-    def group(self, level: int, weight: int, why: ShareReason) -> bytes:
+    def serialise(self, priority: int, weight: int, reason: ShareReason) -> bytes:
         """Return a serialised partial assignment with this locality at the given priority and weight."""
-        serialised = self._groups.get((level, weight, why))
+        serialised = self._groups.get((priority, weight, reason))
         if serialised is None:
             message = endpoint_pb2.ClusterLoadAssignment()
             group = message.endpoints.add()
             group.CopyFrom(self._message)
-            group.priority = level
+            group.priority = priority
             group.load_balancing_weight.value = weight
             # The local cluster has no endpoints yet. The agent copies this metadata to those that it adds.
             for metadata in [endpoint.metadata for endpoint in group.lb_endpoints] or [group.metadata]:
-                if why.reason:
-                    _add_reason_metadata(metadata, why)
-            serialised = self._groups[level, weight, why] = message.SerializeToString(deterministic=True)
+                if reason.reason:
+                    _add_reason_metadata(metadata, reason)
+            serialised = self._groups[priority, weight, reason] = message.SerializeToString(
+                deterministic=True
+            )
         return serialised
 
     def without(self, taken: Collection[GatewayAddress]) -> "ClusterLocality | None":
@@ -108,18 +110,20 @@ class ClusterLocality:
 class _FallbackCache(dict[int, bytes]):
     """Caches a locality's serialised form as the only fallback at each priority."""
 
-    def __init__(self, place: ClusterLocality) -> None:
-        self._place = place
+    def __init__(self, locality: ClusterLocality) -> None:
+        self._locality = locality
 
     def __missing__(self, rank: int) -> bytes:
-        body = self[rank] = self._place.group(rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, rank))
+        body = self[rank] = self._locality.serialise(
+            rank, FULL_WEIGHT, ShareReason(Reason.FALLBACK.value, rank)
+        )
         return body
 
 
 class WeightedLocality(NamedTuple):
     weight: int
-    place: ClusterLocality
-    why: ShareReason = ShareReason()
+    locality: ClusterLocality
+    reason: ShareReason = ShareReason()
 
 
 @lru_cache(maxsize=1 << 12)
@@ -152,7 +156,7 @@ def is_valid_endpoint(address: str, port: int) -> bool:
 
 def load_assignment(name: str, localities: Sequence[bytes]) -> Resource:
     """Build a ClusterLoadAssignment from the result of `serialise_localities`."""
-    return resource_from_bytes(ENDPOINT, name, (_head(name), *localities, _POLICY))
+    return resource_from_bytes(ENDPOINT, name, (_serialised_cluster_name(name), *localities, _POLICY))
 
 
 def serialise_localities(priorities: Sequence[Sequence[WeightedLocality]]) -> list[bytes]:
@@ -164,8 +168,9 @@ def serialise_localities(priorities: Sequence[Sequence[WeightedLocality]]) -> li
         previous_count = len(groups)
         for weight, locality, reason in shares:
             if weight > 0:
-                groups.append(locality.group(level, weight, reason))
-        level += len(groups) > previous_count
+                groups.append(locality.serialise(level, weight, reason))
+        if len(groups) > previous_count:
+            level += 1
     return groups
 
 
@@ -176,10 +181,10 @@ def deduplicate_addresses(priorities: Sequence[Sequence[WeightedLocality]]) -> l
     for shares in priorities:
         level = []
         for share in shares:
-            locality = share.place.without(seen) if share.weight > 0 else None
+            locality = share.locality.without(seen) if share.weight > 0 else None
             if locality is not None:
                 seen |= locality.addresses
-                level.append(WeightedLocality(share.weight, locality, share.why))
+                level.append(WeightedLocality(share.weight, locality, share.reason))
         levels.append(level)
     return levels
 
@@ -193,12 +198,12 @@ def empty_assignment(name: str) -> endpoint_pb2.ClusterLoadAssignment:
 
 
 def local_endpoint(
-    address: str, port: int, health: EndpointHealth, why: base_pb2.Metadata | None = None
+    address: str, port: int, health: EndpointHealth, reason_metadata: base_pb2.Metadata | None = None
 ) -> endpoint_components_pb2.LbEndpoint:
-    """Build a local endpoint with the agent's health and no active checks. `why` explains its share."""
+    """Build a local endpoint with the agent's health and no active checks."""
     metadata = _socket_match_metadata(LOCAL_ZONE)
-    if why is not None:
-        metadata.MergeFrom(why)
+    if reason_metadata is not None:
+        metadata.MergeFrom(reason_metadata)
     return endpoint_components_pb2.LbEndpoint(
         endpoint=endpoint_components_pb2.Endpoint(
             address=socket_address(address, port),
@@ -232,7 +237,7 @@ def locality_message(locality: Locality) -> base_pb2.Locality:
 
 
 @lru_cache(maxsize=1 << 12)
-def _head(name: str) -> bytes:
+def _serialised_cluster_name(name: str) -> bytes:
     body: bytes = endpoint_pb2.ClusterLoadAssignment(cluster_name=name).SerializeToString()
     return body
 

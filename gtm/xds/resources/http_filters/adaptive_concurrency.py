@@ -23,8 +23,11 @@ _REMEASURE_S = 3600.0
 _TOLERANCE_PERCENT = 25.0
 """The limit falls once the median latency is this far above the baseline."""
 _CONNECTION_FIELDS = (
-    *("connect_timeout", "circuit_breakers", "transport_socket"),
-    *("upstream_connection_options", "upstream_bind_config"),
+    "connect_timeout",
+    "circuit_breakers",
+    "transport_socket",
+    "upstream_connection_options",
+    "upstream_bind_config",
 )
 
 

@@ -69,38 +69,40 @@ _CALLER_KEYS = {RequestAttribute.WORKLOAD: names.WORKLOAD_KEY, RequestAttribute.
 _ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 
 
-def build_auth_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm_pb2.HttpFilter]:
-    """Build the JWT and RBAC filters. With `last`, no later gateway needs the token, so it can be removed."""
+def build_auth_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
+    """Build the JWT and RBAC filters. The last hop may remove the token, as no later gateway needs it."""
     # Envoy takes the stat prefix from the listener's config, not from the virtual host's.
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT)
     return [
-        *_jwt_filters(services, last=last),
-        *([] if last else rbac_rewrites.build_rewrite_filters()),
+        *_jwt_filters(policies, is_last_hop=is_last_hop),
+        *([] if is_last_hop else rbac_rewrites.build_rewrite_filters()),
         hcm_pb2.HttpFilter(name=ACCESS_FILTER, typed_config=pack(access)),
     ]
 
 
-def build_plaintext_auth_filters(services: Iterable[ServiceSecurity]) -> list[hcm_pb2.HttpFilter]:
+def build_plaintext_auth_filters(policies: Iterable[ServiceSecurity]) -> list[hcm_pb2.HttpFilter]:
     """Build the JWT and default-deny RBAC filters for plaintext callers of the ingress listener."""
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT, **peer_rbac.allow_only_identities(()))
     return [
-        *_jwt_filters(services, last=True),
+        *_jwt_filters(policies, is_last_hop=True),
         hcm_pb2.HttpFilter(name=PLAINTEXT_FILTER, typed_config=pack(access)),
     ]
 
 
-def _jwt_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm_pb2.HttpFilter]:
+def _jwt_filters(policies: Iterable[ServiceSecurity], *, is_last_hop: bool) -> list[hcm_pb2.HttpFilter]:
     issuer_sets = sorted(
-        {service.jwt_issuers for service in services if service.jwt_issuers}, key=_jwt_filter_name
+        {service.jwt_issuers for service in policies if service.jwt_issuers}, key=_jwt_filter_name
     )
     filters = []
     for sources in issuer_sets:
         config = jwt_pb2.JwtAuthentication(bypass_cors_preflight=True)
         for source in sources:
-            issuer = source if last or source.public_listener_only else replace(source, forward_token=True)
+            issuer = (
+                source if is_last_hop or source.public_listener_only else replace(source, forward_token=True)
+            )
             config.providers[source.name].CopyFrom(_provider(issuer))
             # Routes can match on claims, so Envoy must select the route again after this filter.
-            config.providers[source.name].clear_route_cache = not last
+            config.providers[source.name].clear_route_cache = not is_last_hop
         config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(sources))
         name, disabled = _jwt_filter_name(sources), _writes_headers(sources)
         filters.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=disabled))
@@ -111,9 +113,9 @@ def _jwt_filters(services: Iterable[ServiceSecurity], *, last: bool) -> list[hcm
     return [*filters, marker]
 
 
-def _writes_headers(sources: Iterable[JwtIssuer]) -> bool:
+def _writes_headers(issuers: Iterable[JwtIssuer]) -> bool:
     """Return whether the filter writes headers. Envoy strips those from every request, so it is opt-in."""
-    return any(source.payload_header or source.claim_to_headers for source in sources)
+    return any(issuer.payload_header or issuer.claim_to_headers for issuer in issuers)
 
 
 def enable_jwt_filter(host: route_components_pb2.VirtualHost, security: ServiceSecurity) -> None:
@@ -123,12 +125,12 @@ def enable_jwt_filter(host: route_components_pb2.VirtualHost, security: ServiceS
         host.typed_per_filter_config[name].CopyFrom(pack(jwt_pb2.PerRouteConfig(disabled=True)))
 
 
-def with_security_of(former: bytes, wanted: bytes) -> bytes | None:
-    """Return the serialised virtual host `former` with the security policies of `wanted`.
+def with_security_of(old_host: bytes, new_host: bytes) -> bytes | None:
+    """Return the serialised virtual host `old_host` with the security policies of `new_host`.
 
     Return None if their per-route policies differ, because those cannot be mapped to the former routes.
     """
-    old, new = map(route_components_pb2.VirtualHost.FromString, (former, wanted))
+    old, new = map(route_components_pb2.VirtualHost.FromString, (old_host, new_host))
     if _route_security_configs(old) != _route_security_configs(new):
         return None
     for name in _security_config(old):
@@ -156,20 +158,20 @@ def _route_security_configs(host: route_components_pb2.VirtualHost) -> set[tuple
     return {item for target in targets for item in _security_config(target).items()}
 
 
-def apply_security(part: route_components_pb2.VirtualHost | RouteTarget, security: ServiceSecurity) -> None:
+def apply_security(target: route_components_pb2.VirtualHost | RouteTarget, security: ServiceSecurity) -> None:
     """Set the JWT requirement and RBAC rules on a virtual host, route or weighted cluster."""
     if security.jwt_issuers:
         # The requirement name never changes, so connections with an older filter config still find it.
         chosen = jwt_pb2.PerRouteConfig(requirement_name=_REQUIREMENT)
-        part.typed_per_filter_config[_jwt_filter_name(security.jwt_issuers)].CopyFrom(pack(chosen))
+        target.typed_per_filter_config[_jwt_filter_name(security.jwt_issuers)].CopyFrom(pack(chosen))
     if security.has_access_policies:
-        part.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_per_route_rbac(security))
+        target.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_per_route_rbac(security))
 
 
-def allow_plaintext_callers(way: route_components_pb2.Route, security: ServiceSecurity) -> None:
+def allow_plaintext_callers(route: route_components_pb2.Route, security: ServiceSecurity) -> None:
     """Allow plaintext callers on a route, as far as the policies allow callers without an identity."""
     access = _per_route_rbac(security.for_clients())
-    way.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(access)
+    route.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(access)
 
 
 @lru_cache(maxsize=1 << 6)
@@ -183,17 +185,17 @@ def _per_route_rbac(security: ServiceSecurity) -> any_pb2.Any:
 
 
 def override_route_security(
-    way: RouteTarget, security: ServiceSecurity, around: ServiceSecurity, change: RequestRewrite
+    target: RouteTarget, security: ServiceSecurity, host_security: ServiceSecurity, rewrite: RequestRewrite
 ) -> None:
-    """Override the virtual host's policy `around` on a route that changes the request or its service."""
-    rbac_rewrites.precompute_rewrite(way, change)
-    if security.jwt_issuers != around.jwt_issuers and around.jwt_issuers:
+    """Override the virtual host's policy on a route that changes the request or its service."""
+    rbac_rewrites.precompute_rewrite(target, rewrite)
+    if security.jwt_issuers != host_security.jwt_issuers and host_security.jwt_issuers:
         # The virtual host's JWT filter would reject tokens from the other service's issuers.
         disabled = jwt_pb2.PerRouteConfig(disabled=True)
-        way.typed_per_filter_config[_jwt_filter_name(around.jwt_issuers)].CopyFrom(pack(disabled))
-    if around.has_access_policies and not security.has_access_policies:
-        way.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
-    apply_security(way, security)
+        target.typed_per_filter_config[_jwt_filter_name(host_security.jwt_issuers)].CopyFrom(pack(disabled))
+    if host_security.has_access_policies and not security.has_access_policies:
+        target.typed_per_filter_config[ACCESS_FILTER].CopyFrom(_UNRESTRICTED)
+    apply_security(target, security)
 
 
 def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
@@ -206,25 +208,25 @@ def build_network_rbac(security: ServiceSecurity) -> network_rbac_pb2.RBAC:
     return access
 
 
-def build_jwks_clusters(services: Iterable[ServiceSecurity]) -> list[Resource]:
+def build_jwks_clusters(policies: Iterable[ServiceSecurity]) -> list[Resource]:
     """Build the Envoy clusters that fetch JWKS over HTTPS, verified against the gateway's system CAs."""
-    urls = {source.jwks_url for service in services for source in service.jwt_issuers if source.jwks_url}
+    urls = {source.jwks_url for service in policies for source in service.jwt_issuers if source.jwks_url}
     return [
         _jwks_cluster(name, url)
         for name, url in sorted({_jwks_cluster_name(url): url for url in urls}.items())
     ]
 
 
-def _jwt_filter_name(sources: Sequence[JwtIssuer]) -> str:
-    documents = dict.fromkeys(source.name.rpartition("/")[0] for source in sources)
+def _jwt_filter_name(issuers: Sequence[JwtIssuer]) -> str:
+    documents = dict.fromkeys(issuer.name.rpartition("/")[0] for issuer in issuers)
     return " ".join([JWT_FILTER, *documents])
 
 
-def _jwt_requirement(sources: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
+def _jwt_requirement(issuers: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
     """Build a requirement for all required tokens. Others may be missing, but invalid ones are rejected."""
-    by_provider = [jwt_pb2.JwtRequirement(provider_name=source.name) for source in sources]
+    by_provider = [jwt_pb2.JwtRequirement(provider_name=issuer.name) for issuer in issuers]
     required = [
-        requirement for requirement, source in zip(by_provider, sources, strict=True) if source.is_required
+        requirement for requirement, issuer in zip(by_provider, issuers, strict=True) if issuer.is_required
     ]
     if len(required) < len(by_provider):
         missing = jwt_pb2.JwtRequirement(allow_missing=empty_pb2.Empty())
@@ -235,30 +237,30 @@ def _jwt_requirement(sources: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
     return jwt_pb2.JwtRequirement(requires_all=jwt_pb2.JwtRequirementAndList(requirements=required))
 
 
-def _provider(source: JwtIssuer) -> jwt_pb2.JwtProvider:
+def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:
     provider = jwt_pb2.JwtProvider(
-        issuer=source.issuer,
-        audiences=source.audiences,
-        forward=source.forward_token,
+        issuer=issuer.issuer,
+        audiences=issuer.audiences,
+        forward=issuer.forward_token,
         from_headers=[
-            jwt_pb2.JwtHeader(name=name, value_prefix=prefix) for name, prefix in source.from_headers
+            jwt_pb2.JwtHeader(name=name, value_prefix=prefix) for name, prefix in issuer.from_headers
         ],
-        from_params=source.from_params,
-        from_cookies=source.from_cookies,
-        forward_payload_header=source.payload_header,
+        from_params=issuer.from_params,
+        from_cookies=issuer.from_cookies,
+        forward_payload_header=issuer.payload_header,
         payload_in_metadata=_PAYLOAD,
         claim_to_headers=[
             jwt_pb2.JwtClaimToHeader(header_name=header, claim_name=claim)
-            for header, claim in source.claim_to_headers
+            for header, claim in issuer.claim_to_headers
         ],
     )
-    provider.normalize_payload_in_metadata.space_delimited_claims.extend(source.space_delimited_claims)
-    if source.jwks:
-        provider.local_jwks.inline_string = source.jwks
+    provider.normalize_payload_in_metadata.space_delimited_claims.extend(issuer.space_delimited_claims)
+    if issuer.jwks:
+        provider.local_jwks.inline_string = issuer.jwks
         return provider
     keys = provider.remote_jwks
-    keys.http_uri.uri, keys.http_uri.cluster = source.jwks_url, _jwks_cluster_name(source.jwks_url)
-    keys.http_uri.timeout.CopyFrom(seconds(source.timeout_s))
+    keys.http_uri.uri, keys.http_uri.cluster = issuer.jwks_url, _jwks_cluster_name(issuer.jwks_url)
+    keys.http_uri.timeout.CopyFrom(seconds(issuer.timeout_s))
     keys.cache_duration.CopyFrom(seconds(300))
     # Fetch the keys in the background, so that the first request does not wait for them.
     keys.async_fetch.fast_listener = True
@@ -296,13 +298,13 @@ def _fill_rbac(access: rbac_pb2.RBAC | network_rbac_pb2.RBAC, security: ServiceS
     rules = [(policy, _DENY) for policy in security.deny]
     rules += [(policy, _ALLOW) for policy in security.allow or ()]
     default_action = _ALLOW if security.allow is None else _DENY
-    _matcher(access.matcher, rules, default_action)
+    _fill_matcher(access.matcher, rules, default_action)
     if security.audit:
         audit_rules = [(policy, _ALLOW) for policy in security.audit]
-        _matcher(access.shadow_matcher, audit_rules, _DENY)
+        _fill_matcher(access.shadow_matcher, audit_rules, _DENY)
 
 
-def _matcher(
+def _fill_matcher(
     matcher: matcher_pb2.Matcher, rules: Sequence[tuple[AccessPolicy, int]], default_action: int
 ) -> None:
     last = _action("nothing-fits", default_action)
@@ -314,7 +316,7 @@ def _matcher(
             last = _action(access.name, action)
             break
         entry = matcher.matcher_list.matchers.add()
-        _predicate(entry.predicate, access.condition)
+        _fill_predicate(entry.predicate, access.condition)
         entry.on_match.MergeFromString(_action(access.name, action))
     matcher.on_no_match.MergeFromString(last)
 
@@ -323,22 +325,22 @@ def _matcher(
 def _action(name: str, action: int) -> bytes:
     """Serialise an RBAC action. The cache shares it between a service's listeners."""
     on_match = matcher_pb2.Matcher.OnMatch()
-    _typed(on_match.action, name, action_pb2.Action(name=name, action=action))
+    _set_extension_config(on_match.action, name, action_pb2.Action(name=name, action=action))
     return bytes(on_match.SerializeToString())
 
 
-def _predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
+def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
     if isinstance(condition, Check):
         predicate.MergeFromString(_single_predicate(condition))
     elif isinstance(condition, Not):
-        _predicate(predicate.not_matcher, condition.condition)
+        _fill_predicate(predicate.not_matcher, condition.condition)
     elif len(condition.conditions) == 1:
-        _predicate(predicate, condition.conditions[0])
+        _fill_predicate(predicate, condition.conditions[0])
     else:
         operands = predicate.and_matcher if isinstance(condition, All) else predicate.or_matcher
         operands.SetInParent()
         for operand in condition.conditions:
-            _predicate(operands.predicate.add(), operand)
+            _fill_predicate(operands.predicate.add(), operand)
 
 
 @lru_cache(maxsize=1 << 8)
@@ -347,24 +349,24 @@ def _single_predicate(check: Check) -> bytes:
     predicate = _Predicate.FromString(_input(check.attribute, check.key))
     single = predicate.single_predicate
     if check.attribute in _ADDRESSES:
-        _typed(single.custom_match, "ip", _cidr(check.text))
+        _set_extension_config(single.custom_match, "ip", _cidr(check.text))
     elif check.attribute is RequestAttribute.CLAIM:
-        _typed(single.custom_match, "claim", _claim(check))
+        _set_extension_config(single.custom_match, "claim", _claim_metadata_matcher(check))
     elif check.attribute is RequestAttribute.NEW_PATH:
         value = metadata_pb2.Metadata()
-        value.value.string_match.safe_regex.regex = _path(check)
-        _typed(single.custom_match, "path", value)
+        value.value.string_match.safe_regex.regex = _path_regex(check)
+        _set_extension_config(single.custom_match, "path", value)
     elif check.attribute in _CALLER_KEYS:
         value = metadata_pb2.Metadata()
         if check.kind == "exact":
             value.value.string_match.exact = check.text
         else:
             value.value.string_match.safe_regex.regex = check.text if check.kind == "regex" else ".+"
-        _typed(single.custom_match, "identity", value)
+        _set_extension_config(single.custom_match, "identity", value)
     elif check.attribute is RequestAttribute.PATH:
-        _text(single.value_match, "regex", f"(?:{_path(check)})(?:[?#].*)?")
+        _set_string_matcher(single.value_match, "regex", f"(?:{_path_regex(check)})(?:[?#].*)?")
     else:
-        _text(single.value_match, check.kind, check.text)
+        _set_string_matcher(single.value_match, check.kind, check.text)
     return bytes(predicate.SerializeToString())
 
 
@@ -374,23 +376,29 @@ def _input(attribute: RequestAttribute, key: tuple[str, ...]) -> bytes:
     predicate = _Predicate()
     match_input = predicate.single_predicate.input
     if attribute is RequestAttribute.PEER_ADDRESS:
-        _typed(match_input, "address", network_inputs_pb2.DirectSourceIPInput())
+        _set_extension_config(match_input, "address", network_inputs_pb2.DirectSourceIPInput())
     elif attribute is RequestAttribute.CLIENT_ADDRESS:
-        _typed(match_input, "address", network_inputs_pb2.SourceIPInput())
+        _set_extension_config(match_input, "address", network_inputs_pb2.SourceIPInput())
     elif attribute is RequestAttribute.CLAIM:
-        _typed(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *key))
+        _set_extension_config(match_input, "claim", _metadata_input(_METADATA, _PAYLOAD, *key))
     elif attribute is RequestAttribute.NEW_PATH:
-        _typed(
+        _set_extension_config(
             match_input, "path", _metadata_input(rbac_rewrites.REWRITTEN_PATH_FILTER, rbac_rewrites.PATH_KEY)
         )
     elif attribute in _CALLER_KEYS:
-        _typed(match_input, "identity", _metadata_input(names.CALLER_METADATA, _CALLER_KEYS[attribute]))
+        _set_extension_config(
+            match_input, "identity", _metadata_input(names.CALLER_METADATA, _CALLER_KEYS[attribute])
+        )
     elif attribute is RequestAttribute.IDENTITY:
-        _typed(match_input, "identity", ssl_inputs_pb2.UriSanInput())
+        _set_extension_config(match_input, "identity", ssl_inputs_pb2.UriSanInput())
     elif attribute is RequestAttribute.PATH:
-        _typed(match_input, "path", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path"))
+        _set_extension_config(
+            match_input, "path", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=":path")
+        )
     else:
-        _typed(match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0]))
+        _set_extension_config(
+            match_input, "header", http_inputs_pb2.HttpRequestHeaderMatchInput(header_name=key[0])
+        )
     return bytes(predicate.SerializeToString())
 
 
@@ -398,19 +406,19 @@ def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicM
     return network_inputs_pb2.DynamicMetadataInput(filter=filter_name, path=[{"key": step} for step in path])
 
 
-def _path(check: Check) -> str:
+def _path_regex(check: Check) -> str:
     """Return a regular expression that matches the path without its query string."""
     any_rest, text = "[^?#]*", check.text if check.kind == "regex" else re.escape(check.text)
     before = any_rest if check.kind in {"suffix", "present"} else ""
     return before + text + (any_rest if check.kind == "prefix" else "")
 
 
-def _typed(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
+def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:
     config.name = name
     pack_into(config.typed_config, message)
 
 
-def _text(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:
+def _set_string_matcher(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:
     if kind in {"regex", "present"}:
         expression = matcher.safe_regex
         expression.regex = text if kind == "regex" else "(?s:.*)"
@@ -419,29 +427,29 @@ def _text(matcher: xds_string_pb2.StringMatcher, kind: str, text: str) -> None:
         setattr(matcher, kind, text)
 
 
-def _claim(check: Check) -> metadata_pb2.Metadata:
-    plain = None if check.kind == "present" else string_pb2.StringMatcher(**{check.kind: check.text})
-    return metadata_pb2.Metadata(value=_claim_value_matcher(plain))
+def _claim_metadata_matcher(check: Check) -> metadata_pb2.Metadata:
+    string_matcher = None if check.kind == "present" else string_pb2.StringMatcher(**{check.kind: check.text})
+    return metadata_pb2.Metadata(value=_claim_value_matcher(string_matcher))
 
 
-def _claim_value_matcher(plain: string_pb2.StringMatcher | None) -> value_pb2.ValueMatcher:
+def _claim_value_matcher(string_matcher: string_pb2.StringMatcher | None) -> value_pb2.ValueMatcher:
     """Match a claim that is a string or a list of strings. None matches any value."""
     text = value_pb2.ValueMatcher()
-    if plain is None:
+    if string_matcher is None:
         text.present_match = True
     else:
-        text.string_match.CopyFrom(plain)
+        text.string_match.CopyFrom(string_matcher)
     listed = value_pb2.ValueMatcher(list_match=value_pb2.ListMatcher(one_of=text))
     return value_pb2.ValueMatcher(or_match=value_pb2.OrMatcher(value_matchers=[text, listed]))
 
 
 def claim_matcher(
-    path: Sequence[str], plain: string_pb2.StringMatcher | None, *, invert: bool
+    path: Sequence[str], string_matcher: string_pb2.StringMatcher | None, *, invert: bool
 ) -> envoy_metadata_pb2.MetadataMatcher:
     """Build a route matcher for a claim of a verified JWT. None matches any value."""
     steps = [envoy_metadata_pb2.MetadataMatcher.PathSegment(key=step) for step in (_PAYLOAD, *path)]
     return envoy_metadata_pb2.MetadataMatcher(
-        filter=_METADATA, path=steps, value=_claim_value_matcher(plain), invert=invert
+        filter=_METADATA, path=steps, value=_claim_value_matcher(string_matcher), invert=invert
     )
 
 

@@ -117,7 +117,7 @@ def _replace_filters(
     return configs
 
 
-def _levels(host: VirtualHost) -> Iterator[tuple[VirtualHost | RouteTarget, _Sets, _Sets]]:
+def _config_levels(host: VirtualHost) -> Iterator[tuple[VirtualHost | RouteTarget, _Sets, _Sets]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
     on_host = _active_sets(host, frozenset())
     yield host, on_host, frozenset()
@@ -142,7 +142,7 @@ def _configure_host(host: VirtualHost, filters: _Filters, required: Mapping[str,
 
     The assignment's own per-route config stays, for connections that an older agent's listener still serves.
     """
-    levels = list(_levels(host))
+    levels = list(_config_levels(host))
     used = {sets for _, sets, _ in levels}
     if not any(used):
         return
@@ -155,7 +155,10 @@ def _configure_host(host: VirtualHost, filters: _Filters, required: Mapping[str,
                 level.typed_per_filter_config[name].CopyFrom(pack(PerRouteConfig(**chosen)))
     configs = (config for sets in used for name in sets for config in filters.get(name, ()))
     headers = {
-        name for config in configs for provider in config.providers.values() for name in _outputs(provider)
+        name
+        for config in configs
+        for provider in config.providers.values()
+        for name in _output_headers(provider)
     }
     if headers:
         host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_headers(sorted(headers))))
@@ -166,7 +169,7 @@ def _requirement_name(sets: _Sets) -> str:
     return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(sets))}]"
 
 
-def _outputs(provider: JwtProvider) -> list[str]:
+def _output_headers(provider: JwtProvider) -> list[str]:
     names = (provider.forward_payload_header, *(claim.header_name for claim in provider.claim_to_headers))
     return [name.lower() for name in names if name]
 

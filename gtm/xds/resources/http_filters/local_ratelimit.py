@@ -36,8 +36,8 @@ def build_rate_limit_filter() -> hcm_pb2.HttpFilter:
     return hcm_pb2.HttpFilter(name=LIMIT_FILTER, typed_config=pack(config))
 
 
-def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, side: Side) -> None:
-    applicable = [limit for limit in limits.limits if side in limit.listeners]
+def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: Side) -> None:
+    applicable = [limit for limit in limits.limits if listener in limit.listeners]
     if not applicable:
         return
     by_bucket = {limit.bucket_group or limit.name: limit for limit in applicable}
@@ -81,11 +81,11 @@ def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
     # The entry is the same with and without `when`, so limits with one account share a bucket.
     bucket_name = limit.bucket_group or limit.name
     if limit.matches:
-        yield _condition("limit", bucket_name, limit.matches, wanted=True)
+        yield _header_match_action("limit", bucket_name, limit.matches, expect_match=True)
     else:
         yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=bucket_name))
     for number, fields in enumerate(limit.exemptions):
-        yield _condition(f"condition-{number}", "met", fields, wanted=False)
+        yield _header_match_action(f"condition-{number}", "met", fields, expect_match=False)
     for name in limit.bucket_keys:
         if name == ADDRESS:
             # An IPv6 client controls a whole /64.
@@ -101,14 +101,14 @@ def _actions(limit: Limit) -> Iterator[parts.RateLimit.Action]:
             )
 
 
-def _condition(
-    key: str, value: str, fields: tuple[FieldMatch, ...], *, wanted: bool
+def _header_match_action(
+    key: str, value: str, fields: tuple[FieldMatch, ...], *, expect_match: bool
 ) -> parts.RateLimit.Action:
     return _Action(
         header_value_match=_Action.HeaderValueMatch(
             descriptor_key=key,
             descriptor_value=value,
-            expect_match=boolean(wanted),
+            expect_match=boolean(expect_match),
             headers=[route_actions.header_matcher(field) for field in fields],
         )
     )

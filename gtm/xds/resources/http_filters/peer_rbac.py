@@ -31,22 +31,22 @@ TCP_STAT_PREFIX = "gateways."
 
 def build_peer_filter(callers: Iterable[str]) -> hcm_pb2.HttpFilter:
     """Build the ingress RBAC filter that allows only these SPIFFE IDs."""
-    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=_for_listener(tuple(callers)))
+    return hcm_pb2.HttpFilter(name=CALLERS_FILTER, typed_config=_listener_rbac(tuple(callers)))
 
 
 def allow_peers(routes: route_pb2.RouteConfiguration, callers: Iterable[str]) -> None:
     """Add the same rule to the route configuration, where it also applies to open connections."""
-    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(_for_routes(tuple(callers)))
+    routes.typed_per_filter_config[CALLERS_FILTER].CopyFrom(_per_route_rbac(tuple(callers)))
 
 
 # Every ingress listener lists all clusters. Without the cache, the cost is quadratic in the fleet size.
 @lru_cache(maxsize=2)
-def _for_listener(callers: tuple[str, ...]) -> any_pb2.Any:
+def _listener_rbac(callers: tuple[str, ...]) -> any_pb2.Any:
     return pack(rbac_pb2.RBAC(**allow_only_identities(callers)))
 
 
 @lru_cache(maxsize=2)
-def _for_routes(callers: tuple[str, ...]) -> any_pb2.Any:
+def _per_route_rbac(callers: tuple[str, ...]) -> any_pb2.Any:
     return pack(rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(callers))))
 
 

@@ -49,13 +49,13 @@ class HeaderMutationStep:
     action: int = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
     @property
-    def is_known(self) -> bool:
+    def is_constant(self) -> bool:
         """Whether the resulting header is the same for every request."""
         overwrites = self.action == base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
         return self.value is None or (overwrites and "%" not in self.value.replace("%%", ""))
 
     @property
-    def known(self) -> str | None:
+    def constant_value(self) -> str | None:
         """The resulting constant value, or None if the header is removed."""
         return self.value.replace("%%", "%") if self.value is not None else None
 
@@ -65,24 +65,24 @@ class RequestRewrite:
     """The changes that a route makes to a request.
 
     `path` is a constant new path, and `rewrite` is a (pattern, substitution) pair. `headers` holds constant
-    values, with None for a removal. `made` holds the ordered mutations of request-dependent headers.
+    values, with None for a removal. `computed_headers` holds the ordered mutations of the others.
     """
 
     path: str | None = None
     rewrite: tuple[str, str] | None = None
     headers: Mapping[str, str | None] = field(default_factory=dict)
-    made: Mapping[str, tuple[HeaderMutationStep, ...]] = field(default_factory=dict)
+    computed_headers: Mapping[str, tuple[HeaderMutationStep, ...]] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
-        return self.path is not None or bool(self.rewrite or self.headers or self.made)
+        return self.path is not None or bool(self.rewrite or self.headers or self.computed_headers)
 
-    def before(self, security: ServiceSecurity) -> ServiceSecurity:
+    def for_original_request(self, security: ServiceSecurity) -> ServiceSecurity:
         """Translate policies for the rewritten request into policies for the original request.
 
         A remote ingress listener checks the forwarded request again. Local endpoints get the same check.
         """
         changed = self._translated(security) if self else security
-        without_tokens = changed.without_token_headers({*self.headers, *self.made})
+        without_tokens = changed.without_token_headers({*self.headers, *self.computed_headers})
         return (
             changed
             if without_tokens is changed or without_tokens == changed
@@ -90,14 +90,14 @@ class RequestRewrite:
         )
 
     def _translated(self, security: ServiceSecurity) -> ServiceSecurity:
-        def each(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
+        def translate(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
             return tuple(replace(policy, condition=self._condition(policy.condition)) for policy in policies)
 
-        allow = each(security.allow) if security.allow is not None else None
-        deny = each(security.deny)
+        allow = translate(security.allow) if security.allow is not None else None
+        deny = translate(security.deny)
         if self.rewrite is not None and (deny or allow is not None):
             deny = (_DENY_UNSAFE_PATH, *deny)
-        return replace(security, deny=deny, allow=allow, audit=each(security.audit))
+        return replace(security, deny=deny, allow=allow, audit=translate(security.audit))
 
     def _condition(self, condition: Condition) -> Condition:
         if isinstance(condition, Check):
@@ -114,7 +114,7 @@ class RequestRewrite:
             return replace(check, attribute=RequestAttribute.NEW_PATH)
         if check.attribute is RequestAttribute.HEADER and check.key[0] in self.headers:
             return _evaluate_check(check, self.headers[check.key[0]])
-        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.made:
+        if check.attribute is RequestAttribute.HEADER and check.key[0] in self.computed_headers:
             return replace(check, key=(rewritten_header_name(check.key[0]),))
         return check
 
@@ -151,17 +151,20 @@ def rewritten_header_name(name: str) -> str:
     return f"{REWRITTEN_HEADER_PREFIX}{name}"
 
 
-def request_rewrite_of(route: route_components_pb2.Route, way: RouteTarget) -> RequestRewrite:
+def request_rewrite_of(route: route_components_pb2.Route, target: RouteTarget) -> RequestRewrite:
     """Return the changes that a route and one of its weighted clusters make to a request."""
     steps: dict[str, list[HeaderMutationStep]] = {}
-    for level in (way, route) if way is not route else (route,):
+    levels = (route,) if target is route else (target, route)
+    for level in levels:
         for name, step in _steps(level):
             steps.setdefault(name, []).append(step)
-    headers = {name: mutations[-1].known for name, mutations in steps.items() if mutations[-1].is_known}
+    headers = {
+        name: mutations[-1].constant_value for name, mutations in steps.items() if mutations[-1].is_constant
+    }
     computed = {name: tuple(mutations) for name, mutations in steps.items() if name not in headers}
     if route.route.host_rewrite_literal:
         headers[":authority"] = route.route.host_rewrite_literal
-    path, rewrite = _path_of(route)
+    path, rewrite = _path_rewrite_of(route)
     return RequestRewrite(path, rewrite, headers, computed)
 
 
@@ -175,7 +178,7 @@ def _steps(target: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
             yield option.header.key, HeaderMutationStep(option.header.value, option.append_action)
 
 
-def _path_of(route: route_components_pb2.Route) -> tuple[str | None, tuple[str, str] | None]:
+def _path_rewrite_of(route: route_components_pb2.Route) -> tuple[str | None, tuple[str, str] | None]:
     """Return the constant new path, or the (pattern, substitution) pair that produces the new path."""
     action, match = route.route, route.match
     expression, substitution = action.regex_rewrite.pattern.regex, action.regex_rewrite.substitution
@@ -213,11 +216,11 @@ def build_rewrite_filters() -> list[hcm_pb2.HttpFilter]:
     return [hcm_pb2.HttpFilter(name=name, typed_config=pack(config)) for name, config in idle.items()]
 
 
-def precompute_rewrite(way: RouteTarget, change: RequestRewrite) -> None:
+def precompute_rewrite(target: RouteTarget, rewrite: RequestRewrite) -> None:
     """Configure the two filters to compute the rewritten request for a route or weighted cluster."""
     per_route = header_mutation_pb2.HeaderMutationPerRoute()
     steps = per_route.mutations.request_mutations
-    for name, mutations in sorted(change.made.items()):
+    for name, mutations in sorted(rewrite.computed_headers.items()):
         copy = rewritten_header_name(name)
         # Envoy sets nothing if the source header is missing, so a copy sent by the caller must be removed.
         steps.add(remove=copy)
@@ -227,16 +230,16 @@ def precompute_rewrite(way: RouteTarget, change: RequestRewrite) -> None:
                 steps.add(remove=copy)
             else:
                 steps.add().append.CopyFrom(_option(copy, mutation.value, mutation.action))
-        way.request_headers_to_remove.append(copy)
-    if change.rewrite is not None:
+        target.request_headers_to_remove.append(copy)
+    if rewrite.rewrite is not None:
         steps.add().append.CopyFrom(_option(PATH_HEADER, "%PATH(NQ:PATH)%", _OVERWRITE))
-        config = header_to_metadata_pb2.Config(request_rules=[_rewritten(*change.rewrite)])
-        way.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
+        config = header_to_metadata_pb2.Config(request_rules=[_path_rewrite_rule(*rewrite.rewrite)])
+        target.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
     if steps:
-        way.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
+        target.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
 
 
-def _rewritten(expression: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
+def _path_rewrite_rule(expression: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
     rule = header_to_metadata_pb2.Config.Rule(header=PATH_HEADER, remove=True)
     rule.on_header_present.metadata_namespace, rule.on_header_present.key = REWRITTEN_PATH_FILTER, PATH_KEY
     rewrite = rule.on_header_present.regex_value_rewrite

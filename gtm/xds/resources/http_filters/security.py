@@ -41,7 +41,7 @@ def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
     if context.ingress_chain is IngressChain.PLAINTEXT:
         return jwt_authn_rbac.build_plaintext_auth_filters(context.jwt_policies)
     is_last_gateway = context.listener is ListenerName.INGRESS
-    return jwt_authn_rbac.build_auth_filters(context.jwt_policies, last=is_last_gateway)
+    return jwt_authn_rbac.build_auth_filters(context.jwt_policies, is_last_hop=is_last_gateway)
 
 
 def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
@@ -127,11 +127,11 @@ def outbound_security(
     if context.listener is ListenerName.PUBLIC:
         gateway_security = context.port.security.ingress_gateway
         if rewrite:
-            return rewrite.before(security).combined_with(gateway_security).for_clients()
+            return rewrite.for_original_request(security).combined_with(gateway_security).for_clients()
         return _public_security(security, gateway_security)
     trust = context.service.callers.workload_trust
     if rewrite:
-        return rewrite.before(for_egress(security, trust))
+        return rewrite.for_original_request(for_egress(security, trust))
     return _egress_security(security, trust)
 
 
@@ -178,13 +178,13 @@ def _destination_security(
 @lru_cache(maxsize=1 << 6)
 def _public_security(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
     """Return the policies for unmodified public requests. Cached, because every route needs them."""
-    return UNCHANGED.before(security).combined_with(gateway_security).for_clients()
+    return UNCHANGED.for_original_request(security).combined_with(gateway_security).for_clients()
 
 
 @lru_cache(maxsize=1 << 6)
 def _egress_security(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
     """Return the policies for unmodified requests from local callers."""
-    return UNCHANGED.before(for_egress(security, trust))
+    return UNCHANGED.for_original_request(for_egress(security, trust))
 
 
 FEATURE = HttpFeature(

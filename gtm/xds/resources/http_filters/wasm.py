@@ -85,13 +85,13 @@ def build_guard(plugin: PluginSettings) -> HttpFilter:
     return HttpFilter(name=plugin.guard_name, disabled=True, typed_config=pack(_fault(allow=False)))
 
 
-def resolve_placeholder(part: HttpFilter) -> PluginSettings | None:
+def resolve_placeholder(http_filter: HttpFilter) -> PluginSettings | None:
     """Turn a placeholder into an ECDS reference and return its settings. Other filters stay unchanged."""
     fault = HTTPFault()
-    if not (part.name.startswith(PLUGIN_PREFIX) and part.typed_config.Unpack(fault)):
+    if not (http_filter.name.startswith(PLUGIN_PREFIX) and http_filter.typed_config.Unpack(fault)):
         return None
     plugin = msgspec.json.decode(fault.filter_metadata.fields[_SETTINGS].string_value, type=PluginSettings)
-    source = part.config_discovery
+    source = http_filter.config_discovery
     source.config_source.CopyFrom(ads_config_source())
     source.default_config.CopyFrom(pack(_fault(allow=plugin.fails_open)))
     source.type_urls.extend(pack(config).type_url for config in (Wasm(), HTTPFault()))

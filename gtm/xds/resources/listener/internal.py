@@ -28,7 +28,7 @@ from gtm.xds.resources.tls import transport_socket
 
 _INTERNAL = "@internal"
 _VIA = "via"
-_FORGET_S = 3600.0
+_CLEANUP_INTERVAL_S = 3600.0
 """An ORIGINAL_DST cluster forgets an address, and closes its idle connections, after this long unused."""
 
 
@@ -83,7 +83,7 @@ def original_destination(name: str) -> cluster_pb2.Cluster:
         name=name,
         type=cluster_pb2.Cluster.ORIGINAL_DST,
         lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
-        cleanup_interval=seconds(_FORGET_S),
+        cleanup_interval=seconds(_CLEANUP_INTERVAL_S),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
     )
     cluster.original_dst_lb_config.metadata_key.key = ADDRESS_METADATA

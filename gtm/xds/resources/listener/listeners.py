@@ -49,16 +49,16 @@ _Append = base_pb2.HeaderValueOption
 
 def build_ingress_listener(
     cluster: ClusterName,
-    gateways: Iterable[str],
-    services: Sequence[ServiceSecurity],
-    told: FleetTelemetry,
+    gateway_ids: Iterable[str],
+    jwt_policies: Sequence[ServiceSecurity],
+    telemetry: FleetTelemetry,
     partners: Iterable[Partner] = (),
     *,
     plaintext: bool = False,
 ) -> Resource:
     """Build the ingress listener, which requires mutual TLS and the gateway's own SNI.
 
-    Only the SPIFFE IDs in `gateways` can call services, subject to each service's policy. Each of `partners`
+    Only the SPIFFE IDs in `gateway_ids` can call services, subject to each service's policy. Each partner
     has its own SNI and filter chain, so a change to one drains no other. With `plaintext`, another filter
     chain serves callers without a certificate, on the routes that allow them.
 
@@ -66,7 +66,12 @@ def build_ingress_listener(
     gateways can reach only the readiness check.
     """
     context = ChainContext(
-        ListenerName.INGRESS, cluster, tuple(services), told, IngressChain.GATEWAYS, tuple(gateways)
+        ListenerName.INGRESS,
+        cluster,
+        tuple(jwt_policies),
+        telemetry,
+        IngressChain.GATEWAYS,
+        tuple(gateway_ids),
     )
     manager = _peer_manager(context)
     listener = _listener(ListenerName.INGRESS, manager, transport_socket.ingress_downstream_socket())
@@ -128,16 +133,18 @@ def _peer_manager(
 
 def build_public_listener(
     cluster: ClusterName,
-    told_apart: client_locality.CountedLocalities,
-    services: Iterable[ServiceSecurity],
-    told: FleetTelemetry,
+    client_localities: client_locality.CountedLocalities,
+    jwt_policies: Iterable[ServiceSecurity],
+    telemetry: FleetTelemetry,
 ) -> Resource:
     """Build the public listener. The agent removes its TLS if there is no public certificate.
 
     If client localities are configured, the listener tags each request with its locality.
     """
     manager = _manager(
-        ChainContext(ListenerName.PUBLIC, cluster, tuple(services), told, client_localities=told_apart)
+        ChainContext(
+            ListenerName.PUBLIC, cluster, tuple(jwt_policies), telemetry, client_localities=client_localities
+        )
     )
     manager.use_remote_address.value = True
     manager.normalize_path.value = True
@@ -146,10 +153,10 @@ def build_public_listener(
 
 
 def build_egress_listener(
-    cluster: ClusterName, services: Iterable[ServiceSecurity], told: FleetTelemetry
+    cluster: ClusterName, jwt_policies: Iterable[ServiceSecurity], telemetry: FleetTelemetry
 ) -> Resource:
     """Build the egress listener, which serves callers inside the cluster in plaintext."""
-    manager = _manager(ChainContext(ListenerName.EGRESS, cluster, tuple(services), told))
+    manager = _manager(ChainContext(ListenerName.EGRESS, cluster, tuple(jwt_policies), telemetry))
     # Without this, /a/../admin would pass policies here that deny it at the ingress listener.
     manager.normalize_path.value = True
     manager.use_remote_address.value = True

@@ -55,12 +55,14 @@ class TcpListenerParts:
     ingress: bytes = b""
 
 
-def build_tcp_listeners(service: Service, port: Port, callers: Collection[str]) -> TcpListenerParts:
-    """Build a port's listener and filter chains for all clusters. `callers` are the allowed gateways."""
+def build_tcp_listeners(service: Service, port: Port, gateway_ids: Collection[str]) -> TcpListenerParts:
+    """Build a port's listener and filter chains for all clusters. `gateway_ids` are the allowed gateways."""
     subsets = ("", *port.backend.subset_names)
     ingress_chains = []
     if port.protocol != "http" and port.security.connections.has_access_policies:
-        ingress_chains += [_authorized_ingress_chain(service, port, subset, callers) for subset in subsets]
+        ingress_chains += [
+            _authorized_ingress_chain(service, port, subset, gateway_ids) for subset in subsets
+        ]
     for subset in subsets:
         if passes_tls_through(service, port, subset):
             ingress_chains.append(_passthrough_chain(service, port, subset))
@@ -134,7 +136,7 @@ def _routing_chains(
                 cidr and any(_is_within(cidr, rule_cidr) for rule_cidr in rule.destination_cidrs)
             ):
                 continue
-            matched = [name for name in domains if _is_named(name, rule.server_names)]
+            matched = [name for name in domains if _matches_server_name(name, rule.server_names)]
             new_names = [name for name in matched if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
             seen |= {(name, rule.source_cidr) for name in new_names}
             if new_names:
@@ -175,7 +177,7 @@ def _is_within(inner_cidr: str, outer_cidr: str) -> bool:
     return isinstance(inner, IPv6Network) and isinstance(outer, IPv6Network) and inner.subnet_of(outer)
 
 
-def _is_named(name: str, patterns: Sequence[str]) -> bool:
+def _matches_server_name(name: str, patterns: Sequence[str]) -> bool:
     return not patterns or any(
         name == pattern or (pattern.startswith("*") and name.endswith(pattern.removeprefix("*")))
         for pattern in patterns
@@ -209,16 +211,16 @@ def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain
 
 
 def _authorized_ingress_chain(
-    service: Service, port: Port, subset: str, callers: Collection[str]
+    service: Service, port: Port, subset: str, gateway_ids: Collection[str]
 ) -> FilterChain:
     """Build a dedicated version of the `arriving` filter chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
-    checks = _rbac_filters(port, certified=True)
-    return _from_gateways(host, callers, [*checks, _proxy_to_local(service, port, subset)])
+    checks = _rbac_filters(port, has_certificate=True)
+    return _peer_gateway_chain(host, gateway_ids, [*checks, _proxy_to_local(service, port, subset)])
 
 
 @lru_cache(maxsize=2)
-def wildcard_ingress_chain(callers: tuple[str, ...]) -> bytes:
+def wildcard_ingress_chain(gateway_ids: tuple[str, ...]) -> bytes:
     """Serialise the wildcard filter chain for peer gateways. The SNI names the local Envoy cluster.
 
     Only exported services have such a cluster. Any other name closes the connection.
@@ -230,11 +232,17 @@ def wildcard_ingress_chain(callers: tuple[str, ...]) -> bytes:
         _filter("set_filter_state", config),
         _filter("tcp_proxy", _proxy("arriving", _BLACKHOLE_CLUSTER)),
     ]
-    return _serialise_chains(_from_gateways(f"*.{names.TCP_DOMAIN}", callers, filters)) if callers else b""
+    return (
+        _serialise_chains(_peer_gateway_chain(f"*.{names.TCP_DOMAIN}", gateway_ids, filters))
+        if gateway_ids
+        else b""
+    )
 
 
-def _from_gateways(host: str, callers: Collection[str], filters: list[Filter]) -> FilterChain:
-    access = rbac_pb2.RBAC(stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(callers))
+def _peer_gateway_chain(host: str, gateway_ids: Collection[str], filters: list[Filter]) -> FilterChain:
+    access = rbac_pb2.RBAC(
+        stat_prefix=peer_rbac.TCP_STAT_PREFIX, **peer_rbac.allow_only_identities(gateway_ids)
+    )
     return FilterChain(
         name=host,
         filter_chain_match=FilterChainMatch(server_names=[host]),
@@ -244,11 +252,11 @@ def _from_gateways(host: str, callers: Collection[str], filters: list[Filter]) -
     )
 
 
-def _rbac_filters(port: Port, *, certified: bool = False) -> list[Filter]:
-    """Build the RBAC filter for callers outside the cluster. `certified` callers present a certificate."""
+def _rbac_filters(port: Port, *, has_certificate: bool = False) -> list[Filter]:
+    """Build the RBAC filter for callers outside the cluster."""
     if not port.security.connections.has_access_policies:
         return []
-    security = port.security.connections if certified else port.security.connections.for_clients()
+    security = port.security.connections if has_certificate else port.security.connections.for_clients()
     return [_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 

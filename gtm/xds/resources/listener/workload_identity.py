@@ -41,7 +41,7 @@ _PEER = "%DOWNSTREAM_PEER_URI_SAN%"
 _DOMAIN, _PATH = "spiffe://[a-z0-9._-]+", "(?:/[A-Za-z0-9._-]+)+"
 """Neither matches the comma with which Envoy joins the URI SANs of a certificate that has several."""
 _REST = r"\C*"
-_VOUCHED, _SOURCE = "vouched", "source"
+_CALLER_SUFFIX, _SOURCE = "vouched", "source"
 """Metadata keys: the suffix of the source header, and that header without its suffix."""
 _CONNECTION_S = 3600.0
 """Certificates are verified only in handshakes, so a workload's connection is replaced after this long."""
@@ -83,7 +83,7 @@ def forward_caller(routes: Resource, cluster: ClusterName) -> Resource:
     if routes.name != ListenerName.PUBLIC:
         header_config.request_headers_to_add.append(_from_metadata(WORKLOAD_HEADER, names.WORKLOAD_KEY))
     if routes.name == ListenerName.EGRESS:
-        header_config.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _VOUCHED, cluster))
+        header_config.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _CALLER_SUFFIX, cluster))
     return resource_from_bytes(
         ROUTE, routes.name, [*routes.parts, header_config.SerializeToString(deterministic=True)]
     )
@@ -119,10 +119,10 @@ def _read_certificate(
     gateway_rule.on_header_present.value = names.gateway_id(trust_domain, cluster)
     rules = [
         gateway_rule,
-        _extract(_VOUCHED, pattern, r"\2\3"),
-        _extract(names.WORKLOAD_KEY, pattern, r"\1\3"),
+        _metadata_rule(_CALLER_SUFFIX, pattern, r"\2\3"),
+        _metadata_rule(names.WORKLOAD_KEY, pattern, r"\1\3"),
     ]
-    _record(manager, f"spiffe://{trust_domain};{_PEER}", rules)
+    _record_caller(manager, f"spiffe://{trust_domain};{_PEER}", rules)
 
 
 def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
@@ -136,10 +136,10 @@ def _read_source_header(manager: hcm_pb2.HttpConnectionManager) -> None:
     )
     pattern = f"^(?:{'|'.join(alternatives)})$"
     rules = [
-        _extract(_SOURCE, f";{_REST}", "", SOURCE_HEADER),
-        _extract(names.WORKLOAD_KEY, pattern, r"\1\2\3"),
+        _metadata_rule(_SOURCE, f";{_REST}", "", SOURCE_HEADER),
+        _metadata_rule(names.WORKLOAD_KEY, pattern, r"\1\2\3"),
     ]
-    _record(manager, f"{_PEER} %REQ({SOURCE_HEADER})%", rules)
+    _record_caller(manager, f"{_PEER} %REQ({SOURCE_HEADER})%", rules)
     restore = header_mutation_pb2.HeaderMutation()
     restore.mutations.request_mutations.add().append.CopyFrom(_from_metadata(SOURCE_HEADER, _SOURCE))
     manager.http_filters.insert(
@@ -158,12 +158,12 @@ def record_sidecar_caller(manager: hcm_pb2.HttpConnectionManager, gateway: str, 
         f"{_DOMAIN}({_PATH}) ({_DOMAIN}) {_REST}",
         _REST,
     )
-    rule = _extract(names.WORKLOAD_KEY, f"^(?:{'|'.join(alternatives)})$", r"\1\3\2")
+    rule = _metadata_rule(names.WORKLOAD_KEY, f"^(?:{'|'.join(alternatives)})$", r"\1\3\2")
     peer = header_value_option(PEER_HEADER, f"peer={_PEER}", _OVERWRITE)
-    _record(manager, f"{_PEER} spiffe://{trust_domain} %REQ({WORKLOAD_HEADER})%", [rule], peer)
+    _record_caller(manager, f"{_PEER} spiffe://{trust_domain} %REQ({WORKLOAD_HEADER})%", [rule], peer)
 
 
-def _record(
+def _record_caller(
     manager: hcm_pb2.HttpConnectionManager,
     value: str,
     rules: Sequence[_Rule],
@@ -181,7 +181,7 @@ def _record(
     manager.http_filters.insert(0, hcm_pb2.HttpFilter(name=CALLER_METADATA, typed_config=pack(config)))
 
 
-def _extract(key: str, pattern: str, substitution: str, header: str = WORKLOAD_HEADER) -> _Rule:
+def _metadata_rule(key: str, pattern: str, substitution: str, header: str = WORKLOAD_HEADER) -> _Rule:
     """Build a rule that stores a rewritten header value. Envoy stores nothing if the result is empty."""
     rule = _Rule(header=header)
     entry = rule.on_header_present

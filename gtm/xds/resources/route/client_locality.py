@@ -5,9 +5,9 @@ A ClientMap becomes an ip_tagging filter, which looks up the connection's addres
 and virtual clusters that count each service's requests by tag.
 
 Envoy accepts only a limited number of prefixes. The contents of a `maxmind` file arrive as a
-`ClientAddressRanges`. If
-there are too many prefixes, their boundaries are rounded to larger blocks. A few clients are then counted in
-a neighbouring locality, which affects only the demand estimate. DNS uses the exact map.
+`ClientAddressRanges`. If there are too many prefixes, their boundaries are rounded to larger blocks. A few
+clients are then counted in a neighbouring locality, which affects only the demand estimate. DNS uses the
+exact map.
 """
 
 from collections import Counter
@@ -46,7 +46,7 @@ LocalityRanges = Mapping[int, Sequence[LocalityRange]]
 class ClientAddressRanges:
     """The address ranges of all localities in a ClientMap, including those from its MaxMind file."""
 
-    spans: LocalityRanges
+    by_ip_version: LocalityRanges
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,42 +54,44 @@ class CountedLocalities:
     """The client localities that gateways count separately. The last of `localities` is the default.
 
     `tags` holds disjoint prefixes for all but the default. If `localities` is empty, `finding` says why.
-    `document` and `territory` are the inputs.
+    `document` and `client_ranges` are the inputs.
     """
 
     localities: tuple[str, ...] = (DEFAULT,)
     tags: Tags = ()
     finding: str = ""
     document: ClientMap | None = None
-    territory: ClientAddressRanges | None = None
+    client_ranges: ClientAddressRanges | None = None
 
 
 def read_client_localities(
     client_map: ClientMap | None,
-    territory: ClientAddressRanges | None = None,
+    client_ranges: ClientAddressRanges | None = None,
     before: CountedLocalities | None = None,
 ) -> CountedLocalities:
     """Compute the client localities for gateways. Return `before` if the inputs are unchanged.
 
-    The longest prefix wins, as in DNS. A map with a MaxMind file needs `territory`.
+    The longest prefix wins, as in DNS. A map with a MaxMind file needs `client_ranges`.
     """
-    if before is not None and before.document is client_map and before.territory is territory:
+    if before is not None and before.document is client_map and before.client_ranges is client_ranges:
         return before
     if client_map is None:
         return CountedLocalities()
     spec = client_map.spec
-    if spec.maxmind and territory is None:
+    if spec.maxmind and client_ranges is None:
         finding = (
             f"{client_map.key}: {spec.maxmind} is not loaded, so client requests count as demand "
             "of the cluster that receives them"
         )
         return CountedLocalities(localities=(), finding=finding, document=client_map)
-    spans = territory.spans if territory is not None else _by_prefix(spec)
+    spans = client_ranges.by_ip_version if client_ranges is not None else _ranges_by_longest_prefix(spec)
     tags = _fit_prefix_limit(
         {family: [span for span in spans[family] if span[2] != spec.default] for family in spans}
     )
     localities = (*(name for name, _ in tags), spec.default)
-    return CountedLocalities(localities=localities, tags=tags, document=client_map, territory=territory)
+    return CountedLocalities(
+        localities=localities, tags=tags, document=client_map, client_ranges=client_ranges
+    )
 
 
 def _fit_prefix_limit(spans: LocalityRanges) -> Tags:
@@ -160,7 +162,7 @@ def build_ip_tagging(tags: Tags) -> ip_tagging_pb2.IPTagging:
     config.ip_tag_header.header = names.CLIENTS_HEADER
     config.ip_tag_header.action = ip_tagging_pb2.IPTagging.IpTagHeader.SANITIZE
     for name, networks in tags:
-        config.ip_tags.add(ip_tag_name=name, ip_list=map(_range, networks))
+        config.ip_tags.add(ip_tag_name=name, ip_list=map(_cidr_range, networks))
     return config
 
 
@@ -186,13 +188,13 @@ def virtual_clusters(localities: Sequence[str]) -> list[route_components_pb2.Vir
     return counters
 
 
-def _range(network: Network) -> address_pb2.CidrRange:
+def _cidr_range(network: Network) -> address_pb2.CidrRange:
     return address_pb2.CidrRange(
         address_prefix=str(network.network_address), prefix_len=uint32(network.prefixlen)
     )
 
 
-def _by_prefix(spec: ClientMapSpec) -> LocalityRanges:
+def _ranges_by_longest_prefix(spec: ClientMapSpec) -> LocalityRanges:
     """Return disjoint ranges by longest prefix. Envoy would tag an address with every matching prefix."""
     ranges: dict[int, list[LocalityRange]] = {4: [], 6: []}
     for locality in spec.localities:

@@ -44,23 +44,25 @@ def set_route_timeouts(action: RouteAction, timeout_s: float, idle_s: float) -> 
     set_seconds(action.idle_timeout, idle_s)
 
 
-def outbound_retry_routes(waits: ServiceTimeouts, rule: Rule, match: Match) -> tuple[tuple[str, bytes], ...]:
+def outbound_retry_routes(
+    timeouts: ServiceTimeouts, rule: Rule, match: Match
+) -> tuple[tuple[str, bytes], ...]:
     """Return a name and a serialised partial route for each group of methods that the match lets through.
 
     A partial route holds only the method matcher and the retry settings.
     """
     methods = frozenset(field.text.value for field in match.headers if _is_exact_method(field))
-    return _cached_retry_routes(rule.retry, waits.try_s(rule.timeout_s), waits.hedge_methods, methods)
+    return _cached_retry_routes(rule.retry, timeouts.try_s(rule.timeout_s), timeouts.hedge_methods, methods)
 
 
 @cache
-def ingress_retry_policy(*, marked: bool = False) -> bytes:
+def ingress_retry_policy(*, behind_internal_listener: bool = False) -> bytes:
     """Return the serialised policy of the ingress listener, which retries only requests that were not sent.
 
-    With `marked`, an internal listener connects to the endpoints and reports failures in a header.
+    An internal listener in front of the endpoints reports such failures in a header.
     """
     policy = _policy(_NOT_SENT, 2, _MIN_BACKOFF_S)
-    if marked:
+    if behind_internal_listener:
         _retry_on_headers(policy, [UNSERVED_HEADER])
     return bytes(policy.SerializeToString())
 
@@ -69,36 +71,43 @@ def ingress_retry_policy(*, marked: bool = False) -> bytes:
 def _cached_retry_routes(
     retry: Retry | None, hedge_s: float | None, hedged_methods: frozenset[str], rule_methods: frozenset[str]
 ) -> tuple[tuple[str, bytes], ...]:
-    routes = _routes(retry, hedge_s, hedged_methods, rule_methods)
+    routes = _routes_by_method(retry, hedge_s, hedged_methods, rule_methods)
     return tuple((name, route.SerializeToString()) for name, route in routes)
 
 
-def _routes(
-    retry: Retry | None, hedge_s: float | None, hedged: frozenset[str], matched: frozenset[str]
+def _routes_by_method(
+    retry: Retry | None, hedge_s: float | None, hedged_methods: frozenset[str], rule_methods: frozenset[str]
 ) -> Iterator[tuple[str, Route]]:
-    """`matched` holds the methods that the rule is limited to, if any."""
+    """`rule_methods` holds the methods that the rule is limited to, if any."""
     if retry is not None and not retry.attempts:
         yield "", Route(match=RouteMatch())
         return
     if retry is not None and (retry.conditions or retry.codes):
-        yield "", _user_route(retry, retry.conditions, retry.codes)
+        yield "", _explicit_retry_route(retry, retry.conditions, retry.codes)
         return
     if hedge_s is None or (retry is not None and retry.per_try_s is not None):
-        hedge_s, hedged = None, frozenset()
-    safe = SAFE_METHODS - hedged
-    if hedge_s is not None and hedged & (matched or hedged):
-        yield "idempotent", _for_methods(_hedged_route(retry, hedge_s), hedged)
-    if safe & (matched or safe):
-        yield "idempotent", _for_methods(_route(retry, safe=True), safe)
-    if not matched & (safe | hedged):
-        yield "other", _route(retry, safe=False)
+        hedge_s, hedged_methods = None, frozenset()
+    safe = SAFE_METHODS - hedged_methods
+    if hedge_s is not None and _overlaps(hedged_methods, rule_methods):
+        yield "idempotent", _for_methods(_hedged_route(retry, hedge_s), hedged_methods)
+    if _overlaps(safe, rule_methods):
+        yield "idempotent", _for_methods(_default_retry_route(retry, safe=True), safe)
+    if not rule_methods & (safe | hedged_methods):
+        yield "other", _default_retry_route(retry, safe=False)
 
 
-def _route(retry: Retry | None, *, safe: bool) -> Route:
+def _overlaps(methods: frozenset[str], rule_methods: frozenset[str]) -> bool:
+    """Return whether a rule matches any of `methods`. A rule that names no method matches all."""
+    return bool(methods & rule_methods) if rule_methods else bool(methods)
+
+
+def _default_retry_route(retry: Retry | None, *, safe: bool) -> Route:
     """Build the route for a rule that names no retry conditions. `safe` requests may be sent twice."""
     if retry is not None and not retry.timeout_only:
         # gRPC calls are POSTs, so the further conditions concern only the other methods.
-        route = _user_route(retry, (*_NOT_SENT, *(["reset"] if safe else retry.extra_conditions)), ())
+        route = _explicit_retry_route(
+            retry, (*_NOT_SENT, *(["reset"] if safe else retry.extra_conditions)), ()
+        )
         if safe and not retry.per_try_s:
             route.route.ClearField("priority")  # these are the default conditions, which need no budget
         return route
@@ -106,14 +115,16 @@ def _route(retry: Retry | None, *, safe: bool) -> Route:
     # Envoy treats a per-try timeout as a reset, and a timeout alone does not ask for retries.
     conditions = (*_NOT_SENT, *(["reset"] if safe and not per_try_s else []))
     policy = _policy(conditions, _FAILOVER_RETRIES, _RETRY_BACKOFF_S, per_try_s)
-    return _across_clusters(policy, after_reset=safe)
+    return _cross_cluster_retry_route(policy, after_reset=safe)
 
 
-def _user_route(retry: Retry, conditions: Iterable[str], codes: tuple[int, ...]) -> Route:
+def _explicit_retry_route(retry: Retry, conditions: Iterable[str], codes: tuple[int, ...]) -> Route:
     conditions = (*conditions, *(["retriable-status-codes"] if codes else []))
     policy = _policy(conditions, retry.attempts, retry.backoff_s or _RETRY_BACKOFF_S, retry.per_try_s)
     policy.retriable_status_codes.extend(codes)
-    route = _across_clusters(policy, after_reset=not {"reset", "5xx", "gateway-error"}.isdisjoint(conditions))
+    route = _cross_cluster_retry_route(
+        policy, after_reset=not {"reset", "5xx", "gateway-error"}.isdisjoint(conditions)
+    )
     if not set(conditions) <= set(_NOT_SENT):
         route.route.priority = base_pb2.HIGH
     return route
@@ -125,7 +136,7 @@ def _hedged_route(retry: Retry | None, after_s: float) -> Route:
     The budget limits concurrent hedges, not their rate. If responses took slightly longer than `after_s`,
     each hedge would free its slot at once and every request could be hedged. The jitter prevents that.
     """
-    route = _route(retry, safe=True)
+    route = _default_retry_route(retry, safe=True)
     policy = route.route.retry_policy
     if retry is None:
         policy.num_retries.value = _HEDGES
@@ -141,7 +152,7 @@ def _hedged_route(retry: Retry | None, after_s: float) -> Route:
     return route
 
 
-def _across_clusters(policy: RetryPolicy, *, after_reset: bool) -> Route:
+def _cross_cluster_retry_route(policy: RetryPolicy, *, after_reset: bool) -> Route:
     """Build a route whose retries go to the next priority and follow the other gateways' failure headers."""
     policy.retry_priority.name = "envoy.retry_priorities.previous_priorities"
     policy.retry_priority.typed_config.CopyFrom(

@@ -90,22 +90,28 @@ def string_match(text: TextMatch) -> string_pb2.StringMatcher:
 
 
 def set_route_destinations(
-    route: parts.Route, rule: Rule, found: Sequence[Destination], home: ServiceKey | None
+    route: parts.Route, rule: Rule, destinations: Sequence[Destination], host_owner: ServiceKey | None
 ) -> None:
-    """Set the route's clusters, mirrors and rewrites. `home` is the service that owns the host, if any."""
+    """Set the route's clusters, mirrors and rewrites. `host_owner` is None for an attached host."""
     action = route.route
     for mirror in rule.mirrors:
         action.request_mirror_policies.append(_mirror(mirror))
-    if len(found) == 1:
-        action.cluster = _cluster(found[0])
-        _set_next_hop_headers(route, found[0], moved=_needs_service_header(rule, found[0], home))
+    if len(destinations) == 1:
+        action.cluster = _cluster(destinations[0])
+        _set_next_hop_headers(
+            route,
+            destinations[0],
+            needs_service_header=_needs_service_header(rule, destinations[0], host_owner),
+        )
     else:
         action.weighted_clusters.SetInParent()
-        for target in found:
+        for target in destinations:
             weighted = action.weighted_clusters.clusters.add(
                 name=_cluster(target), weight=uint32(target.weight)
             )
-            _set_next_hop_headers(weighted, target, moved=_needs_service_header(rule, target, home))
+            _set_next_hop_headers(
+                weighted, target, needs_service_header=_needs_service_header(rule, target, host_owner)
+            )
     if rule.rewrite is not None:
         _rewrite(action, rule.rewrite)
 
@@ -117,13 +123,16 @@ def _needs_service_header(rule: Rule, destination: Destination, host_owner: Serv
 
 
 def _set_next_hop_headers(
-    message: parts.Route | parts.WeightedCluster.ClusterWeight, destination: Destination, *, moved: bool
+    message: parts.Route | parts.WeightedCluster.ClusterWeight,
+    destination: Destination,
+    *,
+    needs_service_header: bool,
 ) -> None:
     """Add the destination's header mutations, then set or remove the service and subset headers."""
     assert destination.service is not None
     change_headers(message, destination.request_headers, destination.response_headers)
     headers = {
-        SERVICE_HEADER: names.internal_host(destination.service) if moved else "",
+        SERVICE_HEADER: names.internal_host(destination.service) if needs_service_header else "",
         SUBSET_HEADER: names.subset_header_value(destination.subset, destination.port.number),
     }
     for name, value in headers.items():
@@ -158,15 +167,15 @@ def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
 
 
 def remove_forbidden_mirrors(
-    host: parts.VirtualHost, may_copy: Callable[[ServiceKey, Collection[ServiceKey]], bool]
+    host: parts.VirtualHost, may_mirror: Callable[[ServiceKey, Collection[ServiceKey]], bool]
 ) -> None:
-    """Remove the request mirrors that `may_copy` forbids for a route's destinations."""
+    """Remove the request mirrors that `may_mirror` forbids for a route's destinations."""
     for route in host.routes:
         mirrors, weighted = route.route.request_mirror_policies, route.route.weighted_clusters.clusters
         clusters = [route.route.cluster] if route.route.cluster else [entry.name for entry in weighted]
         destinations = {names.service_of(name) for name in clusters}
         for index in reversed(range(len(mirrors))):
-            if not may_copy(names.service_of(mirrors[index].cluster), destinations):
+            if not may_mirror(names.service_of(mirrors[index].cluster), destinations):
                 del mirrors[index]
 
 
@@ -182,18 +191,18 @@ def _rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
         action.host_rewrite_literal = rewrite.authority
 
 
-def redirects(found: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
+def redirects(redirect: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
     """Yield each redirect action with the header matchers that select it.
 
     Unless a port is set, Envoy keeps the request's port when the scheme changes, and drops it when the host
     changes.
     """
-    ports = [(f"{port}", port) for port in found.preserved_ports]
-    if found.use_scheme_port:
-        ports.append(("[0-9]+", {"http": 80, "https": 443}[found.scheme]))
+    ports = [(f"{port}", port) for port in redirect.preserved_ports]
+    if redirect.use_scheme_port:
+        ports.append(("[0-9]+", {"http": 80, "https": 443}[redirect.scheme]))
     for port_pattern, port in ports:
-        yield [authority_matcher(f".*:{port_pattern}")], _redirect(replace(found, port=port))
-    yield [], _redirect(found)
+        yield [authority_matcher(f".*:{port_pattern}")], _redirect(replace(redirect, port=port))
+    yield [], _redirect(redirect)
 
 
 def _redirect(redirect: Redirect) -> parts.RedirectAction:

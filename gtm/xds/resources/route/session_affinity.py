@@ -39,7 +39,9 @@ def configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> Non
     if context.listener is names.ListenerName.INGRESS:
         _hash_inbound(host, service, port)
     else:
-        routes = [variant for route in host.routes for variant in _variants(route, service, port)]
+        routes = [
+            variant for route in host.routes for variant in _hashed_route_variants(route, service, port)
+        ]
         del host.routes[:]
         host.routes.extend(routes)
 
@@ -47,7 +49,7 @@ def configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> Non
 def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None:
     """Hash the first gateway's header if there is one. Other callers get Envoy's own hash policy."""
     for route in host.routes:
-        for _, policy in _targets(route, service, port):
+        for _, policy in _hashed_targets(route, service, port):
             if policy.HasField("connection_properties") or policy.cookie.HasField("ttl"):
                 route.route.hash_policy.add(header=_Hash.Header(header_name=AFFINITY_HEADER), terminal=True)
             route.route.hash_policy.append(policy)
@@ -62,7 +64,7 @@ def consistent_hash_of(service: Service, port: Port, cluster: str) -> Consistent
     )
 
 
-def _targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple[_Target, _Hash]]:
+def _hashed_targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple[_Target, _Hash]]:
     """Yield each destination of a route that uses consistent hashing, with its hash policy."""
     weighted = [(cluster, cluster.name) for cluster in route.route.weighted_clusters.clusters]
     for target, cluster in weighted or [(route, route.route.cluster)]:
@@ -70,15 +72,15 @@ def _targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple
             yield target, hash_policies(settings)[0]
 
 
-def _variants(route: parts.Route, service: Service, port: Port) -> Iterator[parts.Route]:
+def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> Iterator[parts.Route]:
     """Yield a copy of the route for requests that lack a generated cookie, and then the route itself."""
     cookies = {
         policy.cookie.name: policy.cookie
-        for _, policy in _targets(route, service, port)
+        for _, policy in _hashed_targets(route, service, port)
         if policy.cookie.HasField("ttl")
     }
     for name, cookie in cookies.items():
-        first_request = _hashed(route, service, port, new_cookie=name)
+        first_request = _with_hash_policies(route, service, port, new_cookie=name)
         cookie_match = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
         first_request.match.headers.append(
             route_actions.header_matcher(FieldMatch("cookie", cookie_match, invert=True))
@@ -89,13 +91,15 @@ def _variants(route: parts.Route, service: Service, port: Port) -> Iterator[part
             )
         )
         yield first_request
-    yield _hashed(route, service, port)
+    yield _with_hash_policies(route, service, port)
 
 
-def _hashed(original: parts.Route, service: Service, port: Port, new_cookie: str = "") -> parts.Route:
+def _with_hash_policies(
+    original: parts.Route, service: Service, port: Port, new_cookie: str = ""
+) -> parts.Route:
     route = parts.Route()
     route.CopyFrom(original)
-    for target, policy in _targets(route, service, port):
+    for target, policy in _hashed_targets(route, service, port):
         key = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" if policy.HasField("connection_properties") else ""
         if new_cookie and policy.cookie.name == new_cookie:
             policy, key = _Hash(header=_Hash.Header(header_name=_REQUEST_ID)), f"%REQ({_REQUEST_ID})%"

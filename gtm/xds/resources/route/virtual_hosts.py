@@ -69,13 +69,13 @@ class VirtualHosts:
     """A service's virtual hosts, which are the same in every cluster.
 
     Each is a serialised RouteConfiguration with no other fields. `public` is empty without public hosts.
-    `guests` has a virtual host for each unowned host whose rules are attached to this service.
+    `attached` has a virtual host for each unowned host whose rules are attached to this service.
     """
 
     egress: bytes
     public: bytes
     ingress: bytes
-    guests: bytes = b""
+    attached: bytes = b""
 
 
 def build_virtual_hosts(service: Service) -> VirtualHosts:
@@ -92,7 +92,7 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         for listener, port_host in _hosts_for_port(service, port).items():
             matcher = by_header if listener is ListenerName.INGRESS else by_authority
             multi_port.prepend_port_routes(
-                hosts[listener], port_host, matcher, bare=first_port.protocol != "http"
+                hosts[listener], port_host, matcher, is_non_http_host=first_port.protocol != "http"
             )
     for host in hosts.values():
         session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
@@ -101,7 +101,7 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         egress=serialise_host(hosts[ListenerName.EGRESS]),
         public=serialise_host(hosts[ListenerName.PUBLIC]) if service.hosts.public else b"",
         ingress=serialise_host(hosts[ListenerName.INGRESS]),
-        guests=b"".join(map(serialise_host, attached)),
+        attached=b"".join(map(serialise_host, attached)),
     )
 
 
@@ -223,16 +223,16 @@ def build_public_routes(services: Iterable[VirtualHosts], cluster: ClusterName) 
     message.request_headers_to_remove.append(CLIENTS_HEADER)
     services = tuple(services)
     return _configuration(
-        message, [*(service.public for service in services), *(service.guests for service in services)]
+        message, [*(service.public for service in services), *(service.attached for service in services)]
     )
 
 
 def build_ingress_routes(
-    services: Iterable[VirtualHosts], cluster: ClusterName, callers: Iterable[str] = ()
+    services: Iterable[VirtualHosts], cluster: ClusterName, gateway_ids: Iterable[str] = ()
 ) -> Resource:
-    """Build the ingress route configuration, which allows the gateways with the SPIFFE IDs `callers`."""
+    """Build the ingress route configuration, which allows the gateways with the SPIFFE IDs `gateway_ids`."""
     message = _bare_configuration(ListenerName.INGRESS)
-    peer_rbac.allow_peers(message, callers)
+    peer_rbac.allow_peers(message, gateway_ids)
     # The listener sets this header to the authority unless the first gateway has set it.
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
@@ -319,7 +319,7 @@ def _outbound_routes(context: HostContext, groups: _RuleGroups) -> bytes:
             host.routes.append(unmatched)
         if not domains:
             break
-        authority_matcher = _authority(domains)
+        authority_matcher = _domains_matcher(domains)
         for route in host.routes[first_index:]:
             route.match.headers.append(authority_matcher)
     else:
@@ -333,7 +333,7 @@ def _applies_on_listener(match: Match, listener: ListenerName, port: int) -> boo
     return match.egress and (not match.ports or port in match.ports)
 
 
-def _authority(domains: list[str]) -> route_components_pb2.HeaderMatcher:
+def _domains_matcher(domains: list[str]) -> route_components_pb2.HeaderMatcher:
     """Match an authority that is one of `domains`, with or without a port."""
     escaped = "|".join(domain.replace(".", "[.]") for domain in domains)
     return route_actions.authority_matcher(f"(?i:{escaped})(?::[0-9]+)?")
@@ -348,11 +348,11 @@ def _add_rule_routes(
     rule = rule.for_caller_port(port.id) if port.is_additional else rule
     if rule.redirect is not None:
         for matchers, redirect in route_actions.redirects(rule.redirect):
-            _finish(host.routes.add(redirect=redirect), rule, match, hooks).match.headers.extend(matchers)
+            _apply_rule(host.routes.add(redirect=redirect), rule, match, hooks).match.headers.extend(matchers)
         return
     if rule.direct_response is not None:
         response = _direct_response("", rule.direct_response.status, rule.direct_response.body)
-        host.routes.append(_finish(response, rule, match, hooks))
+        host.routes.append(_apply_rule(response, rule, match, hooks))
         return
     destinations = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
     resolved = [destination for destination in destinations if destination.service is not None]
@@ -360,7 +360,7 @@ def _add_rule_routes(
         rejection = _direct_response(
             "", rule.missing_destination_status, "the destination of this route was not found\n"
         )
-        _finish(rejection, rule, match, hooks)
+        _apply_rule(rejection, rule, match, hooks)
         if resolved:
             total_weight = sum(destination.weight for destination in destinations)
             missing_weight = total_weight - sum(destination.weight for destination in resolved)
@@ -377,14 +377,14 @@ def _add_rule_routes(
         retry_policy.set_route_timeouts(template.route, timeout_s, timeouts.idle_s)
         if rule.session is not None:
             session_persistence.start_sessions(template, rule.session)
-        common_fields = _finish(template, rule, match, hooks).SerializeToString()
+        common_fields = _apply_rule(template, rule, match, hooks).SerializeToString()
         for name, retry_fields in retry_policy.outbound_retry_routes(timeouts, rule, match):
             route = host.routes.add()
             route.MergeFromString(common_fields + retry_fields)
             route.name = "/".join(filter(None, (rule.name, name)))
 
 
-def _finish(
+def _apply_rule(
     route: route_components_pb2.Route, rule: Rule, match: Match, hooks: Iterable[RouteHook]
 ) -> route_components_pb2.Route:
     route.name = rule.name
@@ -415,7 +415,9 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
             route.match.headers.append(route_actions.header_matcher(FieldMatch(SUBSET_HEADER, subset_match)))
         action = route.route
         action.cluster = local_cluster_name(service, port, subset)
-        action.retry_policy.MergeFromString(retry_policy.ingress_retry_policy(marked=has_limiter))
+        action.retry_policy.MergeFromString(
+            retry_policy.ingress_retry_policy(behind_internal_listener=has_limiter)
+        )
         retry_policy.set_route_timeouts(action, longest_s, port.timeouts.idle_s)
     return host
 

@@ -59,17 +59,17 @@ LISTENER_DIRECTIONS = {
     ListenerName.INGRESS: WorkloadMode.SERVER,
 }
 _PEER = "xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']"
-_CHOSEN = f"%CEL({_PEER} == '@local' ? xds.node.cluster : {_PEER})%"
+_UPSTREAM_CLUSTER = f"%CEL({_PEER} == '@local' ? xds.node.cluster : {_PEER})%"
 _METADATA = "xds.upstream_host_metadata.filter_metadata"
 _LABELS = f"{_METADATA}['{ADDRESS_METADATA}']"
 _ADDRESS = (
     f"%CEL('{ADDRESS_METADATA}' in {_METADATA} && 'address' in {_LABELS} ? {_LABELS}['address']"
     " : upstream.address)%"
 )
-_OWN = "%CEL(xds.node.cluster)%"
+_OWN_CLUSTER = "%CEL(xds.node.cluster)%"
 _REASON = f"%UPSTREAM_METADATA({REASON_METADATA}:reason)%"
 _SERVICE = "%CEL(xds.virtual_host_name)%"
-_CLASS = (
+_STATUS_CLASS = (
     "%CEL(response.code >= 500 ? '5xx' : response.code >= 400 ? '4xx' : response.code >= 300 ? '3xx'"
     " : response.code >= 200 ? '2xx' : response.code >= 100 ? '1xx' : 'none')%"
 )
@@ -87,15 +87,15 @@ STATISTICS: Mapping[str, tuple[str, str, str]] = {
 """Maps Istio's metric names to (name after `envoy_gtm_`, value, unit). The first is a counter."""
 
 
-def default_log_fields(side: ListenerName) -> dict[str, str]:
+def default_log_fields(listener: ListenerName) -> dict[str, str]:
     """Return the default access log fields in order. The query string is omitted, as it may hold a token."""
     return {
         "start_time": "%START_TIME%",
         "gateway": "%CEL(xds.node.id)%",
-        "side": side.value,
+        "side": listener.value,
         "service": _SERVICE,
-        "source_cluster": _source(side),
-        "cluster": _CHOSEN,
+        "source_cluster": _source_cluster_format(listener),
+        "cluster": _UPSTREAM_CLUSTER,
         "region": "%CEL(upstream.locality.region)%",
         "zone": "%CEL(upstream.locality.zone)%",
         "reason": _REASON,
@@ -118,7 +118,7 @@ def default_log_fields(side: ListenerName) -> dict[str, str]:
         "client": "%DOWNSTREAM_REMOTE_ADDRESS%",
         **(
             {"client_locality": f"%DYNAMIC_METADATA({CLIENTS_HEADER}:{CLIENTS_KEY})%"}
-            if side is ListenerName.PUBLIC
+            if listener is ListenerName.PUBLIC
             else {}
         ),
         "request_id": "%REQ(X-REQUEST-ID)%",
@@ -147,9 +147,9 @@ _CONNECTION_FIELDS = (
 )
 
 
-def connection_fields(service: str, side: ListenerName) -> dict[str, str]:
+def connection_fields(service: str, listener: ListenerName) -> dict[str, str]:
     """Return the default fields for a TCP connection, which is logged when it closes."""
-    common = default_log_fields(side)
+    common = default_log_fields(listener)
     return {
         "service": service,
         **{name: common[name] for name in _CONNECTION_FIELDS},
@@ -159,28 +159,41 @@ def connection_fields(service: str, side: ListenerName) -> dict[str, str]:
     }
 
 
-def _source(listener: ListenerName) -> str:
-    return f"%REQ({SOURCE_HEADER})%" if listener is ListenerName.INGRESS else _OWN
+def _source_cluster_format(listener: ListenerName) -> str:
+    return f"%REQ({SOURCE_HEADER})%" if listener is ListenerName.INGRESS else _OWN_CLUSTER
 
 
-def default_metric_labels(side: ListenerName) -> dict[str, str]:
+def default_metric_labels(listener: ListenerName) -> dict[str, str]:
     """Return the default metric labels and their format strings."""
-    return dict(zip(LABELS, (_SERVICE, side.value, _source(side), _CHOSEN, _REASON, _CLASS), strict=True))
+    return dict(
+        zip(
+            LABELS,
+            (
+                _SERVICE,
+                listener.value,
+                _source_cluster_format(listener),
+                _UPSTREAM_CLUSTER,
+                _REASON,
+                _STATUS_CLASS,
+            ),
+            strict=True,
+        )
+    )
 
 
 def add_listener_telemetry(
-    manager: hcm_pb2.HttpConnectionManager, side: ListenerName, cluster: str, fleet: FleetTelemetry
+    manager: hcm_pb2.HttpConnectionManager, listener: ListenerName, cluster: str, fleet: FleetTelemetry
 ) -> None:
-    direction = LISTENER_DIRECTIONS[side]
+    direction = LISTENER_DIRECTIONS[listener]
     unrouted = fleet.unrouted.of(direction).enabled_records
     records = sorted(fleet.records(direction), key=_logger_id)
     for record in records:
         entry = manager.access_log.add(filter=_filter(record, direction, unrouted=record in unrouted))
         if isinstance(record, Log):
-            _set_log_sink(entry, record, default_log_fields(side))
+            _set_log_sink(entry, record, default_log_fields(listener))
         else:
             entry.name = "envoy.access_loggers.stats"
-            entry.typed_config.CopyFrom(pack(_statistics(record, side)))
+            entry.typed_config.CopyFrom(pack(_stats_logger_config(record, listener)))
     if any(isinstance(record, IstioMetrics) for record in records):
         manager.access_log.append(istio_metrics.namespace_logger())
     if fleet.tracer is not None:
@@ -188,16 +201,16 @@ def add_listener_telemetry(
 
 
 def connection_logs(
-    service: str, told: ListenerTelemetry, side: ListenerName
+    service: str, telemetry: ListenerTelemetry, listener: ListenerName
 ) -> Iterator[accesslog_pb2.AccessLog]:
     """Yield the access logs of a TCP or TLS service. Envoy does not trace connections."""
     for record in sorted(
-        (record for record in told.enabled_records if isinstance(record, Log)), key=_logger_id
+        (record for record in telemetry.enabled_records if isinstance(record, Log)), key=_logger_id
     ):
         entry = accesslog_pb2.AccessLog()
         if record.when:
             entry.filter.CopyFrom(cel_filter(record.when))
-        _set_log_sink(entry, record, connection_fields(service, side))
+        _set_log_sink(entry, record, connection_fields(service, listener))
         yield entry
 
 
@@ -215,15 +228,15 @@ def _set_log_sink(entry: accesslog_pb2.AccessLog, log: Log, default_fields: Mapp
         entry.typed_config.CopyFrom(pack(_otlp_log_config(log, log.collector, default_fields)))
 
 
-def enable_host_telemetry(host: route_components_pb2.VirtualHost, told: ListenerTelemetry) -> None:
+def enable_host_telemetry(host: route_components_pb2.VirtualHost, telemetry: ListenerTelemetry) -> None:
     """Enable a service's access logs and metrics on its virtual host, and set its trace sampling."""
-    if told.enabled_records:
+    if telemetry.enabled_records:
         selected = host.metadata.filter_metadata[TELEMETRY_METADATA].fields
-        for record in sorted(told.enabled_records, key=_logger_id):
+        for record in sorted(telemetry.enabled_records, key=_logger_id):
             selected[_logger_id(record)].bool_value = True
-        if any(isinstance(record, IstioMetrics) for record in told.enabled_records):
+        if any(isinstance(record, IstioMetrics) for record in telemetry.enabled_records):
             istio_metrics.describe_destinations(host)
-    tracing.set_route_sampling(host, told.sampling)
+    tracing.set_route_sampling(host, telemetry.sampling)
 
 
 def collector_clusters(fleet: FleetTelemetry) -> Iterator[Resource]:
@@ -232,7 +245,7 @@ def collector_clusters(fleet: FleetTelemetry) -> Iterator[Resource]:
     if fleet.tracer is not None:
         wanted.add((fleet.tracer.collector, fleet.tracer.protocol == "otlp-grpc"))
     for collector, http2 in sorted(wanted):
-        yield _collector(collector, http2=http2)
+        yield _build_collector_cluster(collector, http2=http2)
 
 
 @lru_cache(maxsize=1 << 10)
@@ -296,7 +309,7 @@ def _otlp_log_config(
     return config
 
 
-def _statistics(record: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
+def _stats_logger_config(record: Metrics | IstioMetrics, listener: ListenerName) -> stats_pb2.Config:
     if isinstance(record, IstioMetrics):
         scope, prefix = istio_metrics.STAT_NAMESPACE, "istio_"
         labels = istio_metrics.labels(listener, record.reporter)
@@ -319,7 +332,7 @@ def _tags(metric: Metric, labels: Mapping[str, str]) -> list[stats_pb2.Config.Ta
     return [stats_pb2.Config.Tag(name=name, value_format=value) for name, value in formats.items() if value]
 
 
-def _collector(collector: Collector, *, http2: bool) -> Resource:
+def _build_collector_cluster(collector: Collector, *, http2: bool) -> Resource:
     name = collector_cluster(collector, http2=http2)
     cluster = cluster_pb2.Cluster(
         name=name,

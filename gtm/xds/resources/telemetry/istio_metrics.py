@@ -43,9 +43,9 @@ _EMPTY_MODULE = (
 """The smallest module that Proxy-Wasm loads."""
 
 
-def labels(side: ListenerName, reporter: Reporter) -> dict[str, str]:
+def labels(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
     """Return each label's format string."""
-    is_ingress = side is ListenerName.INGRESS
+    is_ingress = listener is ListenerName.INGRESS
     own_cluster = "%CEL(xds.node.cluster)%"
     chosen_cluster = (
         f"%CEL(!has(xds.upstream_host_metadata) ? '{_UNKNOWN}'"
@@ -56,12 +56,12 @@ def labels(side: ListenerName, reporter: Reporter) -> dict[str, str]:
         "reporter": reporter,
         "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
         "destination_cluster": chosen_cluster if at_source else own_cluster,
-        "destination_workload": _destination("workload"),
-        "destination_workload_namespace": _destination("namespace"),
-        "destination_service": _destination("host"),
-        "destination_service_name": _destination("name"),
-        "destination_service_namespace": _destination("namespace"),
-        "destination_version": _destination("version"),
+        "destination_workload": _destination_label("workload"),
+        "destination_workload_namespace": _destination_label("namespace"),
+        "destination_service": _destination_label("host"),
+        "destination_service_name": _destination_label("name"),
+        "destination_service_namespace": _destination_label("namespace"),
+        "destination_version": _destination_label("version"),
         "request_protocol": f"%CEL({_IS_GRPC} ? 'grpc' : 'http')%",
         "response_code": "%RESPONSE_CODE%",
         "response_flags": "%RESPONSE_FLAGS%",
@@ -75,7 +75,7 @@ def labels(side: ListenerName, reporter: Reporter) -> dict[str, str]:
     return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
 
 
-def _destination(key: str) -> str:
+def _destination_label(key: str) -> str:
     return (
         f"%CEL(has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
         f" ? {_DESTINATIONS}[xds.cluster_name]['{key}'] : '{_UNKNOWN}')%"

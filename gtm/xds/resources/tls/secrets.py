@@ -21,17 +21,17 @@ from gtm.xds.resources.names import PUBLIC_CERTIFICATE, PUBLIC_SDS
 from gtm.xds.resources.proto import pack, pack_into, seconds
 
 
-def validator(name: str, anchors: Mapping[str, str], identities: Sequence[str] = ()) -> Resource:
+def validator(name: str, trust_bundles: Mapping[str, str], identities: Sequence[str] = ()) -> Resource:
     """Build a SPIFFE validation context from PEM bundles by trust domain, limited to `identities` if given.
 
     Raise ValueError if a bundle is missing. Envoy accepts an empty validator and then closes every
     connection.
     """
-    if not anchors or not all(anchors.values()):
+    if not trust_bundles or not all(trust_bundles.values()):
         raise ValueError(f"validator {name!r} has no trust domain, or one with an empty trust bundle")
     config = tls_spiffe_validator_config_pb2.SPIFFECertValidatorConfig()
-    for domain in sorted(anchors):
-        config.trust_domains.add(name=domain).trust_bundle.inline_string = anchors[domain]
+    for domain in sorted(trust_bundles):
+        config.trust_domains.add(name=domain).trust_bundle.inline_string = trust_bundles[domain]
     context = common_pb2.CertificateValidationContext()
     context.custom_validator_config.name = "envoy.tls.cert_validator.spiffe"
     pack_into(context.custom_validator_config.typed_config, config)
@@ -56,9 +56,9 @@ SDS_FETCH_TIMEOUT_S = 5.0
 """How long Envoy waits for the secret. A starting Envoy opens no listener during this time."""
 
 
-def use_external_sds(public: listener_pb2.Listener, name: str) -> None:
+def use_external_sds(public_listener: listener_pb2.Listener, name: str) -> None:
     """Make the public listener fetch the secret `name` from the external SDS server instead of the agent."""
-    for chain in public.filter_chains:
+    for chain in public_listener.filter_chains:
         context = tls_pb2.DownstreamTlsContext()
         if chain.transport_socket.typed_config.Unpack(context):
             for secret in context.common_tls_context.tls_certificate_sds_secret_configs:

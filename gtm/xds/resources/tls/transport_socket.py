@@ -39,9 +39,9 @@ def peer_upstream_socket(
     return _mutual_upstream(peer_trust(cluster), host or gateway_host(cluster), protocols)
 
 
-def partner_upstream_socket(trust: str, server_name: str) -> base_pb2.TransportSocket:
+def partner_upstream_socket(trust_secret: str, server_name: str) -> base_pb2.TransportSocket:
     """Build the upstream mutual TLS socket for a partner's gateways. It prefers HTTP/2."""
-    return _mutual_upstream(trust, server_name, ("h2", "http/1.1"))
+    return _mutual_upstream(trust_secret, server_name, ("h2", "http/1.1"))
 
 
 SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
@@ -68,31 +68,36 @@ def endpoint_upstream_socket(tls: ClientTlsPart | None, protocols: Protocols) ->
             private_key=base_pb2.DataSource(filename=tls.private_key),
         )
     if not tls.insecure_skip_verify:
-        _verify(common.validation_context, tls)
+        _set_server_validation(common.validation_context, tls)
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=tls.sni or ""))
 
 
 _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 
 
-def workload_upstream_socket(ids: Sequence[str], sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
-    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of the expressions `ids`."""
+def workload_upstream_socket(
+    id_patterns: Sequence[str], sni: str, protocols: Protocols
+) -> base_pb2.TransportSocket:
+    """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `id_patterns`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
     offered = [*(_ISTIO_PROTOCOLS[protocol] for protocol in protocols), *protocols] or ["istio"]
-    common = _allow_tls_1_2(_common(certificate=GATEWAY_CERTIFICATE, trust=None, protocols=offered))
+    common = _allow_tls_1_2(
+        _common_tls_context(certificate_secret=GATEWAY_CERTIFICATE, trust_secret=None, protocols=offered)
+    )
     combined = common.combined_validation_context
-    combined.validation_context_sds_secret_config.CopyFrom(_secret(WORKLOAD_TRUST))
-    for pattern in ids:
+    combined.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(WORKLOAD_TRUST))
+    for pattern in id_patterns:
         san = combined.default_validation_context.match_typed_subject_alt_names.add()
         san.san_type, san.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
     context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))
     return _socket(context)
 
 
-def _verify(context: common_pb2.CertificateValidationContext, tls: ClientTlsPart) -> None:
+def _set_server_validation(context: common_pb2.CertificateValidationContext, tls: ClientTlsPart) -> None:
     context.trusted_ca.filename = tls.ca_certificates or SYSTEM_CA_BUNDLE
     san_types = common_pb2.SubjectAltNameMatcher
-    for name in tls.subject_alt_names or ([tls.sni] if tls.sni else []):
+    default_names = [tls.sni] if tls.sni else []
+    for name in tls.subject_alt_names or default_names:
         san_type = san_types.URI if "://" in name else san_types.DNS
         context.match_typed_subject_alt_names.add(
             san_type=san_type, matcher=string_pb2.StringMatcher(exact=name)
@@ -110,17 +115,21 @@ def rejecting_upstream_socket() -> base_pb2.TransportSocket:
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common))
 
 
-def ingress_downstream_socket(trust: str = INGRESS_TRUST) -> base_pb2.TransportSocket:
-    """Build the ingress listener's mutual TLS socket. `trust` names the validation context for clients."""
+def ingress_downstream_socket(trust_secret: str = INGRESS_TRUST) -> base_pb2.TransportSocket:
+    """Build the ingress listener's mutual TLS socket. `trust_secret` names the validation context."""
     return _downstream(
-        _common(certificate=GATEWAY_CERTIFICATE, trust=trust, protocols=("h2", "http/1.1")), required=True
+        _common_tls_context(
+            certificate_secret=GATEWAY_CERTIFICATE, trust_secret=trust_secret, protocols=("h2", "http/1.1")
+        ),
+        require_client_certificate=True,
     )
 
 
 def tcp_ingress_downstream_socket() -> base_pb2.TransportSocket:
     """Build the ingress listener's mutual TLS socket for TCP traffic. It accepts only gateways."""
     return _downstream(
-        _common(certificate=GATEWAY_CERTIFICATE, trust=GATEWAY_TRUST, protocols=()), required=True
+        _common_tls_context(certificate_secret=GATEWAY_CERTIFICATE, trust_secret=GATEWAY_TRUST, protocols=()),
+        require_client_certificate=True,
     )
 
 
@@ -134,14 +143,18 @@ CLIENT_CIPHERS = tuple(
 
 def public_downstream_socket() -> base_pb2.TransportSocket:
     """Build the public listener's TLS socket, which requires no client certificate."""
-    common = _common(certificate=PUBLIC_CERTIFICATE, trust=None, protocols=("h2", "http/1.1"))
-    return _downstream(_allow_tls_1_2(common), required=False)
+    common = _common_tls_context(
+        certificate_secret=PUBLIC_CERTIFICATE, trust_secret=None, protocols=("h2", "http/1.1")
+    )
+    return _downstream(_allow_tls_1_2(common), require_client_certificate=False)
 
 
 def workload_downstream_socket() -> base_pb2.TransportSocket:
     """Build the egress listener's mutual TLS socket, which accepts the cluster's own workloads."""
-    common = _common(certificate=GATEWAY_CERTIFICATE, trust=WORKLOAD_TRUST, protocols=("h2", "http/1.1"))
-    return _downstream(_allow_tls_1_2(common), required=True)
+    common = _common_tls_context(
+        certificate_secret=GATEWAY_CERTIFICATE, trust_secret=WORKLOAD_TRUST, protocols=("h2", "http/1.1")
+    )
+    return _downstream(_allow_tls_1_2(common), require_client_certificate=True)
 
 
 def _allow_tls_1_2(common: tls_pb2.CommonTlsContext) -> tls_pb2.CommonTlsContext:
@@ -154,34 +167,40 @@ def _socket(context: tls_pb2.UpstreamTlsContext | tls_pb2.DownstreamTlsContext) 
     return base_pb2.TransportSocket(name="envoy.transport_sockets.tls", typed_config=pack(context))
 
 
-def _mutual_upstream(trust: str, sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
-    common = _common(certificate=GATEWAY_CERTIFICATE, trust=trust, protocols=protocols)
+def _mutual_upstream(trust_secret: str, sni: str, protocols: Protocols) -> base_pb2.TransportSocket:
+    common = _common_tls_context(
+        certificate_secret=GATEWAY_CERTIFICATE, trust_secret=trust_secret, protocols=protocols
+    )
     return _socket(tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0)))
 
 
-def _downstream(common: tls_pb2.CommonTlsContext, *, required: bool) -> base_pb2.TransportSocket:
+def _downstream(
+    common: tls_pb2.CommonTlsContext, *, require_client_certificate: bool
+) -> base_pb2.TransportSocket:
     context = tls_pb2.DownstreamTlsContext(
         common_tls_context=common,
-        require_client_certificate=boolean(required),
+        require_client_certificate=boolean(require_client_certificate),
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,
     )
     return _socket(context)
 
 
-def _common(*, certificate: str, trust: str | None, protocols: Sequence[str]) -> tls_pb2.CommonTlsContext:
+def _common_tls_context(
+    *, certificate_secret: str, trust_secret: str | None, protocols: Sequence[str]
+) -> tls_pb2.CommonTlsContext:
     tls_1_3 = common_pb2.TlsParameters.TLSv1_3
     context = tls_pb2.CommonTlsContext(
         tls_params=common_pb2.TlsParameters(
             tls_minimum_protocol_version=tls_1_3, tls_maximum_protocol_version=tls_1_3
         ),
-        tls_certificate_sds_secret_configs=[_secret(certificate)],
+        tls_certificate_sds_secret_configs=[_sds_secret_config(certificate_secret)],
         alpn_protocols=protocols,
     )
-    if trust is not None:
-        context.validation_context_sds_secret_config.CopyFrom(_secret(trust))
+    if trust_secret is not None:
+        context.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(trust_secret))
     return context
 
 
-def _secret(name: str) -> secret_pb2.SdsSecretConfig:
+def _sds_secret_config(name: str) -> secret_pb2.SdsSecretConfig:
     return secret_pb2.SdsSecretConfig(name=name, sds_config=ads_config_source())

@@ -30,11 +30,11 @@ InS/WV8EvQIgPerX2kerKcyo8Qpz6YlY9vBSG6oaZky9nkpwJ9YNz24=
 
 
 def workload_validator(
-    document: WorkloadIdentity, anchors: GatewayTrustBundles, cluster: ClusterName
+    document: WorkloadIdentity, trust_bundles: GatewayTrustBundles, cluster: ClusterName
 ) -> Resource:
     """Trust the cluster's own CA and its meshes, but no other cluster."""
-    own_domain = anchors.domains.get(cluster)
-    bundles = {own_domain: anchors.pem[own_domain]} if own_domain else {}
+    own_domain = trust_bundles.domains.get(cluster)
+    bundles = {own_domain: trust_bundles.pem[own_domain]} if own_domain else {}
     for mesh in document.spec.meshes:
         if mesh.covers(cluster):
             bundles[mesh.trust_domain] = f"{bundles.get(mesh.trust_domain, '')}{mesh.trust_bundle.strip()}\n"

@@ -151,7 +151,9 @@ def test_an_unreadable_address_is_refused(text: str) -> None:
 
 def test_an_identity_may_be_a_mounted_secret() -> None:
     identity = PurePosixPath("/etc/gtm/gateway")
-    files = render_file_secrets(cluster="eu", trust_domain="eu.test", identity=identity, mounted=True)
+    files = render_file_secrets(
+        cluster="eu", trust_domain="eu.test", identity=identity, is_kubernetes_secret=True
+    )
     whole = "".join(files.values())
     assert all(f'"{identity}/{name}"' in whole for name in ("tls.crt", "tls.key", "ca.crt"))
     assert ".pem" not in whole

@@ -39,11 +39,11 @@ def peers(world, places=None, routing=None, drained=(), **options):
     plan = compute_plan(world)[0]
     assert check_snapshot(build_snapshot(world, plan, HOME)) == []
     edition = prepare_translation(world, plan)
-    (ways,) = edition.ways.values()
+    (ways,) = edition.service_peers.values()
     ways = dataclasses.replace(
         ways, planned=with_drained(ways.planned, drained), routing=routing or Routing()
     )
-    parts = serialised_localities(ways, HOME, places or edition.catalog.places, **options)
+    parts = serialised_localities(ways, HOME, places or edition.catalog.localities, **options)
     groups = ClusterLoadAssignment.FromString(b"".join(parts)).endpoints
     planned = [each.cluster for each in ways.planned.route(Source(SourceKind.CLUSTER, HOME)).fallbacks]
     return planned, [each.locality.sub_zone[1:] for each in groups if each.locality.sub_zone]
@@ -88,7 +88,7 @@ def test_failed_fallbacks_are_replaced(world):
 
 def test_a_subset_that_only_distant_clusters_have_is_still_reached(world):
     planned, _ = peers(world)
-    assert peers(world, unfit=planned[:-2])[1] == planned[-2:]
+    assert peers(world, unavailable_clusters=planned[:-2])[1] == planned[-2:]
 
 
 def test_services_with_persistent_sessions_can_keep_every_fallback(world):

@@ -42,7 +42,9 @@ def test_a_path_is_judged_as_it_will_be(instead: str, fold: bool) -> None:
     route.match.case_sensitive.value = not fold
     route.route.prefix_rewrite = instead
     change = request_rewrite_of(route, route)
-    assert condition(change.before(security)) == Check(RequestAttribute.NEW_PATH, "exact", "/new/a")
+    assert condition(change.for_original_request(security)) == Check(
+        RequestAttribute.NEW_PATH, "exact", "/new/a"
+    )
     assert change.rewrite is not None
     pattern, substitution = change.rewrite
     flags = re.IGNORECASE if pattern.startswith("^(?i)") else re.NOFLAG
@@ -59,7 +61,9 @@ def test_a_path_that_is_always_the_same_is_judged_at_once(instead: str, inside: 
     full = Route(match=Match(prefix="/old"))
     full.route.regex_rewrite.pattern.regex, full.route.regex_rewrite.substitution = "^[^?]*", instead
     for route in (whole, full):
-        assert condition(request_rewrite_of(route, route).before(security)) == (ALWAYS if inside else NEVER)
+        assert condition(request_rewrite_of(route, route).for_original_request(security)) == (
+            ALWAYS if inside else NEVER
+        )
 
 
 @pytest.mark.parametrize("action", ["ALLOW", "DENY", "AUDIT"])
@@ -67,7 +71,7 @@ def test_a_path_that_could_be_read_as_another_one_is_denied_where_policies_decid
     security = allowed("[{to: [{operation: {paths: [/new]}}]}]", action)
     route = Route(match=Match(prefix="/old"))
     route.route.regex_rewrite.pattern.regex, route.route.regex_rewrite.substitution = "/(a|b)/", "/c/"
-    denied = [each.name for each in request_rewrite_of(route, route).before(security).deny]
+    denied = [each.name for each in request_rewrite_of(route, route).for_original_request(security).deny]
     assert denied == {"ALLOW": ["no-sound-path"], "DENY": ["no-sound-path", "shop/web"], "AUDIT": []}[action]
 
 
@@ -86,7 +90,7 @@ def test_headers_and_authorities_are_judged_as_they_will_be(rule: str, inside: b
     route = Route()
     route.route.host_rewrite_literal = "new.example"
     change_headers(route, HeaderChange(set=(("x-set", "new"),), remove=("x-gone",)), HeaderChange())
-    security = request_rewrite_of(route, route).before(allowed(f"[{{{rule}}}]"))
+    security = request_rewrite_of(route, route).for_original_request(allowed(f"[{{{rule}}}]"))
     assert security.allow is not None
     assert security.allow[0].condition == (ALWAYS if inside else NEVER)
 
@@ -104,4 +108,4 @@ def test_a_header_that_only_the_request_tells_is_made_ahead(change: HeaderChange
     change_headers(route, change, HeaderChange())
     security = allowed("[{when: [{key: 'request.headers[x-set]', values: [new]}]}]")
     wanted = Check(RequestAttribute.HEADER, "exact", "new", ("x-gtm-new-x-set",))
-    assert condition(request_rewrite_of(route, route).before(security)) == wanted
+    assert condition(request_rewrite_of(route, route).for_original_request(security)) == wanted

@@ -151,6 +151,6 @@ def test_only_the_public_side_counts_clients_apart(fleet: Fleet) -> None:
     tagging = _filter(snapshot)
     assert tagging is not None
     assert [tag.ip_tag_name for tag in tagging.ip_tags] == ["a", "b"]
-    assert edition.catalog.clients.localities == ("a", "b", "rest")
+    assert edition.catalog.client_localities.localities == ("a", "b", "rest")
     again = prepare_translation(mapped.evolve(bundles=mapped.bundles.set("x", "y")), fleet.plan(), edition)
-    assert again.catalog.clients is edition.catalog.clients
+    assert again.catalog.client_localities is edition.catalog.client_localities

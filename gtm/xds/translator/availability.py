@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the clusters that cannot serve a subset or an additional port of a service. Pure."""
+
+from collections.abc import Mapping
+
+from gtm.model.ids import ClusterName
+from gtm.model.report import ServiceReport
+
+
+def missing_subset_or_port(subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]) -> str:
+    """Return a message if no exporter has this subset or port, or '' if one has it or may have it."""
+    return unserved_message(subset, port, clusters_without(subset, port, reports), frozenset(reports))
+
+
+def unserved_message(
+    subset: str, port: int, unavailable: frozenset[ClusterName], exporters: frozenset[ClusterName]
+) -> str:
+    if not exporters or unavailable != exporters or (subset and port):
+        return ""
+    if subset:
+        return f"subset {subset} has no healthy endpoint in any cluster"
+    return f"no cluster's endpoints have port {port}"
+
+
+def clusters_without(
+    subset: str, port: int, reports: Mapping[ClusterName, ServiceReport]
+) -> frozenset[ClusterName]:
+    """Return the clusters that report the subset with no healthy endpoint, or report only other ports.
+
+    A cluster that reports nothing about subsets or ports stays in rotation.
+    """
+    return frozenset(
+        name
+        for name, report in reports.items()
+        if (subset and _has_no_healthy_endpoint(subset, report)) or (port and _lacks_port(port, report))
+    )
+
+
+def _has_no_healthy_endpoint(subset: str, report: ServiceReport) -> bool:
+    healthy_counts = [locality.healthy for locality in report.localities if locality.subset == subset]
+    return bool(healthy_counts) and not any(healthy_counts)
+
+
+def _lacks_port(port: int, report: ServiceReport) -> bool:
+    return bool(report.ports) and all(reported.port != port for reported in report.ports)
