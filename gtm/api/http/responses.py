@@ -67,6 +67,10 @@ async def read_body(request: web.Request, model: type[Body]) -> Body:
         return msgspec.json.decode(await request.read(), type=model)
     except msgspec.DecodeError as error:
         raise ConfigError([f"{request.method} {request.path}: body: {error}"]) from error
+    except UnicodeDecodeError as error:
+        raise ConfigError([f"{request.method} {request.path}: body: is not valid UTF-8"]) from error
+    except RecursionError as error:
+        raise ConfigError([f"{request.method} {request.path}: body: is nested too deeply"]) from error
 
 
 def query_choice(request: web.Request, name: str, choices: Iterable[str]) -> str:
