@@ -17,13 +17,13 @@ from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
 from gtm.model.ids import ServiceKey
-from gtm.settings.client_options import witness_timing
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.telemetry.process import LoopLag, register_process_metrics
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.registry import WitnessView
+from gtm.witness.settings import witness_timing
 from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity

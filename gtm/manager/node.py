@@ -48,13 +48,13 @@ from gtm.model.world import World
 from gtm.notify.notifier import Notifier
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts
 from gtm.settings.address import ListenAddress
-from gtm.settings.client_options import witness_timing
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.telemetry.process import LoopLag
 from gtm.witness.loop import WitnessLoop
+from gtm.witness.settings import witness_timing
 
 _log = structlog.get_logger()
 

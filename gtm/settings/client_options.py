@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Converts settings into the options of the etcd client and the witness, for every process type."""
+"""Converts settings into the options of the etcd client, for every process type."""
 
-from gtm.settings.sections import EtcdSettings, WitnessSettings
+from gtm.settings.sections import EtcdSettings
 from gtm.store.etcd.channel import EtcdOptions, TlsFiles
-from gtm.witness import settings as witness
 
 
 def etcd_options(settings: EtcdSettings) -> EtcdOptions:
@@ -16,15 +15,4 @@ def etcd_options(settings: EtcdSettings) -> EtcdOptions:
         username=settings.username or "",
         password_file=settings.password_file,
         request_timeout_s=settings.request_timeout,
-    )
-
-
-def witness_timing(settings: WitnessSettings) -> witness.WitnessTiming:
-    return witness.WitnessTiming(
-        probe_interval_s=settings.probe.interval,
-        probe_timeout_s=settings.probe.timeout,
-        fall=settings.probe.fall,
-        rise=settings.probe.rise,
-        lease_ttl_s=int(settings.lease),
-        heartbeat_interval_s=settings.heartbeat,
     )

@@ -4,6 +4,7 @@
 from dataclasses import dataclass
 
 from gtm.health.hysteresis import Thresholds
+from gtm.settings.sections import WitnessSettings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,3 +24,14 @@ class WitnessTiming:
     def thresholds(self) -> Thresholds:
         """The consecutive failures or successes that change a listener's health."""
         return Thresholds(rise=self.rise, fall=self.fall)
+
+
+def witness_timing(settings: WitnessSettings) -> WitnessTiming:
+    return WitnessTiming(
+        probe_interval_s=settings.probe.interval,
+        probe_timeout_s=settings.probe.timeout,
+        fall=settings.probe.fall,
+        rise=settings.probe.rise,
+        lease_ttl_s=int(settings.lease),
+        heartbeat_interval_s=settings.heartbeat,
+    )
