@@ -9,33 +9,33 @@ from gtm.cli.lazy_commands import Verbs, group_of
 _SECTIONS: dict[str, Verbs] = {
     "Inspect the fleet": {
         "status": (
-            "commands.status",
+            "commands.inspect.status",
             "status",
             "Show incidents, activity, clusters and gateways. Exits with 1 if an incident is active.",
         ),
         "clusters": (
-            "commands.status",
+            "commands.inspect.status",
             "clusters",
             "Show each cluster's agent liveness, gateways and endpoints.",
         ),
-        "services": ("commands.status", "services", "Show each service's traffic split, by source."),
+        "services": ("commands.inspect.status", "services", "Show each service's traffic split, by source."),
         "witnesses": (
-            "commands.status",
+            "commands.inspect.status",
             "witnesses",
             "Show the witnesses, whether they may vote, and what they cannot reach.",
         ),
         "events": (
-            "commands.events",
+            "commands.inspect.events",
             "events",
             "Show what changed: failovers, shifts, returns, rollouts, drains, applies and drills.",
         ),
         "explain": (
-            "commands.explain",
+            "commands.inspect.explain",
             "explain",
             "Explain a service's traffic split: health, eligibility, weights, TTL and the next change.",
         ),
         "doctor": (
-            "commands.doctor",
+            "commands.inspect.doctor",
             "doctor",
             (
                 "Find failures that the fleet would not survive, and suggest fixes. Exits with 1 if it finds "
@@ -43,59 +43,59 @@ _SECTIONS: dict[str, Verbs] = {
             ),
         ),
         "whatif": (
-            "commands.whatif",
+            "commands.inspect.whatif",
             "whatif",
             "Forecast the effect of losing clusters or a link, or of more demand. Changes nothing.",
         ),
         "forecast": (
-            "commands.forecast",
+            "commands.inspect.forecast",
             "forecast",
             "Show a service's expected demand, and the time until its clusters are overloaded.",
         ),
     },
     "Manage resources": {
         "apply": (
-            "commands.documents",
+            "commands.resources.documents",
             "apply",
             "Create or update resources from manifests. Either all changes take effect or none do.",
         ),
         "diff": (
-            "commands.documents",
+            "commands.resources.documents",
             "diff",
             "Show what `gtm apply` would change. Exits with 1 if there are changes.",
         ),
         "get": (
-            "commands.documents",
+            "commands.resources.documents",
             "get",
             "Show stored resources. The YAML and JSON output can be applied again.",
         ),
         "delete": (
-            "commands.documents",
+            "commands.resources.documents",
             "delete",
             "Delete resources. A mass deletion is rejected (exit code 3) unless you pass --force.",
         ),
         "analyze": (
-            "commands.analyze",
+            "commands.resources.analyze",
             "analyze",
             "Find errors and likely mistakes in manifests or in the fleet. Exits with 1 on errors.",
         ),
-        "confirm": ("commands.documents", "confirm", "Confirm a mass deletion that is pending."),
+        "confirm": ("commands.resources.documents", "confirm", "Confirm a mass deletion that is pending."),
         "sync": (
-            "commands.sync",
+            "commands.resources.sync",
             "sync",
             "Sync resources from a Kubernetes cluster to the fleet, until stopped.",
         ),
     },
     "Move traffic and test failover": {
         "drain": (
-            "commands.overrides",
+            "commands.traffic.overrides",
             "drain",
             "Move traffic off a cluster or one address. It remains a fallback of last resort.",
         ),
-        "undrain": ("commands.overrides", "undrain", "End the drain of a cluster or an address."),
-        "override": ("commands.overrides", "app", "Force a cluster up or down, or set its weight."),
+        "undrain": ("commands.traffic.overrides", "undrain", "End the drain of a cluster or an address."),
+        "override": ("commands.traffic.overrides", "app", "Force a cluster up or down, or set its weight."),
         "rollout": (
-            "commands.rollout",
+            "commands.traffic.rollout",
             "app",
             "Move traffic to a new version in steps, with automatic rollback.",
         ),
@@ -103,22 +103,22 @@ _SECTIONS: dict[str, Verbs] = {
     },
     "Audit and recover": {
         "audit": (
-            "commands.audit",
+            "commands.resources.audit",
             "audit",
             "Show the audit log of resource changes, overrides, drills and other actions, newest first.",
         ),
         "rollback": (
-            "commands.audit",
+            "commands.resources.audit",
             "rollback",
             "Undo a resource change from the audit log, in one transaction.",
         ),
         "backup": (
-            "commands.audit",
+            "commands.resources.audit",
             "backup",
             "Save resources, overrides and trust bundles to a file, as of one etcd revision.",
         ),
         "restore": (
-            "commands.audit",
+            "commands.resources.audit",
             "restore",
             (
                 "Compare the fleet with a backup, and restore it with --yes. Without --yes, differences exit "
@@ -129,51 +129,55 @@ _SECTIONS: dict[str, Verbs] = {
     "DNS and gateways": {
         "dns": ("commands.dns.group", "app", "Query, check, sign and serve DNS zones."),
         "xds": (
-            "commands.xds_group",
+            "commands.xds.group",
             "app",
             "Inspect the Envoy gateways and generate their bootstrap configuration.",
         ),
     },
     "Identity and access": {
-        "ca": ("commands.ca", "app", "Run the built-in certificate authority (CA)."),
+        "ca": ("commands.identity.ca", "app", "Run the built-in certificate authority (CA)."),
         "federation": (
-            "commands.federation",
+            "commands.identity.federation",
             "app",
             "Inspect and refresh the trust bundles of federated trust domains.",
         ),
-        "token": ("commands.auth", "app", "Create bearer tokens for the API."),
-        "whoami": ("commands.auth", "whoami", "Show your name and role as the managers see them."),
+        "token": ("commands.identity.auth", "app", "Create bearer tokens for the API."),
+        "whoami": ("commands.identity.auth", "whoami", "Show your name and role as the managers see them."),
     },
     "Install and run": {
         "init": (
-            "commands.init",
+            "commands.install.init",
             "init",
             "Write a commented starter file for `gtm up`. An existing file is never overwritten.",
         ),
         "up": (
-            "commands.up",
+            "commands.install.up",
             "up",
             "Run DNS failover from one file: health checks, DNS server, API and dashboard, without etcd.",
         ),
-        "lab": ("commands.lab", "app", "Run a complete three-cluster fleet on this machine."),
+        "lab": ("commands.install.lab", "app", "Run a complete three-cluster fleet on this machine."),
         "examples": (
-            "commands.examples",
+            "commands.install.examples",
             "examples",
             "Write the drill scenarios, systemd units and monitoring files to a directory.",
         ),
         "seed-demand": (
-            "commands.seed_demand",
+            "commands.install.seed_demand",
             "seed_demand",
             "Import a service's demand history from Prometheus or a CSV file, for forecasts.",
         ),
-        "bootstrap": ("commands.bootstrap", "app", "Set up users and roles in etcd."),
-        "config": ("commands.config", "app", "Validate a settings file and show its effective values."),
+        "bootstrap": ("commands.install.bootstrap", "app", "Set up users and roles in etcd."),
+        "config": (
+            "commands.install.config",
+            "app",
+            "Validate a settings file and show its effective values.",
+        ),
         "serve": (
-            "commands.serve",
+            "commands.install.serve",
             "serve",
             "Run a manager, which plans routing from etcd and serves agents, the API and optionally DNS.",
         ),
-        "version": ("commands.version", "version", "Print the version of this program."),
+        "version": ("commands.install.version", "version", "Print the version of this program."),
     },
 }
 VERBS: Verbs = {name: command for section in _SECTIONS.values() for name, command in section.items()}

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The `gtm` commands, one module for each command or command group."""
+"""The `gtm` commands, in one subpackage for each task."""

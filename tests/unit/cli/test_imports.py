@@ -9,7 +9,8 @@ from gtm.cli import commands
 
 PLANNER = {"gtm.routing.compute", "numpy", "grpc", "google.protobuf"}
 NOT_API_CLIENTS = (
-    "bootstrap ca config lab_demo serve sync up xds xds_sidecar drill.run "
+    "install.bootstrap install.config install.lab_demo install.serve install.up "
+    "identity.ca resources.sync xds.envoy_config xds.sidecar drill.run "
     "dns.bench dns.fetch dns.keys dns.publish dns.serve dns.zones"
 )
 """The modules whose commands run servers, or work on resources, keys or protobufs themselves."""
@@ -28,7 +29,7 @@ def test_api_commands_import_no_planner_protobufs_resource_models_or_server():
     names = {".".join(path.relative_to(root).with_suffix("").parts) for path in root.rglob("[!_]*.py")}
     modules = [f"gtm.cli.commands.{name}" for name in sorted(names - set(NOT_API_CLIENTS.split()))]
     loaded = imported(f"import gtm.cli.app, {', '.join(modules)}")
-    assert "gtm.cli.commands.status" in loaded
+    assert "gtm.cli.commands.inspect.status" in loaded
     assert not loaded & {*PLANNER, "gtm.model.document", "gtm.model.document_base", "aiohttp.web"}
 
 

@@ -14,9 +14,9 @@ from typer.testing import CliRunner
 
 from gtm import __version__
 from gtm.cli.app import VERBS, app
-from gtm.cli.commands import xds_group
 from gtm.cli.commands.dns import group
 from gtm.cli.commands.drill import group as drill_group
+from gtm.cli.commands.xds import group as xds_group
 
 ROOT: Any = get_command(app)
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from gtm.cli.commands.status import _print_services, _print_status, _print_witnesses
+from gtm.cli.commands.inspect.status import _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.control.views import fleet
 from gtm.routing.compute import compute_plan

@@ -9,8 +9,8 @@ from immutables import Map
 from msgspec.structs import replace
 from rich.console import Console
 
-from gtm.cli.commands.documents import describe_dry_run
-from gtm.cli.commands.status import _print_clusters, _print_incidents
+from gtm.cli.commands.inspect.status import _print_clusters, _print_incidents
+from gtm.cli.commands.resources.documents import describe_dry_run
 from gtm.control.views.fleet import cluster_views
 from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents

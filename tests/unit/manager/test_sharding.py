@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from rich.console import Console
 
-from gtm.cli.commands.status import gateways_table
+from gtm.cli.commands.inspect.status import gateways_table
 from gtm.manager.outputs.sharding import Shard, withheld_elsewhere
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,

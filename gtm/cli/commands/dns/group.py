@@ -44,7 +44,7 @@ VERBS: Verbs = {
         "Serve zone files without etcd or a manager, until SIGTERM or Ctrl-C. SIGHUP reloads the files.",
     ),
     "node": (
-        "commands.serve",
+        "commands.install.serve",
         "dns_node",
         "Run a DNS node, which computes its own plan from etcd and answers queries in worker processes.",
     ),

@@ -6,7 +6,7 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.cli.commands.documents import refusals_of
+from gtm.cli.commands.resources.documents import refusals_of
 from gtm.control.views import fleet
 from gtm.incidents.control_plane import UNSERVED_S
 from gtm.model.document import Cluster, GlobalService

@@ -58,7 +58,7 @@ def test_the_report_has_a_chart_for_each_cluster_and_escapes_text():
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
 def test_output_in_a_pipe_has_whole_lines_without_padding(encoding):
     code = (
-        "from gtm.cli.commands.lab_demo import print_step, print_summary;"
+        "from gtm.cli.commands.install.lab_demo import print_step, print_summary;"
         f"from {__name__} import RESULT, failover;"
         "print_step(RESULT.steps[0]); print_summary(RESULT, failover())"
     )

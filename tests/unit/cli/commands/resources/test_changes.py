@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 from gtm.cli.app import app
 from gtm.federation.mtls.ssl_context import server_ssl_context
 from tests.support.pki import make_pki
-from tests.unit.cli.commands.test_documents import SERVICE
+from tests.unit.cli.commands.resources.test_documents import SERVICE
 
 FIELDS = [f"spec.records[h{each}].values: [v=DKIM1; k=rsa] -> [v=DKIM1; k=ed25519]" for each in range(90)]
 APPLY, ROLLBACK, RESTORE = ["apply", "-f", "web.yaml"], ["rollback", "7"], ["restore", "backup.json", "--yes"]

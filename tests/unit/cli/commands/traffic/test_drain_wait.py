@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm drain --wait` counts requests and streams as traffic, but not idle connections."""
 
-from gtm.cli.commands.drain_wait import describe_remaining_traffic, unsynced_gateways
+from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
 
 
 def gateway(**sides: dict[str, float]) -> dict[str, object]:

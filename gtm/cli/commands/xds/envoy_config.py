@@ -10,7 +10,7 @@ import aiohttp
 import typer
 
 from gtm.api.client import ApiUnreachable
-from gtm.cli.commands import xds_sidecar
+from gtm.cli.commands.xds import sidecar as xds_sidecar
 from gtm.cli.output import (
     EXIT_FAILED,
     Output,

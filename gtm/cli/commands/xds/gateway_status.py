@@ -3,7 +3,7 @@
 
 import typer
 
-from gtm.cli.commands.status import gateways_table
+from gtm.cli.commands.inspect.status import gateways_table
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, show
 
 

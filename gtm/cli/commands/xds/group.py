@@ -7,22 +7,22 @@ from gtm.cli.lazy_commands import Verbs, group_of
 
 VERBS: Verbs = {
     "status": (
-        "commands.xds_status",
+        "commands.xds.gateway_status",
         "status",
         "Show each gateway's xDS state. Exits with 1 unless all gateways are SYNCED.",
     ),
     "config": (
-        "commands.xds",
+        "commands.xds.envoy_config",
         "configuration",
         "Show each xDS resource sent to a gateway, and whether the gateway accepted it.",
     ),
     "log": (
-        "commands.xds_log",
+        "commands.xds.log_levels",
         "log",
         "Show or set the log levels of a gateway's Envoys. Exits with 1 if an Envoy does not report them.",
     ),
     "bootstrap": (
-        "commands.xds",
+        "commands.xds.envoy_config",
         "bootstrap",
         "Print an Envoy bootstrap that loads all configuration from the cluster's agent.",
     ),

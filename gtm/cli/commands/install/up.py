@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 import uvloop
 
-from gtm.cli.commands.init import DEFAULT_FILE
+from gtm.cli.commands.install.init import DEFAULT_FILE
 from gtm.cli.output import emit, sync_command
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.world import World

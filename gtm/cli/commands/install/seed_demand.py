@@ -15,7 +15,7 @@ import aiohttp
 import msgspec
 import typer
 
-from gtm.cli.commands.forecast import ServiceArgument
+from gtm.cli.commands.inspect.forecast import ServiceArgument
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, print_stderr, show_line
 from gtm.forecast.csv_samples import read_samples

@@ -56,7 +56,7 @@ async def demo(
 
     Examples: gtm lab demo --tour; gtm lab demo --json demo.json; gtm lab demo --only steady --only drain
     """
-    from gtm.cli.commands.lab_demo import run_demo
+    from gtm.cli.commands.install.lab_demo import run_demo
 
     await run_demo(json_file, only, tour=tour, html_file=html_file)
 

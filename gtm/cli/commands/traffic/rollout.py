@@ -11,7 +11,7 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ResponseLost
-from gtm.cli.commands.rollout_wait import EXIT_CODES, RolloutWaiter, Row
+from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutWaiter, Row
 from gtm.cli.names import NamespaceOption, split_name, unique_namespace
 from gtm.cli.output import (
     ApiAccess,

@@ -10,8 +10,8 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
-from gtm.cli.commands.drain_wait import AddressDrainProgress, DrainProgress
-from gtm.cli.commands.status import overrides_table
+from gtm.cli.commands.inspect.status import overrides_table
+from gtm.cli.commands.traffic.drain_wait import AddressDrainProgress, DrainProgress
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import (
     ApiAccess,

@@ -15,7 +15,7 @@ from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
-from gtm.cli.commands.explain import print_explanation
+from gtm.cli.commands.inspect.explain import print_explanation
 from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, make_table, may_write, show
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report

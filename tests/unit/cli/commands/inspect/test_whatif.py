@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from gtm.cli.commands.whatif import _parse_time, _print_losses, _read_demand
+from gtm.cli.commands.inspect.whatif import _parse_time, _print_losses, _read_demand
 from gtm.cli.render.forecasts import show_shares
 from gtm.model.errors import ConfigError
 

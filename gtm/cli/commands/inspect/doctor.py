@@ -5,7 +5,7 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.cli.commands.status import print_database
+from gtm.cli.commands.inspect.status import print_database
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
 
 DOCTOR_TIMEOUT_S = 1800.0

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from gtm.api.client import ApiUnreachable
-from gtm.cli.commands.rollout_wait import RolloutWaiter
+from gtm.cli.commands.traffic.rollout_wait import RolloutWaiter
 from gtm.control.views.rollouts import RolloutEventRow, RolloutRow
 from tests.support.virtual_time import run_in_virtual_time
 

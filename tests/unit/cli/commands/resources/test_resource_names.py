@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.cli.commands.documents import _parse_targets
+from gtm.cli.commands.resources.documents import _parse_targets
 from gtm.model.errors import ConfigError
 
 EU, WEB = ("Cluster", "", "eu"), ("GlobalService", "shop", "web")

@@ -12,7 +12,7 @@ from rich.console import Console
 
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
-from gtm.cli.commands.documents import (
+from gtm.cli.commands.resources.documents import (
     APPLY_TIMEOUT_S,
     DryRunOption,
     ForceOption,
