@@ -4,7 +4,7 @@
 from dataclasses import dataclass
 
 from gtm.health.hysteresis import Thresholds
-from gtm.settings.sections import WitnessSettings
+from gtm.settings import sections
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +26,7 @@ class WitnessTiming:
         return Thresholds(rise=self.rise, fall=self.fall)
 
 
-def witness_timing(settings: WitnessSettings) -> WitnessTiming:
+def witness_timing(settings: sections.WitnessSettings) -> WitnessTiming:
     return WitnessTiming(
         probe_interval_s=settings.probe.interval,
         probe_timeout_s=settings.probe.timeout,
