@@ -78,6 +78,17 @@ identity:
     cluster: ""
     # -- Secret with the gateways' identity in this cluster's trust domain. Defaults to `<release>-gateway`.
     gateway: ""
+  renewal:
+    # -- Renew this release's Secrets with a CronJob (docs/operations/security.md). A `gtm-manager` release must enable it too.
+    enabled: false
+    # -- Secret with this cluster's root CA (ca.crt, ca.key). Defaults to `<release>-ca`.
+    caSecret: ""
+    # -- Secret with the control plane's trust bundle (ca.crt) and no key. Defaults to `<release>-control-ca`.
+    controlCaSecret: ""
+    # -- Lifetime of new certificates in this cluster's trust domain. They are renewed after a third of it.
+    lifetime: 30d
+    # -- Schedule of the CronJob. Allow at least 20 runs per lifetime.
+    schedule: "47 * * * *"
   certManager:
     # -- The control plane's trust domain. Required with cert-manager.
     controlTrustDomain: ""

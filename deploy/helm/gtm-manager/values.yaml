@@ -82,6 +82,18 @@ identity:
     dns: ""
     # -- Secret with an operator identity, used by `documents`. Defaults to `<release>-operator-identity`.
     operator: ""
+  renewal:
+    # -- Renew this release's Secrets with a CronJob, and sign the agents' renewals (docs/operations/security.md).
+    # Requires the provider `secret`.
+    enabled: false
+    # -- Secret with the control plane's root CA (ca.crt, ca.key). Defaults to `<release>-ca`.
+    caSecret: ""
+    # -- More identity Secrets of this CA to renew, for example an operator's.
+    extraSecrets: []
+    # -- Lifetime of new certificates, including the agents' control plane certificates. They are renewed after a third of it.
+    lifetime: 30d
+    # -- Schedule of the CronJob. Allow at least 20 runs per lifetime.
+    schedule: "17 * * * *"
   certManager:
     issuerRef: {name: gtm-control, kind: Issuer}
     duration: 24h

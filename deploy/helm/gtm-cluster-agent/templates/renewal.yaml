@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+{{- $renewal := .Values.identity.renewal | default dict }}
+{{- if and $renewal.enabled (not .Values.onlyServices) }}
+{{- if or (eq .Values.identity.provider "cert-manager") (hasKey (include "gtm.spireDrivers" . | fromJson) "spire-control") }}
+{{- fail (printf "identity.renewal.enabled has nothing to renew: %s renews all of this release's certificates" .Values.identity.provider) }}
+{{- end }}
+{{- $control := include "gtm.identitySecret" (dict "root" $ "role" "control") }}
+{{- $controlCa := $renewal.controlCaSecret | default (printf "%s-control-ca" .Release.Name) }}
+{{- $ca := "" }}
+{{- $identities := list }}
+{{- if and (eq (include "gtm.hasGateways" .) "true") (eq .Values.identity.provider "secret") }}
+{{- $ca = $renewal.caSecret | default (printf "%s-ca" .Release.Name) }}
+{{- range list "cluster" "gateway" }}
+{{- $identities = append $identities (include "gtm.identitySecret" (dict "root" $ "role" .)) }}
+{{- end }}
+{{- end }}
+{{- $etcd := (include "gtm.settings" . | fromYaml).etcd }}
+{{- $role := dict "root" $ "role" "renewal" }}
+{{- $name := printf "%s-renewal" .Release.Name }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gtm.labels" $role | nindent 4 }}
+spec:
+  schedule: {{ quote $renewal.schedule }}
+  concurrencyPolicy: Forbid
+  # After an outage, start the latest missed run without counting all the others.
+  startingDeadlineSeconds: 3600
+  successfulJobsHistoryLimit: 1
+  failedJobsHistoryLimit: 1
+  jobTemplate:
+    metadata:
+      labels: {{- include "gtm.podLabels" $role | nindent 8 }}
+    spec:
+      backoffLimit: 1
+      activeDeadlineSeconds: 600
+      template:
+        metadata:
+          labels: {{- include "gtm.podLabels" $role | nindent 12 }}
+        spec:
+          restartPolicy: Never
+          serviceAccountName: {{ $name }}
+          {{- include "gtm.scheduling" (dict "root" $ "place" .Values.agent) | nindent 10 }}
+          securityContext: {{- include "gtm.podSecurity" . | nindent 12 }}
+          containers:
+            - name: renewal
+              image: {{ include "gtm.image" . }}
+              imagePullPolicy: {{ .Values.image.pullPolicy }}
+              command: [python, -m, gtm.renewal]
+              args:
+                - --namespace={{ .Release.Namespace }}
+                - --lifetime={{ $renewal.lifetime }}
+                {{- with $ca }}
+                - --ca-secret={{ . }}
+                {{- end }}
+                {{- range $identities }}
+                - --identity-secret={{ . }}
+                {{- end }}
+                - --agent-secret={{ $control }}
+                - --control-ca-secret={{ $controlCa }}
+                - --etcd-prefix={{ $etcd.prefix }}
+                {{- range $etcd.endpoints }}
+                - --etcd-endpoint={{ . }}
+                {{- end }}
+              resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
+              securityContext: {{- include "gtm.containerSecurity" . | nindent 16 }}
+              volumeMounts:
+                - {name: temporary, mountPath: /tmp}
+          volumes:
+            # The etcd client's key is written here, so it must not be a disk.
+            - name: temporary
+              emptyDir: {medium: Memory, sizeLimit: 1Mi}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gtm.labels" $role | nindent 4 }}
+{{- if .Values.rbac.create }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gtm.labels" $role | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson (list $controlCa $ca | compact) }}, verbs: [get]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson (append $identities $control) }}, verbs: [get, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gtm.labels" $role | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}]
+{{- end }}
+{{- end }}

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The command of the charts' renewal CronJobs. Exits with 1 if a certificate or a CA needs an operator.
+
+It is not part of the `gtm` command, whose dependencies the agent's image lacks.
+"""
+
+import argparse
+import asyncio
+import sys
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from gtm.kubernetes.client import KubernetesApi
+from gtm.model.errors import ConfigError
+from gtm.model.syntax.quantity import parse_duration
+from gtm.renewal.connections import KubernetesSecrets, open_etcd
+from gtm.renewal.identity_secret import DEFAULT_LIFETIME
+from gtm.renewal.job import RenewalSettings, run_renewal
+from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.keys import DEFAULT_PREFIX
+from gtm.telemetry.log import configure_logging
+
+MIN_LIFETIME = timedelta(minutes=1)
+
+
+def _lifetime(text: str) -> timedelta:
+    try:
+        lifetime = timedelta(seconds=parse_duration(text))
+    except (ValueError, OverflowError) as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    if lifetime < MIN_LIFETIME:
+        raise argparse.ArgumentTypeError("must be at least 1m")
+    return lifetime
+
+
+def _parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m gtm.renewal", description="Renew certificates once.")
+    add = parser.add_argument
+    add("--namespace", required=True, help="the namespace of all Secrets")
+    add("--kubeconfig", type=Path, help="defaults to the pod's service account")
+    add("--lifetime", type=_lifetime, default=DEFAULT_LIFETIME, help="of new certificates, such as 30d")
+    add("--ca-secret", default="", help="the CA whose key is in this cluster")
+    add("--identity-secret", action="append", default=[], help="an identity that this CA renews")
+    add("--manager-secret", default="", help="sign the agents' requests, and read them with this identity")
+    add("--agent-secret", default="", help="an agent's control plane identity, to renew through etcd")
+    add("--control-ca-secret", default="", help="the control plane's trust bundle")
+    add("--etcd-endpoint", action="append", required=True, help="host:port of an etcd member")
+    add("--etcd-prefix", default=DEFAULT_PREFIX)
+    arguments = parser.parse_args()
+    if (arguments.identity_secret or arguments.manager_secret) and not arguments.ca_secret:
+        parser.error("--identity-secret and --manager-secret require --ca-secret")
+    if arguments.agent_secret and not arguments.control_ca_secret:
+        parser.error("--agent-secret requires --control-ca-secret")
+    return arguments
+
+
+async def _run(arguments: argparse.Namespace) -> list[str]:
+    settings = RenewalSettings(
+        ca_secret=arguments.ca_secret,
+        identity_secrets=tuple(arguments.identity_secret),
+        manager_secret=arguments.manager_secret,
+        agent_secret=arguments.agent_secret,
+        control_ca_secret=arguments.control_ca_secret,
+        lifetime=arguments.lifetime,
+    )
+    etcd = EtcdOptions(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
+    try:
+        async with KubernetesApi(arguments.kubeconfig) as api:
+            secrets = KubernetesSecrets(api, arguments.namespace)
+            return await run_renewal(settings, secrets, partial(open_etcd, etcd), datetime.now(UTC))
+    except ConfigError as error:
+        return list(error.faults)
+
+
+def main() -> int:
+    arguments = _parse_arguments()
+    configure_logging(json=True)
+    errors = asyncio.run(_run(arguments))
+    for error in errors:
+        structlog.get_logger().error("certificate_renewal_failed", reason=error)
+    return 1 if errors else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

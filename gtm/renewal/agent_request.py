@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Renews an agent's control plane identity, whose CA key is only at the managers' sites.
+
+The agent's cluster writes a certificate signing request to its own etcd key, and a site replaces the request
+with a certificate. The etcd key alone selects the identity. Reads no clock, file or store.
+"""
+
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+import msgspec
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from gtm.federation.spiffe_id import AGENT
+from gtm.federation.svid import chains_to_anchor, check_leaf, load_pem_chain
+from gtm.model.errors import WireError
+from gtm.renewal.ca_secret import CaSecret
+from gtm.renewal.identity_secret import IdentitySecret
+
+
+class Exchange(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The stored value: a signing request or the resulting certificate, in PEM. Neither is secret."""
+
+    request: str = ""
+    certificate: str = ""
+
+
+def exchange_key(cluster: str) -> str:
+    """`witnesses/<c>/certificate`. It is not under `clusters/<c>/`, where the agent deletes unknown keys."""
+    return f"witnesses/{cluster}/certificate"
+
+
+def agent_cluster(identity: IdentitySecret) -> str:
+    """Return the name of the agent's cluster. Raises WireError if the identity is not an agent's."""
+    role = identity.spiffe_id.role()
+    if role is None or role[0] != AGENT:
+        raise WireError(f"{identity.spiffe_id} is not an agent's identity")
+    return role[1]
+
+
+def with_pending_key(identity: IdentitySecret) -> IdentitySecret:
+    """Return the identity with a key for its next certificate. Save it before you send the request."""
+    return replace(identity, pending_key=identity.pending_key or ec.generate_private_key(ec.SECP256R1()))
+
+
+def build_request(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return the value to store. The request has no names, because the signer would ignore them."""
+    request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
+    return msgspec.json.encode(Exchange(request=request.public_bytes(Encoding.PEM).decode()))
+
+
+def sign_request(
+    cluster: str, value: bytes, ca: CaSecret, now: datetime, lifetime: timedelta
+) -> bytes | None:
+    """Return the response to the value at `cluster`'s key, or None if the value is already a response.
+
+    Raises WireError for an invalid request or a CA that cannot sign.
+    """
+    exchange = _decode(value)
+    if not exchange.request:
+        return None
+    public_key = _requested_key(exchange.request)
+    template = IdentitySecret.issue(ca, AGENT, cluster, now, lifetime=lifetime).chain[0]
+    builder = x509.CertificateBuilder(
+        issuer_name=template.issuer,
+        subject_name=template.subject,
+        public_key=public_key,
+        serial_number=template.serial_number,
+    )
+    builder = builder.not_valid_before(template.not_valid_before_utc)
+    builder = builder.not_valid_after(template.not_valid_after_utc)
+    for extension in template.extensions:
+        content = extension.value
+        if isinstance(content, x509.SubjectKeyIdentifier):
+            content = x509.SubjectKeyIdentifier.from_public_key(public_key)
+        builder = builder.add_extension(content, extension.critical)
+    certificate = builder.sign(ca.signer(now).key, hashes.SHA256())
+    return msgspec.json.encode(Exchange(certificate=certificate.public_bytes(Encoding.PEM).decode()))
+
+
+def accept_response(identity: IdentitySecret, value: bytes, ca: CaSecret, now: datetime) -> IdentitySecret:
+    """Return the renewed identity, or `identity` unless the value is a valid certificate for its request."""
+    if identity.pending_key is None:
+        return identity
+    try:
+        certificate = load_pem_chain(_decode(value).certificate.encode())[0]
+        spiffe_id = check_leaf(certificate, now)
+    except WireError:
+        return identity
+    if spiffe_id != identity.spiffe_id or not chains_to_anchor([certificate], ca.roots):
+        return identity
+    if certificate.public_key() != identity.pending_key.public_key():
+        return identity
+    return replace(identity, chain=(certificate,), key=identity.pending_key, pending_key=None)
+
+
+def _decode(value: bytes) -> Exchange:
+    try:
+        return msgspec.json.decode(value, type=Exchange)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise WireError(f"not a certificate signing request: {error}") from error
+
+
+def _requested_key(pem: str) -> ec.EllipticCurvePublicKey:
+    try:
+        request = x509.load_pem_x509_csr(pem.encode())
+        public_key = request.public_key()
+        is_signed = request.is_signature_valid
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        raise WireError("the certificate signing request is unreadable") from error
+    if not isinstance(public_key, ec.EllipticCurvePublicKey) or public_key.curve.name != ec.SECP256R1.name:
+        raise WireError("the certificate signing request must have an ECDSA P-256 key")
+    if not is_signed:
+        raise WireError("the certificate signing request has an invalid signature")
+    return public_key

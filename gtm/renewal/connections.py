@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Connects the renewal job to the Kubernetes API server and to etcd."""
+
+import base64
+import tempfile
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+from prometheus_client import CollectorRegistry
+
+from gtm.federation.key_files import replace_files
+from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
+from gtm.model.errors import GtmError
+from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
+from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.store import EtcdStore
+from gtm.store.protocol import Store
+
+
+class _Metadata(msgspec.Struct, rename="camel"):
+    resource_version: str
+
+
+class _Secret(msgspec.Struct):
+    metadata: _Metadata
+    data: dict[str, bytes] = {}
+
+
+class KubernetesSecrets:
+    """Implements `gtm.renewal.job.Secrets` with the verbs get and patch."""
+
+    def __init__(self, api: KubernetesApi, namespace: str) -> None:
+        self._api = api
+        self._path = f"/api/v1/namespaces/{namespace}/secrets"
+        self._last_seen: dict[str, _Secret] = {}
+
+    async def read(self, name: str) -> Mapping[str, bytes]:
+        with _translate_errors():
+            self._last_seen[name] = await self._api.get(f"{self._path}/{name}", _Secret)
+        return self._last_seen[name].data
+
+    async def write(self, name: str, data: Mapping[str, bytes]) -> None:
+        previous = self._last_seen[name]
+        removed = dict.fromkeys(previous.data)
+        encoded = {key: base64.b64encode(value).decode() for key, value in data.items()}
+        patch = {
+            "metadata": {"resourceVersion": previous.metadata.resource_version},
+            "data": removed | encoded,
+        }
+        with _translate_errors():
+            self._last_seen[name] = await self._api.patch(f"{self._path}/{name}", _Secret, patch)
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except UNREACHABLE as error:
+        reason = str(error) or type(error).__name__
+        raise GtmError(f"the Kubernetes API server is unreachable: {reason}") from error
+
+
+@asynccontextmanager
+async def open_etcd(options: EtcdOptions, identity: IdentitySecret) -> AsyncIterator[Store]:
+    """Connect with an identity. The client reads only files, so the key is in a private directory."""
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        data = identity.to_data()
+        replace_files([(directory / file, data[file], 0o600) for file in (BUNDLE, CHAIN, KEY)])
+        tls = TlsFiles(directory / BUNDLE, directory / CHAIN, directory / KEY)
+        store = EtcdStore(replace(options, tls=tls), CollectorRegistry())
+        try:
+            yield store
+        finally:
+            await store.close()

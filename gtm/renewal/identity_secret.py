@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An identity as it is stored in a Kubernetes Secret: how it is issued, when it is due, and its renewal.
+
+Reads no clock or file. Keys and serial numbers are random. A renewed certificate keeps the names of the
+previous one, so renewal needs no list of names or addresses.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Self
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from gtm.federation.ca.certificates import BACKDATE_S, alternative_names, build_subject, new_leaf
+from gtm.federation.ca.operations import identity_request
+from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.svid import SECRET_NAMES, chains_to_anchor, check_authority, check_leaf, load_pem_chain
+from gtm.model.errors import WireError
+from gtm.renewal.ca_secret import CaSecret, key_pem, load_key
+
+CHAIN, KEY, BUNDLE = SECRET_NAMES
+PENDING_KEY = "pending.key"
+DEFAULT_LIFETIME = timedelta(days=30)
+RENEW_AFTER = 1 / 3
+"""The share of its lifetime after which a certificate is renewed. The rest is the margin for outages."""
+
+
+@dataclass(frozen=True, slots=True)
+class IdentitySecret:
+    """A certificate chain with its key and trust bundle. `pending_key` waits for another cluster's CA."""
+
+    chain: tuple[x509.Certificate, ...]
+    key: ec.EllipticCurvePrivateKey = field(repr=False)
+    bundle_pem: bytes
+    pending_key: ec.EllipticCurvePrivateKey | None = field(default=None, repr=False)
+
+    @classmethod
+    def issue(
+        cls,
+        ca: CaSecret,
+        kind: str,
+        name: str,
+        now: datetime,
+        *,
+        lifetime: timedelta = DEFAULT_LIFETIME,
+        dns_names: Sequence[str] = (),
+        ip_addresses: Sequence[str] = (),
+    ) -> Self:
+        """Issue a first identity, with the kinds and names of `gtm ca issue`.
+
+        Raises ConfigError for an invalid kind or name, and WireError for an invalid address or a CA that
+        cannot sign.
+        """
+        request = identity_request(
+            ca.trust_domain, kind, name, Path(), dns_names=dns_names, ip_addresses=ip_addresses
+        )
+        try:
+            subject = build_subject(request.common_name)
+            names = alternative_names(request.spiffe_id, request.dns_names, request.ip_addresses)
+        except ValueError as error:
+            raise WireError(f"{request.spiffe_id}: invalid name for a certificate: {error}") from error
+        leaf = new_leaf(subject, names, ca.signer(now), *_validity(ca, now, lifetime))
+        return cls((leaf.certificate,), leaf.key, ca.bundle_pem)
+
+    @classmethod
+    def from_data(cls, data: Mapping[str, bytes]) -> Self:
+        """Parse a Secret's data. The certificate may have expired. Raises WireError."""
+        key = load_key(data, KEY)
+        if key is None or CHAIN not in data or BUNDLE not in data:
+            raise WireError(f"an identity needs {CHAIN}, {KEY} and {BUNDLE}")
+        chain = tuple(load_pem_chain(data[CHAIN]))
+        check_leaf(chain[0])
+        for issuer in chain[1:]:
+            check_authority(issuer)
+        if key.public_key() != chain[0].public_key():
+            raise WireError(f"{KEY} does not match {CHAIN}")
+        return cls(chain, key, data[BUNDLE], load_key(data, PENDING_KEY))
+
+    def to_data(self) -> dict[str, bytes]:
+        """Return the Secret's complete data."""
+        chain_pem = b"".join(certificate.public_bytes(Encoding.PEM) for certificate in self.chain)
+        data = {CHAIN: chain_pem, KEY: key_pem(self.key), BUNDLE: self.bundle_pem}
+        if self.pending_key:
+            data[PENDING_KEY] = key_pem(self.pending_key)
+        return data
+
+    @property
+    def spiffe_id(self) -> SpiffeId:
+        return check_leaf(self.chain[0])
+
+    @property
+    def not_after(self) -> datetime:
+        """The earliest expiry in the chain."""
+        return min(certificate.not_valid_after_utc for certificate in self.chain)
+
+    def lifetime_used(self, now: datetime) -> float:
+        """Return the share of the lifetime that has passed, which is above 1 after expiry."""
+        not_before = self.chain[0].not_valid_before_utc
+        return (now - not_before) / max(self.not_after - not_before, timedelta(seconds=1))
+
+    def is_due(self, ca: CaSecret, now: datetime) -> bool:
+        """Return whether the certificate is old enough to renew, or the signing root has changed."""
+        if not chains_to_anchor(self.chain, ca.roots[:1]):
+            return True
+        return self.lifetime_used(now) >= RENEW_AFTER and self.not_after < ca.not_after
+
+    def is_synced(self, ca: CaSecret) -> bool:
+        """Return whether the identity has the CA's bundle and a certificate from its signing root."""
+        return self.bundle_pem == ca.bundle_pem and chains_to_anchor(self.chain, ca.roots[:1])
+
+    def with_bundle(self, ca: CaSecret) -> Self:
+        """Return the identity with the CA's bundle. Raises WireError if another CA issued it."""
+        if self.spiffe_id.trust_domain != ca.trust_domain or not chains_to_anchor(self.chain, ca.roots):
+            raise WireError(
+                f"{self.spiffe_id} was not issued by this CA of {ca.trust_domain}; "
+                "name the right CA Secret, or issue the identity again"
+            )
+        return replace(self, bundle_pem=ca.bundle_pem)
+
+    def renew_if_due(self, ca: CaSecret, now: datetime, lifetime: timedelta) -> Self:
+        """Update the bundle, and replace the key and certificate if they are due or have expired.
+
+        Raises WireError if another CA issued the identity, or if this CA cannot sign.
+        """
+        identity = self.with_bundle(ca)
+        if not identity.is_due(ca, now):
+            return identity
+        previous = self.chain[0]
+        names = previous.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        leaf = new_leaf(previous.subject, names, ca.signer(now), *_validity(ca, now, lifetime))
+        return replace(identity, chain=(leaf.certificate,), key=leaf.key, pending_key=None)
+
+
+def _validity(ca: CaSecret, now: datetime, lifetime: timedelta) -> tuple[datetime, datetime]:
+    """Return a new certificate's start, backdated for clock skew, and its end."""
+    return now - min(timedelta(seconds=BACKDATE_S), lifetime / 10), min(now + lifetime, ca.not_after)

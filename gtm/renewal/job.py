@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One run of the renewal job: reads Secrets and etcd, applies the renewal rules, and writes the results.
+
+A run keeps no state, and every write is a compare-and-swap, so runs may be interrupted or overlap. An error
+in one Secret does not stop the renewal of the others.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, contextmanager
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Protocol
+
+import structlog
+
+from gtm.model.errors import GtmError, StaleWrite, WireError
+from gtm.model.ids import DocumentKey
+from gtm.renewal import agent_request
+from gtm.renewal.ca_secret import CaSecret
+from gtm.renewal.identity_secret import DEFAULT_LIFETIME, IdentitySecret
+from gtm.store import keys
+from gtm.store.protocol import Compare, Entry, Put, Store
+
+log = structlog.get_logger()
+
+OVERDUE_AFTER = 1 / 2
+"""The share of its lifetime after which an agent's certificate counts as overdue, and the run fails."""
+
+StoreOpener = Callable[[IdentitySecret], AbstractAsyncContextManager[Store]]
+"""Connects to etcd with an identity."""
+
+
+class Secrets(Protocol):
+    """The Secrets of one namespace. Both methods raise GtmError."""
+
+    async def read(self, name: str) -> Mapping[str, bytes]:
+        """Return a Secret's data."""
+
+    async def write(self, name: str, data: Mapping[str, bytes]) -> None:
+        """Replace a Secret's data, unless it has changed since this object last read or wrote it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RenewalSettings:
+    """The Secrets of one Helm release. An empty name turns its task off."""
+
+    ca_secret: str = ""
+    """The CA whose key is in this cluster."""
+    identity_secrets: tuple[str, ...] = ()
+    """The identities that `ca_secret` renews."""
+    manager_secret: str = ""
+    """The identity that reads the agents' requests from etcd, for `ca_secret` to sign."""
+    agent_secret: str = ""
+    """The agent's control plane identity, which is renewed through etcd."""
+    control_ca_secret: str = ""
+    """The control plane's trust bundle, for `agent_secret`."""
+    lifetime: timedelta = DEFAULT_LIFETIME
+
+
+async def run_renewal(
+    settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
+) -> list[str]:
+    """Renew every certificate that is due, and return the errors that need an operator."""
+    run = _Run(settings, secrets, open_store, now)
+    if settings.ca_secret:
+        with run.reporting(f"Secret {settings.ca_secret}"):
+            await run.renew_with_local_ca(await run.read_ca(settings.ca_secret))
+    if settings.agent_secret:
+        with run.reporting(f"Secret {settings.control_ca_secret}"):
+            control_ca = await run.read_ca(settings.control_ca_secret)
+            with run.reporting(f"Secret {settings.agent_secret}"):
+                await run.renew_agent(control_ca)
+    return run.errors
+
+
+class _Run:
+    def __init__(
+        self, settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
+    ) -> None:
+        self._settings = settings
+        self._secrets = secrets
+        self._open_store = open_store
+        self._now = now
+        self.errors: list[str] = []
+
+    @contextmanager
+    def reporting(self, subject: str) -> Iterator[None]:
+        """Record an error in the block, and continue after it."""
+        try:
+            yield
+        except GtmError as error:
+            self.errors.append(f"{subject}: {error}")
+
+    async def read_ca(self, name: str) -> CaSecret:
+        ca = CaSecret.from_data(await self._secrets.read(name))
+        if ca.expires_soon(self._now):
+            self.errors.append(
+                f"Secret {name}: the root CA of {ca.trust_domain} is valid only until "
+                f"{ca.not_after:%Y-%m-%d %H:%M} UTC, and so are its certificates; rotate the root"
+            )
+        return ca
+
+    async def renew_with_local_ca(self, ca: CaSecret) -> None:
+        ca.signer(self._now)  # Report a missing key at the first run, not when a certificate is due.
+        for name in self._settings.identity_secrets:
+            with self.reporting(f"Secret {name}"):
+                identity = await self._read(name)
+                await self._save(
+                    name, identity, identity.renew_if_due(ca, self._now, self._settings.lifetime)
+                )
+        if self._settings.manager_secret:
+            with self.reporting("the agents' requests were not signed"):
+                async with self._open_store(await self._read(self._settings.manager_secret)) as store:
+                    await self._sign_requests(store, ca)
+
+    async def _sign_requests(self, store: Store, ca: CaSecret) -> None:
+        """Serve only clusters that have a Cluster resource, because DNS nodes can write witness keys too."""
+        prefix = keys.document(DocumentKey("Cluster", "", ""))
+        for resource in (await store.list(prefix, keys_only=True)).entries:
+            cluster = resource.key.removeprefix(prefix)
+            entry = await _read_exchange(store, cluster)
+            if entry is None:
+                continue
+            try:
+                response = agent_request.sign_request(
+                    cluster, entry.value, ca, self._now, self._settings.lifetime
+                )
+                if response is not None:
+                    await store.commit([Compare(entry.key, entry.mod_revision)], [Put(entry.key, response)])
+                    log.info("agent_certificate_signed", cluster=cluster)
+            except WireError as error:
+                log.warning("agent_request_rejected", cluster=cluster, reason=str(error))
+            except StaleWrite:
+                continue  # Another site signed first, or the cluster replaced its request.
+
+    async def renew_agent(self, ca: CaSecret) -> None:
+        name = self._settings.agent_secret
+        stored = await self._read(name)
+        cluster = agent_request.agent_cluster(stored)
+        identity = await self._save(name, stored, stored.with_bundle(ca))
+        if not identity.is_due(ca, self._now):
+            return
+        if self._now >= identity.not_after:
+            raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
+        async with self._open_store(identity) as store:
+            entry = await _read_exchange(store, cluster)
+            if entry is not None:
+                renewed = agent_request.accept_response(identity, entry.value, ca, self._now)
+                identity = await self._save(name, identity, renewed)
+            if not identity.is_due(ca, self._now):
+                return
+            identity = await self._save(name, identity, agent_request.with_pending_key(identity))
+            assert identity.pending_key
+            key = agent_request.exchange_key(cluster)
+            request = Put(key, agent_request.build_request(identity.pending_key))
+            try:
+                await store.commit([Compare(key, entry.mod_revision if entry else 0)], [request])
+            except StaleWrite:
+                return  # A site has just responded. The next run collects the certificate.
+        log.info("agent_certificate_requested", cluster=cluster)
+        if identity.lifetime_used(self._now) >= OVERDUE_AFTER:
+            raise WireError(
+                f"the certificate expires at {identity.not_after:%Y-%m-%d %H:%M} UTC, and no site has signed "
+                f"its renewal yet; check the renewal jobs of gtm-manager, and that Cluster {cluster} exists"
+            )
+
+    async def _read(self, name: str) -> IdentitySecret:
+        return IdentitySecret.from_data(await self._secrets.read(name))
+
+    async def _save(self, name: str, previous: IdentitySecret, identity: IdentitySecret) -> IdentitySecret:
+        if identity.to_data() != previous.to_data():
+            await self._secrets.write(name, identity.to_data())
+            log.info(
+                "identity_renewed" if identity.chain != previous.chain else "identity_updated",
+                name=name,
+                spiffe_id=str(identity.spiffe_id),
+                expires=identity.not_after.isoformat(),
+            )
+        return identity
+
+
+async def _read_exchange(store: Store, cluster: str) -> Entry | None:
+    key = agent_request.exchange_key(cluster)
+    entries = (await store.list(key, limit=1)).entries
+    return entries[0] if entries and entries[0].key == key else None
