@@ -4,6 +4,7 @@
 import os
 import socket
 import uuid
+from functools import partial
 
 from prometheus_client import CollectorRegistry
 
@@ -14,7 +15,9 @@ from gtm.settings.client_options import etcd_options
 from gtm.settings.sections import EtcdSettings
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Store
+from gtm_agent.addresses.gateway import egress_endpoints
 from gtm_agent.health.observer import ServiceSource
+from gtm_agent.kubernetes.import_controller import Importer
 from gtm_agent.kubernetes.leader_election import LeaseElection
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sources.kubernetes.source import KubernetesSource
@@ -57,3 +60,18 @@ def open_source(
         return KubernetesSource(kubernetes, registry, source_settings.hosts if source_settings else ())
     assert settings.sources[0].static
     return StaticSource(settings.sources[0].static.path, registry, wait_for_reports=True)
+
+
+def open_importer(
+    settings: AgentSettings,
+    kubernetes: KubernetesApi | None,
+    source: ServiceSource,
+    registry: CollectorRegistry,
+) -> Importer | None:
+    """Return the ServiceImport controller, or None without a Kubernetes source and managers."""
+    if not (isinstance(source, KubernetesSource) and kubernetes and settings.sources[0].kubernetes):
+        return None
+    if not settings.managers:
+        return None  # only managers know the exports
+    endpoints = partial(egress_endpoints, settings.gateways, source.addresses)
+    return Importer(kubernetes, endpoints, source.set_conflicts, source.metrics, registry)

@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The agent's components that write to etcd: the witness, the reports and the drills. A standby has none."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import structlog
+from prometheus_client import CollectorRegistry
+
+from gtm.model.ids import ServiceKey
+from gtm.store.protocol import Store
+from gtm.supervision import Task, TaskSupervisor
+from gtm.witness.loop import WitnessLoop
+from gtm.witness.registry import WitnessView
+from gtm.witness.settings import witness_timing
+from gtm_agent.drills.faults import FaultInjector
+from gtm_agent.drills.orders import DrillOrderExecutor
+from gtm_agent.identities import Identities
+from gtm_agent.local_cluster import LocalCluster
+from gtm_agent.reporting.etcd_writer import ReportPublisher
+from gtm_agent.reporting.reporter import Reporter
+from gtm_agent.settings import AgentSettings
+from gtm_agent.sources.static import StaticSource
+
+_log = structlog.get_logger()
+
+_REGION_POLL_INTERVAL_S = 1.0
+
+
+class Leader:
+    """Reports the state of `local` and votes as a witness."""
+
+    def __init__(
+        self,
+        settings: AgentSettings,
+        identities: Identities,
+        local: LocalCluster,
+        store: Store,
+        view: WitnessView,
+        supervisor: TaskSupervisor,
+        registry: CollectorRegistry,
+        *,
+        unserved_since_s: Callable[[], float | None],
+    ) -> None:
+        self._settings = settings
+        self._identities = identities
+        self._local = local
+        self._store = store
+        self._view = view
+        self._supervisor = supervisor
+        self._witness = WitnessLoop(
+            settings.cluster,
+            settings.cluster,
+            store,
+            identities.control,
+            lambda: view.world,
+            witness_timing(settings.witness),
+            registry,
+            other_identities=(identities.cluster, identities.gateway),
+            check_settings=settings.checks,
+        )
+        heartbeat = self._witness.heartbeat_lease
+        heartbeat.unserved_since_s = unserved_since_s
+        heartbeat.task_alerts = lambda: [*local.alerts(), *supervisor.heartbeat_alerts()]
+        heartbeat.empty_signals = local.gateway_server.signals.empty_signals
+        self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
+        self._reporter = Reporter(
+            settings.cluster,
+            local.gateway_addresses.gateways,
+            local.gateway_server.replicas,
+            local.self_probe.is_up,
+            lambda: local.observer.observed_services,
+            local.balancers,
+            self._publisher,
+        )
+        self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
+
+    def tasks(self) -> Iterator[Task]:
+        local = self._local
+        yield Task("witness", self._witness.run, essential=True)
+        yield Task("reports", self._publisher.run, essential=True)
+        yield Task(
+            "log levels", partial(local.gateway_server.log_levels.run, self._store, self._publisher.want)
+        )
+        yield Task("first report", self._start_reporting, essential=True)
+        kubernetes_source = self._settings.sources[0].kubernetes
+        if local.importer and kubernetes_source and kubernetes_source.imports:
+            yield Task("service imports", local.importer.run)
+
+    def _tasks_after_first_report(self) -> Iterator[Task]:
+        signals = self._local.gateway_server.signals
+        yield Task("region", self._follow_region)
+        yield Task("signals", partial(signals.run, self._settings.cluster, self._publisher))
+        if self._drill_orders:
+            yield Task("drill orders", self._drill_orders.run)
+
+    def _open_drill_orders(self, registry: CollectorRegistry) -> DrillOrderExecutor:
+        settings, local, heartbeat = self._settings, self._local, self._witness.heartbeat_lease
+        gateway_services = dict.fromkeys(
+            filter(None, (gateway.egress_service or gateway.service for gateway in settings.gateways))
+        )
+        injector = FaultInjector(
+            heartbeat,
+            self._publisher,
+            local.gateway_server.replicas,
+            local.kubernetes,
+            [ServiceKey(*name.split("/")) for name in gateway_services],
+            lambda: {
+                key: tuple(map(ServiceKey.parse, observed.service.backing_services or ())) or (key,)
+                for key, observed in local.observer.observed_services.items()
+            },
+        )
+        return DrillOrderExecutor(
+            settings.cluster,
+            settings.drills.allow,
+            self._store,
+            self._identities.control,
+            heartbeat,
+            self._publisher,
+            injector,
+            registry,
+        )
+
+    async def _start_reporting(self) -> None:
+        """Start reporting once the stored reports, the endpoints and the region are known."""
+        local, reporter, publisher = self._local, self._reporter, self._publisher
+        await publisher.listed.wait()
+        if isinstance(local.source, StaticSource):
+            local.source.set_has_reports(has_reports=reporter.has_stored_services())
+        await self._view.listed.wait()
+        await local.observer.settled.wait()
+        await local.gateway_addresses.refresh()
+        await local.balancers.refresh()
+        reporter.restore()
+        reporter.publish_profile()  # must precede reports that name its gateways
+        if self._drill_orders:
+            self._drill_orders.restore()
+        self._update_region()
+        local.update_subsets(reporter)
+        if self._identities.cluster in self._identities.in_use:
+            reporter.publish_bundle(self._identities.cluster.current().bundle)
+        reporter.publish_services(local.observer.observed_services)
+        local.report_updates.start(reporter, local.merger.version)
+        local.gateway_server.load.open(publisher, asyncio.get_running_loop().time())
+        publisher.open()
+        _log.info("reporting", services=len(local.observer.observed_services), region=local.merger.region)
+        for task in self._tasks_after_first_report():
+            self._supervisor.start(task)
+
+    async def _follow_region(self) -> None:
+        while True:
+            await asyncio.sleep(_REGION_POLL_INTERVAL_S)
+            self._update_region()
+
+    def _update_region(self) -> None:
+        cluster = self._view.world.clusters().get(self._settings.cluster)
+        region = cluster.spec.locality.region if cluster else self._local.merger.region
+        self._local.set_region(region)
+        self._reporter.set_region(region)

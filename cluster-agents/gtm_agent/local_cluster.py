@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The agent's components that work without etcd: service discovery, health checks and the xDS servers.
+
+The leader and a standby both run them.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+
+from prometheus_client import CollectorRegistry
+
+from gtm.model.ids import ServiceKey
+from gtm.supervision import Task
+from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
+from gtm.xds.resource import CLUSTER, XdsSnapshot
+from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses
+from gtm_agent.addresses.load_balancers import LoadBalancerTracker
+from gtm_agent.components import open_importer, open_kubernetes, open_source
+from gtm_agent.gateway_server import GatewayServer
+from gtm_agent.gateways.assignment_cache import AssignmentCache
+from gtm_agent.gateways.config_merger import ConfigMerger
+from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
+from gtm_agent.gateways.last_accepted import LastAcceptedStore
+from gtm_agent.gateways.self_probe import SelfProbe
+from gtm_agent.health.observer import HealthObserver
+from gtm_agent.identities import Identities
+from gtm_agent.local_endpoints import local_endpoints
+from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.reporting.reporter import Reporter
+from gtm_agent.reporting.updates import ReportUpdates
+from gtm_agent.settings import AgentSettings
+from gtm_agent.sidecars.server import SidecarXdsServer
+from gtm_agent.sources.kubernetes.source import KubernetesSource
+from gtm_agent.sources.static import StaticSource
+from gtm_agent.wasm.modules import WasmModules
+
+
+class LocalCluster:
+    """Observes the cluster's endpoints and serves its gateways, sidecars and gRPC clients.
+
+    Raises ConfigError if the settings or services are invalid.
+    """
+
+    def __init__(self, settings: AgentSettings, identities: Identities, registry: CollectorRegistry) -> None:
+        self._settings = settings
+        self.report_updates = updates = ReportUpdates()
+        self.kubernetes = open_kubernetes(settings)
+        self.source = source = open_source(settings, self.kubernetes, registry)
+        self.observer = HealthObserver(
+            source, self._on_health_changed, registry, Prometheus(settings.prometheus), settings.checks
+        )
+        self.gateway_server = GatewayServer(
+            settings,
+            identities.cluster,
+            lambda: self.observer.observed_services,
+            updates.gateways_changed,
+            registry,
+        )
+        self._last_accepted = LastAcceptedStore(settings.state_dir, self.gateway_server.replicas)
+        self.merger = ConfigMerger(
+            [gateway for gateway in settings.gateways if not gateway.external],
+            self.gateway_server.replicas,
+            identities.gateway,
+            AssignmentCache(settings.state_dir),
+            registry,
+            WasmModules(settings.wasm, settings.checks.allowed_networks, settings.state_dir),
+        )
+        find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
+        self.gateway_addresses = GatewayAddressTracker(
+            settings.gateways, find_service, updates.addresses_changed
+        )
+        self.balancers = LoadBalancerTracker(self._balancers_changed)
+        self.self_probe = SelfProbe(
+            settings.cluster,
+            self.gateway_addresses.gateways,
+            identities.control,
+            identities.cluster,
+            updates.gateways_changed,
+            registry,
+        )
+        self.importer = open_importer(settings, self.kubernetes, source, registry)
+        ready_addresses = source.addresses if isinstance(source, KubernetesSource) else lambda _: ()
+        egress = partial(egress_addresses, settings.gateways, ready_addresses)
+        self._grpc_clients = GrpcClientXdsServer(egress, self.gateway_server.egress_hosts, registry)
+        self._sidecars = settings.sidecars and SidecarXdsServer(
+            settings.sidecars, settings.cluster, identities, self.kubernetes, egress, registry
+        )
+        self._subset_clusters: object = None
+        if self.merger.assignment is not None:  # loaded from disk
+            self._pass_to_clients(self.merger.assignment)
+
+    def tasks(self) -> Iterator[Task]:
+        merger, updates = self.merger, self.report_updates
+        yield Task("service discovery", self.observer.run_source, essential=True)
+        yield Task("health checks", self.observer.run_probes, essential=True)
+        yield Task("assignment cache", merger.run_cache)
+        yield Task("Wasm modules", merger.run_modules)
+        yield Task("accepted configuration", self._last_accepted.run)
+        watch_public_keys = partial(merger.public_keys.run, merger.keys_changed)
+        yield Task("public certificates", watch_public_keys, on_restart=merger.keys_changed)
+        yield Task("gateway addresses", self.gateway_addresses.run, on_restart=updates.addresses_changed)
+        yield Task("load balancer addresses", self.balancers.run, on_restart=self._balancers_changed)
+        yield Task("gateway checks", self.self_probe.run, on_restart=updates.gateways_changed)
+        if self._settings.callers:
+            yield Task("gRPC clients", partial(self._grpc_clients.run, str(self._settings.callers.listen)))
+        if self._sidecars:
+            yield Task(
+                "sidecars", partial(self._sidecars.run, lambda: merger.assignment, self.observer.settled)
+            )
+
+    def alerts(self) -> list[str]:
+        file_alerts = self.source.alerts() if isinstance(self.source, StaticSource) else []
+        return [*file_alerts, *self.observer.alerts()]
+
+    def set_assignment(self, assignment: XdsSnapshot) -> None:
+        """Apply a complete assignment from a manager."""
+        self.merger.set_assignment(assignment)
+        self.report_updates.gateways_changed()  # even if their configuration is unchanged
+        self._pass_to_clients(assignment)
+        if self.report_updates.reporter:
+            self.update_subsets(self.report_updates.reporter)
+
+    def set_region(self, region: str) -> None:
+        if region != self.merger.region:
+            self.merger.region = region
+            self.merger.set_services(self._endpoints(self.observer.observed_services))
+
+    def update_subsets(self, reporter: Reporter) -> None:
+        """Pass the assignment's subsets to the reporter if its Envoy clusters have changed."""
+        assignment = self.merger.assignment
+        if assignment is not None and assignment.of(CLUSTER) is not self._subset_clusters:
+            self._subset_clusters = assignment.of(CLUSTER)
+            subsets = read_subsets(assignment)
+            if subsets:
+                self.source.want_labels()
+            reporter.set_subsets(subsets)
+
+    def _pass_to_clients(self, assignment: XdsSnapshot) -> None:
+        self._grpc_clients.set_assignment(assignment)
+        if self.importer:
+            self.importer.set_assignment(assignment)
+
+    def _on_health_changed(self, changed: frozenset[ServiceKey]) -> None:
+        # Update local gateways first: they need neither etcd nor a manager.
+        self.merger.set_services(self._endpoints(changed))
+        observed = self.observer.observed_services
+        self.balancers.update(
+            {key: observed[key].service.balancers if key in observed else None for key in changed}
+        )
+        self.report_updates.services_changed(changed)
+
+    def _endpoints(self, keys: Iterable[ServiceKey]) -> dict[ServiceKey, tuple[LocalEndpoint, ...] | None]:
+        region = self.merger.region
+        cluster = self._settings.cluster
+        observed = self.observer.observed_services
+        return {
+            key: local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
+        }
+
+    def _balancers_changed(self) -> None:
+        self.report_updates.addresses_changed()  # first: the profile lists the gateways in the reports
+        observed_services = self.observer.observed_services
+        self.report_updates.services_changed(
+            [key for key, observed in observed_services.items() if observed.service.balancers is not None]
+        )
