@@ -1,12 +1,75 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Parts of the aiohttp clients that connect only inside the network allow-list."""
+"""The HTTP client for URLs from resources and settings. It connects only inside the network allow-list."""
 
+import asyncio
 import os
 import socket
 import ssl
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
+from yarl import URL
+
+from gtm.checks.allow_list import why_forbidden
+from gtm.checks.resolver import Lookup, Resolver, system_lookup
+from gtm.model.errors import GtmError
+
+
+class HostNotFound(GtmError):
+    """The host name does not resolve."""
+
+
+class HostForbidden(GtmError):
+    """No address of the host is inside the allow-list."""
+
+
+class AllowListClient:
+    """Checks the destination of each request. It uses no proxy or cookies, and follows no redirect.
+
+    `make_tls_context` runs once, in a thread, before the first HTTPS request.
+    """
+
+    def __init__(
+        self,
+        allowed_networks: Sequence[str],
+        lookup: Lookup = system_lookup,
+        make_tls_context: Callable[[], ssl.SSLContext] | None = None,
+    ) -> None:
+        self._allowed_networks = allowed_networks
+        self._resolver = Resolver(lookup)
+        self._make_tls_context = make_tls_context
+        self._tls_context: ssl.SSLContext | None = None
+
+    @asynccontextmanager
+    async def request(
+        self, method: str, url: URL, headers: Mapping[str, str], body: bytes | None = None
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Yield the response, whose body is not decompressed.
+
+        Raises HostNotFound, HostForbidden and the errors that `describe_client_error` describes.
+        """
+        addresses = await self._allowed_addresses(url.raw_host or "")
+        if url.scheme == "https" and self._make_tls_context and self._tls_context is None:
+            self._tls_context = await asyncio.to_thread(self._make_tls_context)
+        connector = aiohttp.TCPConnector(resolver=CheckedAddresses(addresses), ssl=self._tls_context or True)
+        async with (
+            aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
+            ) as session,
+            session.request(method, url, headers=headers, data=body, allow_redirects=False) as response,
+        ):
+            yield response
+
+    async def _allowed_addresses(self, host: str) -> list[str]:
+        addresses = await self._resolver.lookup(host)
+        if not addresses:
+            raise HostNotFound(f"{host} does not resolve")
+        allowed = [address for address in addresses if why_forbidden(address, self._allowed_networks) is None]
+        if not allowed:
+            raise HostForbidden(f"{host} is link-local or outside checks.allowed_networks")
+        return allowed
 
 
 class CheckedAddresses(AbstractResolver):

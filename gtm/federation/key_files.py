@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Atomic replacement, locking and permission checks for files that hold private keys."""
+"""Versioned directories, locking and permission checks for files that hold private keys."""
 
 import fcntl
 import os
@@ -10,32 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from gtm.files.atomic import replacing, write_file
 from gtm.model.errors import ConfigError
 
 DATA = "..data"
-
-
-def replace_file(path: Path, content: bytes, mode: int) -> None:
-    """Atomically replace `path` with a synced file of this mode. Raises OSError."""
-    replace_files([(path, content, mode)])
-
-
-def replace_files(files: Sequence[tuple[Path, bytes, int]]) -> None:
-    """Replace several files, given as (path, content, mode), in order.
-
-    All files are written and synced before the first rename, so readers see a mix of versions for only
-    microseconds. Raises OSError, and leaves no temporary file behind.
-    """
-    temporary_paths: list[Path] = []
-    try:
-        for path, content, mode in files:
-            temporary_paths.append(path.with_name(f".{path.name}.{secrets.token_hex(4)}"))
-            _write_new(temporary_paths[-1], content, mode)
-        for temporary, (path, _, _) in zip(temporary_paths, files, strict=True):
-            temporary.replace(path)
-    finally:
-        for temporary in temporary_paths:
-            temporary.unlink(missing_ok=True)
 
 
 def replace_files_atomically(directory: Path, files: Mapping[str, tuple[bytes, int]]) -> None:
@@ -48,7 +26,7 @@ def replace_files_atomically(directory: Path, files: Mapping[str, tuple[bytes, i
     new_version.mkdir(mode=0o700)
     try:
         for name, (content, mode) in files.items():
-            _write_new(new_version / name, content, mode)
+            write_file(new_version / name, content, mode)
         previous_version = os.path.realpath(directory / DATA)
         _relink(directory / DATA, new_version.name)
     except BaseException:
@@ -76,15 +54,6 @@ def lock_directory(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def file_change_stamp(path: Path) -> tuple[int, int, int]:
-    """Return the file's mtime, inode and size for change detection, or zeros if it is missing."""
-    try:
-        status = os.stat(path)
-    except OSError:
-        return (0, 0, 0)
-    return (status.st_mtime_ns, status.st_ino, status.st_size)
-
-
 def resolve_data_directory(directory: Path, file_names: Sequence[str]) -> Path:
     """Return the directory for a consistent read: the target of `..data` if all files link through it."""
     if all(os.path.dirname(_target(directory / name)) == DATA for name in file_names):
@@ -100,22 +69,8 @@ def _target(path: Path) -> str:
 
 
 def _relink(path: Path, target: str) -> None:
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
-    temporary.symlink_to(target)
-    try:
-        temporary.replace(path)
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
-
-
-def _write_new(path: Path, content: bytes, mode: int) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        os.fchmod(file.fileno(), mode)
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
+    with replacing(path) as temporary:
+        temporary.symlink_to(target)
 
 
 def require_private(path: Path, max_mode: int) -> None:

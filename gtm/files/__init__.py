@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decodes the files that operators write, and notices when a new version of one is complete."""
+"""Decodes text files, replaces files atomically, and notices when a new version of a file is complete."""

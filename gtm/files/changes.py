@@ -51,6 +51,15 @@ def file_stamp(path: Path) -> Stamp:
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
+def file_change_stamp(path: Path) -> tuple[int, int, int]:
+    """Like `file_stamp`, but ignore a change of mode or owner. Return zeros if the file is missing."""
+    try:
+        status = path.stat()
+    except OSError:
+        return (0, 0, 0)
+    return (status.st_mtime_ns, status.st_ino, status.st_size)
+
+
 def is_another_file(before: Stamp, after: Stamp) -> bool:
     """Return whether both stamps belong to existing files, and these differ in device or inode."""
     return len(before) > 1 and len(after) > 1 and before[:2] != after[:2]

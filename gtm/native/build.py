@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from gtm.files.atomic import replacing
 from gtm.model.errors import GtmError
 
 PACKAGE = Path(__file__).parents[1]
@@ -64,16 +65,13 @@ class Library:
         target = self.path()
         if target.exists():
             return False
-        staged = self.directory / f"build-{os.getpid()}.tmp"
         try:
-            self.compile(staged)
-            staged.replace(target)
+            with replacing(target, f"build-{os.getpid()}.tmp") as temporary:
+                self.compile(temporary)
         except OSError as error:
             raise NotBuilt(
                 f"{self.directory}: {error.strerror or error}; build as the user who installed gtm"
             ) from error
-        finally:
-            staged.unlink(missing_ok=True)
         for stale in self.directory.glob(f"{self.name}-*.so"):
             if stale != target:
                 stale.unlink(missing_ok=True)

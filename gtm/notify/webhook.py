@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import TypeVar
 
 import aiohttp
+from yarl import URL
 
-from gtm.checks.allow_list import why_forbidden
-from gtm.checks.http_client import CheckedAddresses, describe_client_error
-from gtm.checks.resolver import Lookup, Resolver, system_lookup
+from gtm.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
+from gtm.checks.resolver import Lookup, system_lookup
 from gtm.model.errors import GtmError
 from gtm.notify.message import Notification, parse_secrets, signed_headers, slack_body, webhook_body
 from gtm.notify.settings import DestinationSettings, url_host
@@ -45,8 +45,7 @@ class Webhook:
         self, settings: DestinationSettings, allowed_networks: Sequence[str], lookup: Lookup = system_lookup
     ) -> None:
         self._settings = settings
-        self._allowed_networks = allowed_networks
-        self._resolver = Resolver(lookup)
+        self._client = AllowListClient(allowed_networks, lookup)
 
     def wants(self, notification: Notification) -> bool:
         """Return whether the destination has chosen this notification's type."""
@@ -67,6 +66,10 @@ class Webhook:
         try:
             async with asyncio.timeout(self._settings.timeout):
                 status, retry_after = await self._post(url, body, headers)
+        except HostNotFound:
+            raise NotDelivered("its host name does not resolve") from None
+        except HostForbidden:
+            raise NotDelivered("its address is link-local or outside checks.allowed_networks") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise NotDelivered(describe_client_error(error)) from None
         if not 200 <= status < 300:
@@ -78,18 +81,8 @@ class Webhook:
             )
 
     async def _post(self, url: str, body: bytes, headers: dict[str, str]) -> tuple[int, str | None]:
-        addresses = await self._resolver.lookup(url_host(url))
-        if not addresses:
-            raise NotDelivered("its host name does not resolve")
-        allowed = [address for address in addresses if why_forbidden(address, self._allowed_networks) is None]
-        if not allowed:
-            raise NotDelivered("its address is link-local or outside checks.allowed_networks")
         headers = headers | {"content-type": "application/json", "user-agent": "gtm"}
-        connector = aiohttp.TCPConnector(resolver=CheckedAddresses(allowed))
-        async with (
-            aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session,
-            session.post(url, data=body, headers=headers, allow_redirects=False) as response,
-        ):
+        async with self._client.request("POST", URL(url), headers, body) as response:
             return response.status, response.headers.get("Retry-After")
 
 

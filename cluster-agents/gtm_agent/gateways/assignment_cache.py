@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.federation.key_files import replace_file
+from gtm.files.atomic import replace_file
 from gtm.model.ids import Position
 from gtm.xds.resource import Resource, XdsSnapshot, make_snapshot
 

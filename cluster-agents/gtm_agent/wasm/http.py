@@ -4,7 +4,6 @@
 Errors name only the host, because a redirect's URL can contain a signature.
 """
 
-import asyncio
 import ssl
 from collections.abc import Sequence
 from http import HTTPStatus
@@ -13,9 +12,7 @@ from pathlib import Path
 import aiohttp
 from yarl import URL
 
-from gtm.checks.allow_list import why_forbidden
-from gtm.checks.http_client import CheckedAddresses, describe_client_error
-from gtm.checks.resolver import Resolver, system_lookup
+from gtm.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
 from gtm.model.errors import GtmError
 
 _MAX_REDIRECTS = 5
@@ -38,10 +35,8 @@ class Downloader:
     """An HTTP client that checks the destination of every request, including each redirect."""
 
     def __init__(self, allowed_networks: Sequence[str], ca_file: Path | None) -> None:
-        self._allowed = allowed_networks
         self._ca_file = ca_file
-        self._resolver = Resolver(system_lookup)
-        self._tls: ssl.SSLContext | None = None
+        self._client = AllowListClient(allowed_networks, make_tls_context=self._tls_context)
 
     async def get(self, start_url: str, max_bytes: int, *, accept: str = "*/*", token: str = "") -> bytes:
         """Return a response body of at most `max_bytes` bytes. Raises FetchError."""
@@ -59,6 +54,8 @@ class Downloader:
                 if result.scheme not in {"https", url.scheme}:
                     raise FetchError(f"{host} redirects to a URL that is not https")
                 url = result
+        except (HostNotFound, HostForbidden) as error:
+            raise FetchError(str(error)) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise FetchError(f"{host}: {describe_client_error(error)}") from None
         raise FetchError(f"{host} redirects more than {_MAX_REDIRECTS} times")
@@ -75,19 +72,7 @@ class Downloader:
     async def _request(self, url: URL, headers: dict[str, str], max_bytes: int) -> bytes | URL:
         """Return the body, or the target of a redirect."""
         host = url.raw_host or ""
-        addresses = await self._resolver.lookup(host)
-        if not addresses:
-            raise FetchError(f"{host} does not resolve")
-        allowed = [address for address in addresses if why_forbidden(address, self._allowed) is None]
-        if not allowed:
-            raise FetchError(f"{host} is link-local or outside checks.allowed_networks")
-        if self._tls is None and url.scheme == "https":
-            self._tls = await asyncio.to_thread(self._tls_context)
-        connector = aiohttp.TCPConnector(resolver=CheckedAddresses(allowed), ssl=self._tls or True)
-        async with (
-            aiohttp.ClientSession(connector=connector, auto_decompress=False) as session,
-            session.get(url, headers=headers, allow_redirects=False) as response,
-        ):
+        async with self._client.request("GET", url, headers) as response:
             if response.status in _REDIRECTS and "location" in response.headers:
                 return url.join(URL(response.headers["location"], encoded=True))
             if response.status == HTTPStatus.UNAUTHORIZED:

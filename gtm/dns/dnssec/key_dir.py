@@ -10,7 +10,9 @@ from pathlib import Path
 
 from gtm.dns.dnssec.key_timing import ZoneKey
 from gtm.dns.dnssec.keyfile import KeyPair, read_pair, write_private, write_public
-from gtm.federation.key_files import file_change_stamp, replace_files, require_private
+from gtm.federation.key_files import require_private
+from gtm.files.atomic import replace_files
+from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError
 
 PRIVATE, PUBLIC = ".private", ".key"

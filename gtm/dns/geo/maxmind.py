@@ -16,6 +16,7 @@ import maxminddb
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, Places, merge_intervals, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import Place, place_of
+from gtm.files.changes import file_change_stamp
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 
@@ -37,8 +38,7 @@ class GeographyFile:
             return None
         path = Path(spec.maxmind)
         with self._lock, _as_config_error(path):
-            status = path.stat()
-            key = (path, status.st_mtime_ns, status.st_size, status.st_ino, spec.localities)
+            key = (path, file_change_stamp(path), spec.localities)
             if key != self._cache_key:
                 self._geography = read_geography(path, places_of(spec))
                 self._cache_key = key

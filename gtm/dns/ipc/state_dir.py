@@ -15,6 +15,7 @@ from pathlib import Path
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.protocol.cookies import SECRET_SIZE, CookieSecrets, parse_secrets
 from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_keys
+from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.errors import ConfigError
 
 TABLE_FILE = "table.bin"
@@ -27,17 +28,11 @@ def save_table(state_dir: Path, table: AnswerTable, age_s: float = 0.0) -> None:
 
     The file is backdated by `age_s`, the age of its source data, before it becomes visible.
     """
-    staged = state_dir / "table.next"
-    try:
-        staged.write_bytes(table.to_bytes())
-    except OSError:
-        with contextlib.suppress(OSError):
-            staged.unlink()  # a partial file only wastes space
-        raise
-    if age_s > 0:
-        mtime = time.time() - age_s
-        os.utime(staged, (mtime, mtime))
-    staged.replace(state_dir / TABLE_FILE)
+    with replacing(state_dir / TABLE_FILE, "table.next") as temporary:
+        temporary.write_bytes(table.to_bytes())
+        if age_s > 0:
+            mtime = time.time() - age_s
+            os.utime(temporary, (mtime, mtime))
 
 
 def table_in_memory(table: AnswerTable) -> int:
@@ -58,8 +53,8 @@ def read_table(table_fd: int) -> AnswerTable:
 
 def flush_table(state_dir: Path) -> None:
     """Fsync the saved table. This is slow, so keep it off the publishing path."""
-    with contextlib.suppress(OSError), (state_dir / TABLE_FILE).open("rb") as file:
-        os.fsync(file.fileno())
+    with contextlib.suppress(OSError):
+        sync_to_disk(state_dir / TABLE_FILE)
 
 
 def load_table(state_dir: Path) -> AnswerTable | None:
@@ -106,12 +101,10 @@ def renew_cookie_secret(state_dir: Path) -> bool:
         previous_secrets = parse_secrets(path.read_text(), str(path))[:1]
     except (FileNotFoundError, ConfigError, UnicodeDecodeError):
         previous_secrets = ()
-    staged = state_dir / "cookie.next"
-    staged.unlink(missing_ok=True)
-    fd = os.open(staged, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(fd, "w") as stream:
-        stream.writelines(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
-    staged.replace(path)
+    text = "".join(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
+    with replacing(path, "cookie.next") as temporary:
+        temporary.unlink(missing_ok=True)  # left by a crash
+        write_file(temporary, text.encode(), 0o600, sync=False)
     return True
 
 

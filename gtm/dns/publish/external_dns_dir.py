@@ -7,7 +7,6 @@ atomically.
 
 import asyncio
 import os
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, header, parse_object
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Proposal, PublishFault
+from gtm.files.atomic import replacing, write_file
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 
 
@@ -95,12 +95,5 @@ class DirectoryPublication:
         if desired is None:
             path.unlink(missing_ok=True)
             return
-        fd, temporary = tempfile.mkstemp(prefix=".gtm-", dir=self._directory)
-        try:
-            with os.fdopen(fd, "w", encoding="utf-8") as file:
-                file.write(desired.text)
-            os.chmod(temporary, 0o644)  # other programs must be able to read it
-            os.replace(temporary, path)
-        except OSError:
-            Path(temporary).unlink(missing_ok=True)
-            raise
+        with replacing(path, f".gtm-{os.urandom(4).hex()}") as temporary:
+            write_file(temporary, desired.text.encode(), 0o644, sync=False)  # other programs must read it

@@ -4,6 +4,7 @@
 import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
@@ -19,6 +20,7 @@ from gtm.dns.publish.rdata_text import type_number
 from gtm.dns.publish.report import PublishFault
 from gtm.dns.publish.route53_records import RecordSet, fields_of, parse_name, parse_records, render_name
 from gtm.dns.publish.txt_registry import Contents
+from gtm.files.changes import file_change_stamp
 from gtm.model.document import DnsPublicationSpec, Route53Part
 
 _RecordSets = dict[tuple[bytes, int], list[RecordSet]]
@@ -197,11 +199,7 @@ class Route53(Provider):
         return aws.create_client("route53", region, config=options)
 
 
-def _default_file_version() -> tuple[int, int, int] | None:
+def _default_file_version() -> tuple[int, int, int]:
     """Return a value that changes with the SDK's own credentials file, which botocore reads only once."""
     path = os.environ.get("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")
-    try:
-        status = os.stat(os.path.expanduser(path))
-    except OSError:
-        return None
-    return status.st_ino, status.st_mtime_ns, status.st_size
+    return file_change_stamp(Path(os.path.expanduser(path)))

@@ -16,14 +16,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from gtm.federation.bundle import Bundle, bundle_from_pem
 from gtm.federation.ca.certificates import CertificateKeyPair
 from gtm.federation.ca.root_rotation import AuthorityState
-from gtm.federation.key_files import (
-    file_change_stamp,
-    lock_directory,
-    replace_file,
-    replace_files,
-    require_private,
-)
+from gtm.federation.key_files import lock_directory, require_private
 from gtm.federation.svid import load_pem_chain
+from gtm.files.atomic import replace_file, replace_files
+from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError, WireError
 
 _STATE = "authority.json"

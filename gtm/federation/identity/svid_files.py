@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from gtm.federation.bundle import Bundle, bundle_from_pem
-from gtm.federation.key_files import file_change_stamp, require_private, resolve_data_directory
+from gtm.federation.key_files import require_private, resolve_data_directory
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import (
     SECRET_NAMES,
@@ -24,6 +24,7 @@ from gtm.federation.svid import (
     load_certificate,
     load_pem_chain,
 )
+from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError, WireError
 
 READ_ATTEMPTS = 5

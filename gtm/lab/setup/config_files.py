@@ -16,6 +16,7 @@ import yaml
 from gtm.api.auth.tokens import new_token
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.spiffe_id import AGENT, DNS, ETCD, GATEWAY, MANAGER, OPERATOR, SpiffeId
+from gtm.files.atomic import replacing
 from gtm.lab.load import Client, EgressCaller, LoadConfig
 from gtm.lab.setup import manifests, sidecars
 from gtm.lab.topology import (
@@ -159,9 +160,8 @@ def write_lab(paths: LabFolder, topology: Topology, *, with_capacity: bool = Fal
 
 def replace_services(paths: LabFolder, cluster: ClusterSite, *, use_replacements: bool) -> None:
     """Swap a cluster's services.yaml atomically for its other set of backends."""
-    temporary = paths.services(cluster.name).with_suffix(".new")
-    temporary.write_text(manifests.render_services(cluster, use_replacements=use_replacements))
-    temporary.replace(paths.services(cluster.name))
+    with replacing(paths.services(cluster.name), "services.new") as temporary:
+        temporary.write_text(manifests.render_services(cluster, use_replacements=use_replacements))
 
 
 def etcd_command(paths: LabFolder, topology: Topology, member: EtcdSite) -> list[str]:

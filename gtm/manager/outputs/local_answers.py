@@ -14,6 +14,7 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
+from gtm.files.atomic import replacing
 from gtm.health.target_quorum import target_voters
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.ids import ServiceKey
@@ -281,9 +282,8 @@ def _load(path: Path) -> OwnResults:
 
 def _save(path: Path, results: OwnResults) -> None:
     """Replace the file. Losing it only delays detection after a restart, so errors are just logged."""
-    temporary = path.with_suffix(".new")
     try:
-        temporary.write_bytes(msgspec.json.encode(results))
-        temporary.replace(path)
+        with replacing(path, f"{path.stem}.new") as temporary:
+            temporary.write_bytes(msgspec.json.encode(results))
     except OSError as error:
         _log.warning("local_checks_not_saved", path=str(path), reason=str(error))

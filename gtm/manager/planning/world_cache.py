@@ -7,7 +7,6 @@ so its age is the age of its content. It is not refreshed during an etcd outage.
 
 import asyncio
 import fcntl
-import os
 import threading
 import time
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ from pathlib import Path
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.errors import ConfigError, RecordError
 from gtm.model.world import World
 from gtm.retry import Backoff
@@ -80,22 +80,10 @@ class WorldFile:
     def save(self, world: World) -> None:
         """Replace the file durably. Raises OSError, for example if the disk is full or read-only."""
         data = dump_world(world)
-        temporary = self._path.with_suffix(".new")
         with self._save_lock:
-            with temporary.open("wb") as file:
-                file.write(data)
-                file.flush()
-                os.fsync(file.fileno())
-            temporary.replace(self._path)
-            self._sync_directory()
-
-    def _sync_directory(self) -> None:
-        """Sync the directory, so that a power loss cannot undo the rename."""
-        directory_fd = os.open(self._path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(directory_fd)
-        finally:
-            os.close(directory_fd)
+            with replacing(self._path, "world.new") as temporary:
+                write_file(temporary, data)
+            sync_to_disk(self._path.parent)
 
     def _rename_corrupt_file(self, reason: str) -> None:
         corrupt_path = self._path.with_suffix(".corrupt")

@@ -18,6 +18,7 @@ import grpc
 from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from gtm.files.changes import file_change_stamp
 from gtm.model.errors import RecordError, StoreUnavailable
 from gtm.retry import Backoff
 from gtm.store.etcd.error_codes import (
@@ -176,7 +177,7 @@ class EtcdChannelPool:
         self._preferred = {"requests": 0, "watch": 0}
         self._channels: dict[tuple[str, int], EtcdChannel] = {}
         self._tls_pems: tuple[bytes | None, ...] = ()
-        self._tls_file_versions: tuple[tuple[int, int] | None, ...] = ()
+        self._tls_file_versions: tuple[tuple[int, int, int], ...] = ()
         self._token: str | None = None
         self._is_auth_disabled = not options.username
         self._closing: set[asyncio.Task[None]] = set()
@@ -432,11 +433,10 @@ class EtcdChannelPool:
         if self.options.tls is None:
             return
         paths = (self.options.tls.ca, self.options.tls.key, self.options.tls.certificate)
+        versions = tuple(file_change_stamp(path) for path in paths if path)
+        if self._tls_pems and versions == self._tls_file_versions:
+            return
         try:
-            stats = [path.stat() if path else None for path in paths]
-            versions = tuple((stat.st_mtime_ns, stat.st_ino) if stat else None for stat in stats)
-            if versions == self._tls_file_versions:
-                return
             pems = tuple(path.read_bytes() if path else None for path in paths)
         except OSError as error:
             if self._tls_pems:

@@ -35,7 +35,7 @@ from gtm.cli.output import (
     show,
 )
 from gtm.cli.watch import Row
-from gtm.federation.key_files import replace_file
+from gtm.files.atomic import replace_file
 from gtm.model.errors import ConfigError
 
 _DEFAULT_LIMIT = 20

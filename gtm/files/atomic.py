@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Replaces files atomically, so that a reader sees either the old or the new version."""
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+
+@contextmanager
+def replacing(path: Path, temporary_name: str = "") -> Iterator[Path]:
+    """Yield a temporary path for the block to create, and rename it to `path` if the block succeeds.
+
+    A symlink at `path` is replaced, not followed. A sole writer should pass a fixed `temporary_name`, so that
+    crashes leave at most one file behind. Raises OSError, and removes the temporary file.
+    """
+    temporary = path.with_name(temporary_name or f".{path.name}.{os.urandom(4).hex()}")
+    try:
+        yield temporary
+        temporary.replace(path)
+    except BaseException:
+        with suppress(OSError):
+            temporary.unlink()
+        raise
+
+
+def replace_file(path: Path, content: bytes, mode: int) -> None:
+    """Atomically replace `path` with a synced file of this mode. Raises OSError."""
+    replace_files([(path, content, mode)])
+
+
+def replace_files(files: Sequence[tuple[Path, bytes, int]]) -> None:
+    """Replace several files, given as (path, content, mode), in order.
+
+    All files are written and synced before the first rename, so readers see a mix of versions for only
+    microseconds. Raises OSError, and leaves no temporary file behind.
+    """
+    with ExitStack() as renames:
+        for path, content, mode in reversed(files):  # the stack renames the last entry first
+            write_file(renames.enter_context(replacing(path)), content, mode)
+
+
+def write_file(path: Path, content: bytes, mode: int | None = None, *, sync: bool = True) -> None:
+    """Write a file that no reader uses yet. Raises OSError.
+
+    With a `mode`, the file must not exist, and it gets exactly that mode whatever the umask is.
+    """
+    flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if mode is None else os.O_EXCL)
+    with os.fdopen(os.open(path, flags, 0o666 if mode is None else mode), "wb") as file:
+        if mode is not None:
+            os.fchmod(file.fileno(), mode)
+        file.write(content)
+        if sync:
+            file.flush()
+            os.fsync(file.fileno())
+
+
+def sync_to_disk(path: Path) -> None:
+    """Fsync a file, or a directory so that a power loss cannot undo a rename in it. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
