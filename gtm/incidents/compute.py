@@ -19,6 +19,7 @@ from gtm.incidents.control_plane import (
 from gtm.incidents.dns import dns_incidents, removed_name_incidents
 from gtm.incidents.facts import ProcessFacts
 from gtm.incidents.forced_up import forced_up_incidents
+from gtm.incidents.policy import policy_incidents
 from gtm.incidents.resources import resource_incidents, unknown_cluster_incidents
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import return_activity, rotation_incidents
@@ -55,12 +56,14 @@ def compute_incidents(
     world: World, plan: RoutingPlan, process_facts: ProcessFacts = HEALTHY_PROCESS
 ) -> list[Incident]:
     """Return the active incidents: the most severe first, then the oldest."""
+    blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
     incidents = [
         *etcd_incidents(world, process_facts),
         *_traffic_incidents(world, plan, process_facts),
         *rollout_incidents(world),
         *unknown_cluster_incidents(world, plan),
-        *resource_incidents(process_facts.resource_findings),
+        *resource_incidents(process_facts.resource_findings, blocked),
+        *blocked.values(),  # Each replaces an earlier incident with its id, which names no cause.
         *dns_incidents(world, process_facts),
         *removed_name_incidents(world),
         *(incident_from_text("policy-unenforced", "fleet", text) for text in unenforced_policy_alerts(world)),

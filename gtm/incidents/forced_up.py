@@ -4,25 +4,27 @@
 from collections.abc import Iterator
 
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
+from gtm.health.target_quorum import ServiceVotes, target_voters
 from gtm.incidents.figures import TrafficSplit
 from gtm.incidents.wording import name_some, where_traffic_goes
+from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action
-from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.service import overrides_by_cluster
 
 
 def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
-    """Yield one incident for each cluster that is forced up for services without a healthy endpoint."""
+    """Yield one incident for each cluster that is forced up for services whose health checks fail."""
     for cluster, overrides in sorted(overrides_by_cluster(world).items()):
         if not any(override.action is Action.FORCE_UP for _, override in overrides):
             continue
         services = sorted(
             name
-            for name, service in plan.services.items()
-            if _is_failing(service, cluster)
-            and _is_forced_up(resolve_overrides(overrides, name, world.clock))
+            for name in plan.services
+            if _is_forced_up(resolve_overrides(overrides, name, world.clock))
+            and fails_health_checks(world, plan, name, cluster)
         )
         if not services:
             continue
@@ -46,7 +48,22 @@ def _is_forced_up(active: ActiveOverrides) -> bool:
     return active.force_up is not None and not (active.drains or active.force_down)
 
 
-def _is_failing(service: ServicePlan, cluster: str) -> bool:
-    """A standby counts too, because a failover would send the traffic to it."""
-    counts = service.clusters.get(cluster)
-    return counts is not None and counts.total > 0 and not (counts.healthy or counts.degraded)
+def fails_health_checks(world: World, plan: RoutingPlan, name: str, cluster: str) -> bool:
+    """Return whether all endpoints, all targets or all external gateways of a service fail in a cluster.
+
+    A standby counts too, because a failover would send the traffic to it.
+    """
+    counts = plan.services[name].clusters.get(cluster)
+    if counts is None:
+        return False
+    if counts.total and not (counts.healthy or counts.degraded):
+        return True
+    key = ServiceKey.parse(name)
+    resource, ledger = world.global_services().get(key), world.service_ledgers.get(key)
+    if resource is None or ledger is None or not ledger.failed:
+        return False
+    votes = ServiceVotes(resource.spec, target_voters(world), world.target_votes.get(key, {}), ledger.failed)
+    destinations = votes.of_targets().get(cluster) or votes.of_gateways(
+        gateway for gateway in plan.clusters[cluster].gateways if gateway.name in counts.public_gateways
+    )
+    return bool(destinations.all) and not destinations.healthy

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Incidents of live resources that are valid, but route traffic in a way that is probably a mistake."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from gtm.incidents.figures import TrafficSplit
 from gtm.incidents.wording import fingerprint, name_some, where_traffic_goes
@@ -29,10 +29,18 @@ def routing_findings(world: World) -> list[Finding]:
     ]
 
 
-def resource_incidents(findings: Iterable[Finding]) -> Iterator[Incident]:
-    """Yield one incident for each resource that has findings."""
+def resource_incidents(
+    findings: Iterable[Finding], blocked_services: Collection[str] = ()
+) -> Iterator[Incident]:
+    """Yield one incident for each resource that has findings.
+
+    The routing policies of `blocked_services` already have an incident from `gtm.incidents.policy`.
+    """
     by_resource: dict[str, list[Finding]] = {}
     for finding in findings:
+        service = finding.document.removeprefix("GlobalService/")
+        if service in blocked_services and finding.path.startswith("spec.routing.policy"):
+            continue
         by_resource.setdefault(finding.document, []).append(finding)
     for resource, (first, *rest) in by_resource.items():
         kind, _, name = resource.partition("/")

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from gtm.health.overrides import address_drains, resolve_overrides
 from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.forced_up import fails_health_checks
 from gtm.incidents.wording import name_some, where_traffic_goes
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey, Side
@@ -61,8 +62,7 @@ def rotation_incidents(world: World, plan: RoutingPlan, previous: Sequence[Incid
             active = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
             if active.drains or active.force_down:
                 continue
-            counts = service.clusters[cluster]
-            if active.force_up and counts.total and not (counts.healthy or counts.degraded):
+            if active.force_up and fails_health_checks(world, plan, name, cluster):
                 continue  # `gtm.incidents.forced_up` reports it.
             paths = [f"{cluster}/{access}" for access in ACCESSES]
             paths = [path for path in paths if not (active.ingress_down and path.endswith(Side.INGRESS))]

@@ -170,10 +170,12 @@ def error_incidents(
         if not any(max(signal.errors, signal.unanswered) > floor * signal.attempts for signal in samples):
             continue
         name = str(key)
-        is_ongoing = f"service-errors/{name}" in ongoing
-        suspects = set() if name in reported else _suspects(world, key)
+        is_ongoing, was_reported = f"service-errors/{name}" in ongoing, name in reported
+        suspects = set() if was_reported else _suspects(world, key)
         signals = {
-            cluster: replace(signal, errors=_failures(signal, is_ongoing=is_ongoing))
+            cluster: replace(
+                signal, errors=_failures(signal, is_ongoing=is_ongoing, was_reported=was_reported)
+            )
             for cluster, signal in world.current_signals(key).items()
             if signal.attempts and (name, cluster) not in explained_pairs and cluster not in suspects
         }
@@ -204,9 +206,12 @@ def error_incidents(
         )
 
 
-def _failures(signal: Signal, *, is_ongoing: bool) -> int:
-    """Return the attempts that failed or hang. An attempt that times out is in both counts."""
-    hung = signal.hung if signal.window_s >= HANG_WINDOW_S else 0
+def _failures(signal: Signal, *, is_ongoing: bool, was_reported: bool) -> int:
+    """Return the attempts that failed or hang. An attempt that times out is in both counts.
+
+    A short window cannot tell hung attempts from slow ones, so they only prolong a reported problem.
+    """
+    hung = signal.hung if was_reported or signal.window_s >= HANG_WINDOW_S else 0
     if is_ongoing:  # a short or slow sample is no sign of a recovery
         hung = signal.unanswered - signal.answered_late
     return min(signal.attempts, max(signal.errors, hung))

@@ -12,7 +12,9 @@ def incidents(run):
         is_observed = not _is_blind(scenario, now_s)
         is_failing = is_observed and tick.gtm.failed > limits.alert_share(scenario) * scenario.rate
         failing_s = failing_s + 1 if is_failing and _is_measurable(run, now_s) else 0
-        moved_s = moved_s + 1 if is_observed and not tick.is_normal and _has_failed(scenario, now_s) else 0
+        moved_s = (
+            moved_s + 1 if is_observed and _has_failed(scenario, now_s) and _has_moved(run, now_s) else 0
+        )
         if tick.incidents is None:
             continue
         if not any(incident.services for incident in tick.incidents):
@@ -36,7 +38,7 @@ def _is_blind(scenario, now_s):
 def _is_measurable(run, now_s):
     """Gateways count requests. Without them, only health checks show a failure."""
     scenario = run.scenario
-    if scenario.rollout and scenario.rollout.old == "fast-4xx":
+    if _all_versions_reject(scenario, run.ticks[now_s]):
         return False
     if scenario.has_agents:
         rejections = [fault for fault in scenario.incidents_of({"fast-4xx"}) if fault.is_active(now_s)]
@@ -51,11 +53,39 @@ def _is_measurable(run, now_s):
     )
 
 
+def _all_versions_reject(scenario, tick):
+    """Return whether 4xx responses come from the old version, or from a new one that has replaced it."""
+    rollout, canary = scenario.rollout, tick.routes.canary
+    if rollout is None:
+        return False
+    is_replaced = bool(canary) and all(percent == 100 for percent in canary.values())
+    return rollout.old == "fast-4xx" or (rollout.new == "fast-4xx" and is_replaced)
+
+
 def _stands_out(fault, load):
     """Callers can cause a 4xx, so only a clear difference from another cluster shows a failure."""
     elsewhere = sum(rate for cluster, rate in load.items() if cluster != fault.cluster)
     has_samples = min(load[fault.cluster], elsewhere) >= limits.MEASURABLE_RATE
     return has_samples and fault.fraction > limits.MEASURABLE_FRACTION
+
+
+def _has_moved(run, now_s):
+    """Return whether the routes differ from frozen routing, both now and after its ramp from a drain.
+
+    A cluster skips that ramp if no other is in rotation. An unreachable gateway's routes carry no traffic.
+    """
+    tick = run.ticks[now_s]
+    priorities = {
+        key: levels
+        for key, levels in tick.routes.priorities.items()
+        if key[0] not in tick.conditions.unreachable
+    }
+    tick = tick._replace(routes=tick.routes._replace(priorities=priorities))
+    ramp_s = limits.ramp_s(run.scenario) + limits.PROPAGATION_S
+    drains = run.scenario.incidents_of({"drain"})
+    ramp_ends = [drain.end_s + ramp_s for drain in drains if drain.end_s <= now_s < drain.end_s + ramp_s]
+    normals = [run.ticks[min(at_s, len(run.ticks) - 1)].normal for at_s in (now_s, *ramp_ends)]
+    return not any(tick._replace(normal=normal).is_normal for normal in normals)
 
 
 def _has_failed(scenario, now_s):
@@ -72,10 +102,9 @@ def _has_failed(scenario, now_s):
 def _is_all_well(run, now_s):
     """Return whether nothing has gone wrong yet, or whether it is long over."""
     scenario, tick = run.scenario, run.ticks[now_s]
-    if tick.gtm.failed > limits.ALERT_SHARE / 2 * scenario.rate or tick.rollout_phase not in {
-        "",
-        "succeeded",
-    }:
+    # Cached DNS answers hide for a moment that a policy has left no cluster. The ideal router has no cache.
+    failed = max(tick.gtm.failed, tick.ideal_failed)
+    if failed > limits.ALERT_SHARE / 2 * scenario.rate or tick.rollout_phase not in {"", "succeeded"}:
         return False
     failures = [item for item in scenario.incidents if item.kind not in OPERATIONS and item.start_s <= now_s]
     if scenario.rollout and scenario.has_faulty_version:

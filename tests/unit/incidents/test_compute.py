@@ -35,6 +35,7 @@ from tests.support.fleet_records import WEB, report
 from tests.unit.drill.test_forecast import scenario
 from tests.unit.manager.outputs import test_local_answers as sites
 from tests.unit.routing import worlds
+from tests.unit.routing.test_targets import PORTS, with_agent
 
 PLANNERS = {"m1": ("s1", "ap"), "m2": ("s2", "sa"), "m3": ("s3", "af")}
 
@@ -344,6 +345,37 @@ def test_a_failing_cluster_that_is_forced_up_is_critical(has_targets):
     (incident,) = settled(failed.evolve(overrides=overrides))
     assert (incident.id, incident.severity) == (f"forced-up-failing/{cluster}", "critical")
     assert f"`gtm override clear {cluster} force-up " in incident.next_step
+
+
+@pytest.mark.parametrize("is_external_gateway", [True, False])
+def test_a_forced_up_cluster_with_healthy_endpoints_and_failing_load_balancers(is_external_gateway):
+    addresses = targets.FRA1, targets.FRA2
+    service = targets.service(ports=PORTS, targets=None if is_external_gateway else targets.TARGETS)
+    world = with_agent(targets.fleet(service), "fra", *addresses, connect_only=is_external_gateway)
+    world = with_agent(world, "nyc", targets.NYC)
+
+    def incident_ids(*failing):
+        failed = targets.voted(world, targets.results(*failing))
+        forced = failed.evolve(overrides=Map({"force-up-1": force_up("fra", failed.clock)}))
+        return [incident.id for incident in settled(forced)]
+
+    assert incident_ids(*addresses) == ["forced-up-failing/fra"]
+    assert "forced-up-failing/fra" not in incident_ids(targets.FRA1)
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        ({"forbiddenClusters": ["eu"]}, []),
+        ({"forbiddenClusters": ["eu", "us"]}, [("service-down", "critical")]),
+        ({"forbiddenClusters": ["eu"], "residency": {"us": ["eu"]}}, [("resource-warning", "warning")]),
+    ],
+)
+def test_a_policy_that_leaves_callers_no_cluster_is_one_incident(policy, expected):
+    world = worlds.world(Routing.model_validate({"policy": policy}), healthy={"eu": 10, "us": 10})
+    for findings in ((), routing_findings(world)):
+        incidents = settled(world, resource_findings=findings)
+        assert [(incident.kind, incident.severity) for incident in incidents] == expected
 
 
 def test_a_rejected_file_says_to_correct_it_and_suggests_no_force():

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Scenarios in which the simulator found a missing or a needless incident."""
+
+import pytest
+
+from tests.simulation.incident_property import incidents
+from tests.simulation.run import simulate
+from tests.simulation.scenario import Incident, Scenario, Site
+
+EU_US_AP = (Site("c1", "eu"), Site("c2", "us"), Site("c3", "ap"))
+EU, EU_US = EU_US_AP[:1], EU_US_AP[:2]
+
+SCENARIOS = {
+    "the policy forbids the only cluster": Scenario(sites=EU, forbidden=("c1",)),
+    "an edit forbids the only cluster": Scenario(sites=EU, incidents=(Incident("forbid", 82, 90, "c1"),)),
+    "an edit forbids the last site with targets": Scenario(
+        sites=EU_US,
+        incidents=(Incident("forbid", 20, 90, "c1"),),
+        mode="targets",
+        public_share=1.0,
+        forbidden=("c2",),
+    ),
+    "an edit forbids the only cluster that residency allows": Scenario(
+        sites=EU_US, incidents=(Incident("forbid", 20, 90, "c1"),), residency=(("us", ("eu",)),)
+    ),
+    "a dead gateway misses an edit": Scenario(
+        sites=EU_US_AP,
+        incidents=(Incident("dead", 22, 20, "c3"), Incident("forbid", 22, 60, "c1")),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+    ),
+    "a drain ends while no other cluster is in rotation": Scenario(
+        sites=EU_US,
+        incidents=(Incident("drain", 93, 180, "c1"), Incident("crash", 212, 60, "c2")),
+        mode="standalone",
+        public_share=1.0,
+        seed=900938,
+    ),
+    "errors turn into hangs while a standby is compared": Scenario(
+        sites=EU_US,
+        incidents=(Incident("dependency", 90, 300), Incident("rollout", 309, 1, fraction=0.5, new="hang")),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=320.0,
+        gray_action="shift",
+        seed=901274,
+    ),
+    "a version that answers 4xx replaces one that did so too": Scenario(
+        sites=EU,
+        incidents=(Incident("fast-4xx", 87, 300, "c1"), Incident("rollout", 233, 1, new="fast-4xx")),
+        seed=901999,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_the_incident_list_matches_the_truth(name):
+    assert list(incidents(simulate(SCENARIOS[name]))) == []
