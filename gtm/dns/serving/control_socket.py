@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The Unix socket on which a worker receives its supervisor's commands and responds with its status."""
+
+import contextlib
+import os
+import select
+import socket
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from gtm.dns.config import WorkerOptions
+from gtm.dns.ipc.messages import WorkerCommand, WorkerStatus
+from gtm.dns.ipc.state_dir import (
+    bind_control,
+    pid_path,
+    read_worker_pid,
+    socket_path,
+)
+
+_COMMAND_DECODER = msgspec.json.Decoder(WorkerCommand)
+
+
+class ControlSocket:
+    """Accepts supervisors. `execute` gets each command with its file descriptors, and returns the status."""
+
+    def __init__(
+        self,
+        options: WorkerOptions,
+        poller: select.epoll,
+        execute: Callable[[WorkerCommand, Sequence[int]], WorkerStatus],
+    ) -> None:
+        self._options = options
+        self._poller = poller
+        self._execute = execute
+        self._supervisors: dict[int, socket.socket] = {}
+        self._listener = bind_control(options.state_dir, options.worker_index)
+        poller.register(self._listener.fileno(), select.EPOLLIN)
+
+    def handle(self, fd: int) -> None:
+        """Handle an event, if `fd` is the listener or a supervisor's connection."""
+        if fd in self._supervisors:
+            self._receive(fd)
+        elif fd == self._listener.fileno():
+            with contextlib.suppress(OSError):
+                sock, _ = self._listener.accept()
+                sock.setblocking(False)
+                self._supervisors[sock.fileno()] = sock
+                self._poller.register(sock.fileno(), select.EPOLLIN)
+
+    def _receive(self, fd: int) -> None:
+        sock = self._supervisors[fd]
+        try:
+            message, table_fds, _, _ = socket.recv_fds(sock, 65536, 1)
+            if not message:
+                raise ConnectionResetError
+            status = self._execute(_COMMAND_DECODER.decode(message), table_fds)
+            sock.send(msgspec.json.encode(status))
+        except BlockingIOError:
+            return
+        except (OSError, msgspec.DecodeError):
+            self._poller.unregister(fd)
+            del self._supervisors[fd]
+            sock.close()
+
+    def close(self) -> None:
+        """Close the sockets, and remove the worker's files unless its replacement has taken them over."""
+        for sock in (*self._supervisors.values(), self._listener):
+            sock.close()
+        slot, state_dir = self._options.worker_index, self._options.state_dir
+        if read_worker_pid(state_dir, slot) == os.getpid():
+            socket_path(state_dir, slot).unlink(missing_ok=True)
+            pid_path(state_dir, slot).unlink(missing_ok=True)

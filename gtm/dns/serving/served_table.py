@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The answer table that a worker serves, with its response cache, secrets, signer and transfer journal."""
+
+import os
+import random
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from importlib import import_module
+from ipaddress import ip_address
+from pathlib import Path
+
+from gtm.dns.answer import Secrets
+from gtm.dns.answer_table.table import AnswerTable, AnswerTableError, empty_table
+from gtm.dns.cache.response_cache import ResponseCache
+from gtm.dns.config import DnssecOptions, WorkerOptions
+from gtm.dns.dnssec.signer import SignerProvider
+from gtm.dns.ipc.state_dir import (
+    load_cookie_secrets,
+    load_keys,
+    load_table,
+    read_table,
+)
+from gtm.dns.native.loop import CompiledLoop
+from gtm.dns.transfer.journal import Journal
+from gtm.dns.transfer.xfr import transfer
+from gtm.files.changes import WatchedFiles
+from gtm.model.errors import ConfigError
+
+
+class ServedTable:
+    """Starts with the table in the state directory. After a failed load, the previous data stays in use."""
+
+    def __init__(self, options: WorkerOptions, compiled_loop: CompiledLoop | None) -> None:
+        self._options = options
+        self.table_error = ""
+        self.secrets_error = ""
+        self.on_install: Callable[[AnswerTable, Secrets], None] = lambda _table, _secrets: None
+        server = options.server
+        table = self._load_saved_table()
+        secrets = Secrets(
+            nsid=server.nsid.encode(),
+            require_cookie=server.cookies.strict,
+            nocookie_size=server.cookies.nocookie_size,
+            keepalive_s=server.tcp.idle_s,
+        )
+        self.cache = ResponseCache(table, secrets, random.SystemRandom().randrange, compiled_loop)
+        self.cache.now = time.time()
+        self.signer_loader = _create_signer_loader(server.dnssec)
+        self._journal = Journal()
+        self.install(table)
+        self._secret_files = WatchedFiles(*options.secret_paths(), *options.key_paths())
+        self.reload_secrets()
+
+    def _load_saved_table(self) -> AnswerTable:
+        try:
+            table = load_table(self._options.state_dir)
+            if table is not None:
+                return table.with_servfail() if self._options.is_stale else table
+        except AnswerTableError as error:
+            self.table_error = str(error)
+        return empty_table()
+
+    def load(self, table_fds: Sequence[int]) -> None:
+        """Install the tables that a supervisor sent, and close their descriptors."""
+        try:
+            for table_fd in table_fds:
+                self.install(read_table(table_fd))
+            self.table_error = ""
+        except AnswerTableError as error:
+            self.table_error = str(error)
+        finally:
+            for table_fd in table_fds:
+                os.close(table_fd)
+
+    def install(self, table: AnswerTable) -> None:
+        """Switch to this table, and to a new signer if the hour has changed."""
+        self._journal.record_table(table)
+        secrets = self.cache.secrets
+        signer = self.signer_loader.signer(table, time.time()) if self.signer_loader is not None else None
+        if signer is not secrets.signer:
+            self.cache.set_secrets(replace(secrets, signer=signer), table)
+        elif table is not self.cache.table:
+            self.cache.set_table(table)
+        self.on_install(self.cache.table, self.cache.secrets)
+
+    def reload_secrets(self) -> None:
+        """Reload cookie secrets and TSIG keys if their files changed. Keep the old ones on error."""
+        cookie_paths, key_paths = self._options.secret_paths(), self._options.key_paths()
+        if not (cookie_paths or key_paths) or not self._secret_files.needs_reload():
+            return
+        try:
+            secrets = replace(self.cache.secrets, tsig_keys=load_keys(key_paths))
+            self.cache.set_secrets(
+                replace(secrets, cookies=load_cookie_secrets(cookie_paths)) if cookie_paths else secrets
+            )
+            self.secrets_error = ""
+        except ConfigError as error:
+            self.secrets_error = str(error)
+
+    def answer_tcp(self, query: bytes, host: str) -> bytes | Iterator[bytes] | None:
+        """Answer a TCP query. Only a zone transfer returns several messages."""
+        response_cache = self.cache
+        if query[2:3] < b"\x08" and self._journal.has_zones():
+            client = ip_address(host.partition("%")[0])
+            messages = transfer(
+                query,
+                client,
+                response_cache.table,
+                self._journal,
+                now=response_cache.now,
+                secrets=response_cache.secrets,
+            )
+            if messages is not None:
+                response_cache.count_transfer(query)
+                return messages
+        return response_cache.answer(query, host, "tcp")
+
+
+def _create_signer_loader(options: DnssecOptions) -> SignerProvider | None:
+    """Create the signer loader. The slow import of cryptography is skipped if there are no keys."""
+    if not options.keys:
+        return None
+    loader: SignerProvider = import_module("gtm.dns.dnssec.signer_loader").SignerLoader(
+        Path(options.keys), options.denials_per_s
+    )
+    return loader
