@@ -144,9 +144,9 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         async with AsyncExitStack() as stack:
             stack.callback(self._world_file.close)
             stack.push_async_callback(self.store.close)
-            if self._pool:
-                await self._pool.start()
-                stack.push_async_callback(self._pool.close)
+            if self._dns:
+                await self._dns.pool.start()
+                stack.push_async_callback(self._dns.pool.close)
             await self._serve_saved()
             await self._start_http(stack)
             await self._start_xds(stack)

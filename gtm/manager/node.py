@@ -9,7 +9,7 @@ import signal
 import ssl
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -23,13 +23,10 @@ from gtm.control.views.alerts import IncidentTracker
 from gtm.control.views.service_metrics import ServiceMetrics
 from gtm.dns.geo.maxmind import GeographyFile
 from gtm.dns.publish.lease import FLEET, NodeIdentity
-from gtm.dns.supervisor.secondaries import Secondaries
-from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.manager.outputs.dns import AnswerOutput
+from gtm.manager.dns_service import DnsService
 from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
-from gtm.manager.outputs.local_answers import LocalAnswers
 from gtm.manager.outputs.observe_filter import ObserveFilter, observed_services
 from gtm.manager.outputs.xds import AssignmentOutput
 from gtm.manager.planning.cycle import Cycle
@@ -92,29 +89,12 @@ class PlanningNode(ABC, Generic[Settings]):
             store, initial_world=saved_world.world if saved_world else None, registry=registry
         )
         self._audit = AuditWatch(store, self._follower, retention=settings.api.retention)
-        self._assignments = assignments
-        self._pool = _make_pool(settings, registry)
-        self._witness = self._make_witness()
-        self._local_answers = self._make_local_answers() if self._pool else None
-        self._secondaries = self._make_secondaries(self._pool) if self._pool else None
-        self._answers = (
-            AnswerOutput(
-                self._pool,
-                registry,
-                state_age_s=self.state_age_s,
-                resolvers=[address.pair for address in settings.dns.resolvers],
-                geography_file=geography_file,
-                key_directory=settings.dns.dnssec.keys,
-                local_answers=self._local_answers,
-                secondaries=self._secondaries,
-            )
-            if self._pool and settings.dns
-            else None
-        )
         self.supervisor = TaskSupervisor(registry)
+        self._witness = self._make_witness()
         self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
-        if pool := self._pool:
-            self._witness.heartbeat_lease.removed_names = lambda: pool.removed_names.in_use(time.monotonic())
+        self._assignments = assignments
+        self._dns = self._make_dns(geography_file) if settings.dns else None
+        self._answers = self._dns.answers if self._dns else None
         self.incident_tracker = IncidentTracker(self)
         self._elections = leading_gauge(registry)
         self.forecaster = DemandForecaster(self, settings.state_dir) if is_manager else None
@@ -123,19 +103,7 @@ class PlanningNode(ABC, Generic[Settings]):
         self._publications = self._make_publications() if is_manager else None
         self._notifier = self._make_notifier() if settings.notifications.destinations else None
         self._service_metrics = ServiceMetrics()
-        optional_outputs = (self._assignments, self._answers, self._publications, self._notifier)
-        observe = settings.mode == "observe"
-        outputs: list[PlanOutput] = [
-            ObserveFilter(output, observe_by_default=observe) for output in optional_outputs if output
-        ]
-        self._planner = Planner(
-            store,
-            self._follower,
-            outputs,
-            name=self.name,
-            silence_after_s=settings.witness.lease,
-            registry=registry,
-        )
+        self._planner = self._make_planner()
 
     @property
     def world(self) -> World:
@@ -190,14 +158,8 @@ class PlanningNode(ABC, Generic[Settings]):
         errors = self.supervisor.alerts
         if self._planner.error:
             errors.append(f"planning failed; the last plan stays in effect: {self._planner.error}")
-        if self._answers and self._answers.error:
-            errors.append(f"DNS workers are serving an outdated answer table: {self._answers.error}")
-        if self._pool and self._pool.disk_error:
-            errors.append(
-                f"cannot save the DNS answers; a restart would load older ones: {self._pool.disk_error}"
-            )
-        if self._secondaries:
-            errors += self._secondaries.alerts.values()
+        if self._dns:
+            errors += self._dns.faults()
         if self._publications:
             errors += self._publications.faults
         if self._notifier:
@@ -229,7 +191,7 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def local_answers(self) -> tuple[LocalAnswer, ...]:
         """Return how this node's DNS answers differ from the plan."""
-        return self._local_answers.differences if self._local_answers else ()
+        return self._dns.local_answers.differences if self._dns else ()
 
     def signer(self) -> Identity | None:
         """Return the identity that signs messages for agents, or None if this process serves no agents."""
@@ -284,6 +246,31 @@ class PlanningNode(ABC, Generic[Settings]):
         if traces := make_traces(self.name, self._planner, self._served):
             yield Task("traces", traces.run)
 
+    def _make_planner(self) -> Planner:
+        observe = self._settings.mode == "observe"
+        optional_outputs = (self._assignments, self._answers, self._publications, self._notifier)
+        outputs: list[PlanOutput] = [
+            ObserveFilter(output, observe_by_default=observe) for output in optional_outputs if output
+        ]
+        return Planner(
+            self.store,
+            self._follower,
+            outputs,
+            name=self.name,
+            silence_after_s=self._settings.witness.lease,
+            registry=self._registry,
+        )
+
+    def _make_dns(self, geography_file: GeographyFile | None) -> DnsService:
+        return DnsService(
+            self._settings,
+            self._witness,
+            self._registry,
+            state_age_s=self.state_age_s,
+            connected=lambda: self._follower.connected,
+            geography_file=geography_file,
+        )
+
     def _make_publications(self) -> PublicationOutput:
         election = Election(self.store, PUBLICATION_ROLE, self.name, self._elections)
         node = self._publisher_identity()
@@ -304,23 +291,6 @@ class PlanningNode(ABC, Generic[Settings]):
             list_incidents=self.incident_tracker.update_in_thread,
         )
 
-    def _make_local_answers(self) -> LocalAnswers:
-        return LocalAnswers(
-            self.name,
-            self._witness,
-            witness_timing(self._settings.witness),
-            self._registry,
-            connected=lambda: self._follower.connected,
-            state_dir=self._settings.state_dir,
-        )
-
-    def _make_secondaries(self, pool: WorkerPool) -> Secondaries:
-        def report(alerts: Mapping[str, str]) -> None:
-            self._witness.heartbeat_lease.secondary_alerts = dict(alerts)
-            self._witness.write_soon()
-
-        return Secondaries(pool, self._registry, state_age_s=self.state_age_s, on_alerts=report)
-
     def _make_witness(self) -> WitnessLoop:
         roles = {"manager": self._is_manager, "dns": self._settings.dns is not None}
         witness = self._follower.world.witnesses().get(self.name)
@@ -335,23 +305,6 @@ class PlanningNode(ABC, Generic[Settings]):
             tuple(role for role, is_enabled in roles.items() if is_enabled),
             check_settings=self._settings.checks,
         )
-
-
-def _make_pool(
-    settings: ManagerSettings | StandaloneSettings, registry: CollectorRegistry
-) -> WorkerPool | None:
-    if settings.dns is None:
-        return None
-    listen = [address.pair for address in settings.dns.listen]
-    return WorkerPool(
-        listen,
-        settings.dns.workers,
-        settings.state_dir / "dns",
-        registry,
-        max_state_age_s=settings.max_state_age,
-        options=settings.dns.server_options(settings.name),
-        notify_sources=settings.dns.notify_source,
-    )
 
 
 async def serve_http(

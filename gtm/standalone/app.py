@@ -77,8 +77,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._user = _user_name()
         self._sync = FileSync(self._file, store, lambda: self._follower.world, self._user)
         self._on_ready = on_ready
-        assert self._pool is not None
-        self._removed_names = RemovedNamesSaver(store, self._pool.removed_names)
+        assert self._dns is not None
+        self._removed_names = RemovedNamesSaver(store, self._dns.pool.removed_names)
         self._registry.register(FleetMetrics(self))
 
     def resource_file(self) -> ResourceFile:
@@ -96,7 +96,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     async def serve(self) -> None:
         """Serve until cancelled. Raises ConfigError or OSError if the process cannot start."""
-        assert self._pool is not None
+        assert self._dns is not None
         register_process_metrics(self._registry, "manager", self.name)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self._sync.watcher.request)
         await self._sync.prepare()
@@ -104,9 +104,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         await mark_passes_provisional(self.store, self.name)
         async with AsyncExitStack() as stack:
             instance = await self._start_http(stack)
-            await self._pool.start(revise_saved=partial(with_ttl_limits, await shortest_ttls(self.store)))
-            stack.push_async_callback(self._pool.close)
-            await self._removed_names.restore(self._pool.table)
+            await self._dns.pool.start(revise_saved=partial(with_ttl_limits, await shortest_ttls(self.store)))
+            stack.push_async_callback(self._dns.pool.close)
+            await self._removed_names.restore(self._dns.pool.table)
             stack.push_async_callback(self._removed_names.save)
             async with self.supervisor.running(self._tasks()):
                 stack.callback((await announce(instance)).close)

@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The components of a node that serves DNS: the workers, their answers and the checks of secondaries."""
+
+import time
+from collections.abc import Callable, Mapping
+
+from prometheus_client import CollectorRegistry
+
+from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.supervisor.secondaries import Secondaries
+from gtm.dns.supervisor.standalone import WorkerPool
+from gtm.manager.outputs.dns import AnswerOutput
+from gtm.manager.outputs.local_answers import LocalAnswers
+from gtm.manager.settings import ManagerSettings, StandaloneSettings
+from gtm.witness.loop import WitnessLoop
+from gtm.witness.settings import witness_timing
+
+
+class DnsService:
+    """Serves the plan over DNS. The witness's heartbeat carries its alerts and removed names."""
+
+    def __init__(
+        self,
+        settings: ManagerSettings | StandaloneSettings,
+        witness: WitnessLoop,
+        registry: CollectorRegistry,
+        *,
+        state_age_s: Callable[[], float],
+        connected: Callable[[], bool],
+        geography_file: GeographyFile | None,
+    ) -> None:
+        dns = settings.dns
+        assert dns is not None
+        self._witness = witness
+        self.pool = WorkerPool(
+            [address.pair for address in dns.listen],
+            dns.workers,
+            settings.state_dir / "dns",
+            registry,
+            max_state_age_s=settings.max_state_age,
+            options=dns.server_options(settings.name),
+            notify_sources=dns.notify_source,
+        )
+        self.local_answers = LocalAnswers(
+            settings.name,
+            witness,
+            witness_timing(settings.witness),
+            registry,
+            connected=connected,
+            state_dir=settings.state_dir,
+        )
+        self._secondaries = Secondaries(
+            self.pool, registry, state_age_s=state_age_s, on_alerts=self._report_secondaries
+        )
+        self.answers = AnswerOutput(
+            self.pool,
+            registry,
+            state_age_s=state_age_s,
+            resolvers=[address.pair for address in dns.resolvers],
+            geography_file=geography_file,
+            key_directory=dns.dnssec.keys,
+            local_answers=self.local_answers,
+            secondaries=self._secondaries,
+        )
+        witness.heartbeat_lease.removed_names = lambda: self.pool.removed_names.in_use(time.monotonic())
+
+    def faults(self) -> list[str]:
+        """Return a message for each current failure to build, save or transfer the answers."""
+        errors = []
+        if self.answers.error:
+            errors.append(f"DNS workers are serving an outdated answer table: {self.answers.error}")
+        if self.pool.disk_error:
+            errors.append(
+                f"cannot save the DNS answers; a restart would load older ones: {self.pool.disk_error}"
+            )
+        return [*errors, *self._secondaries.alerts.values()]
+
+    def _report_secondaries(self, alerts: Mapping[str, str]) -> None:
+        self._witness.heartbeat_lease.secondary_alerts = dict(alerts)
+        self._witness.write_soon()
