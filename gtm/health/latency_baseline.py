@@ -5,6 +5,9 @@ A cluster is slow only if it is also slower than its own past. The record is wri
 has a sample, and then only when its latency halves or doubles, so a healthy fleet causes almost no writes.
 """
 
+from collections.abc import Mapping
+from statistics import median_low
+
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import CLEAR_BELOW, QUANTILE, GrayFailureDetector
@@ -20,6 +23,16 @@ def baseline(usual_ms: float | None, now: float) -> Impairment:
     """Return the record of a healthy cluster."""
     evidence = ImpairmentEvidence(latency_ms=usual_ms)
     return Impairment(state=ImpairmentState.BASELINE, since=now, evidence=evidence, usual_latency_ms=usual_ms)
+
+
+def shared_slowdown(signals: Mapping[str, Signal], records: Mapping[str, Impairment]) -> float:
+    """Return how many times slower than usual a typical one of these clusters is, but at least 1."""
+    slowdowns = []
+    for name, record in records.items():
+        latency_ms = signals[name].latency_ms(QUANTILE) if name in signals else None
+        if latency_ms is not None and record.usual_latency_ms:
+            slowdowns.append(latency_ms / record.usual_latency_ms)
+    return max(1.0, median_low(slowdowns)) if slowdowns else 1.0
 
 
 def next_baseline(

@@ -11,12 +11,15 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import (
+    CLEAR_BELOW,
+    LENIENT_Z,
     MIN_SAMPLE,
     NO_TRAFFIC,
     QUANTILE,
     added_error_rate,
     errors_followed,
     pool,
+    wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import (
@@ -117,7 +120,10 @@ class ShiftReview:
     def _loses_requests(self, name: str, record: Impairment) -> bool:
         signal = self._context.signals.get(name, NO_TRAFFIC)
         hangs = signal.hung > self._settings.error_rate * signal.attempts
-        return record.evidence.symptom is Symptom.ERRORS or hangs
+        # An overloaded cluster is slow first, so its evidence can be older than its errors.
+        error_ratio = wilson_interval(signal.errors, signal.attempts, LENIENT_Z)[0]
+        fails = error_ratio > CLEAR_BELOW * self._detector.error_limit(record.evidence.peer_error_ratio)
+        return record.evidence.symptom is Symptom.ERRORS or hangs or fails
 
     @cached_property
     def _receivers(self) -> dict[str, Signal]:

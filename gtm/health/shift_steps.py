@@ -15,7 +15,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import NO_TRAFFIC, STRICT_Z, TrafficHealth, evidence_of
-from gtm.health.latency_baseline import ADOPT_S, baseline, next_baseline
+from gtm.health.latency_baseline import ADOPT_S, baseline, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
 from gtm.health.shift_review import FOLLOW_S, ShiftReview
@@ -24,6 +24,8 @@ from gtm.model.signals import Signal
 
 CONFIRM_S, CONFIRM_REQUESTS, MAX_CONFIRM_S = 10.0, 150, 600.0
 """A suspect must stay one until its peers have had the time and the requests to report the same problem."""
+REPORT_ROUND_S = 6.0
+"""Every busy cluster reports a change within this time. Until then, a difference may be an old report."""
 MARGINAL_CONFIRM_S = 90.0
 """One bad minute can put a sample just above a limit, so such a suspect waits for a later sample."""
 STEPS, STEP_S = (50, 20), 5.0
@@ -141,6 +143,14 @@ class _ClusterSteps:
     def _peers(self) -> Signal:
         return self._context.detector.peers_of(self._cluster, self._context.signals)
 
+    def _symptom(self, signal: Signal) -> Symptom | None:
+        """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
+        detector = self._detector
+        if detector.past_latency_ms is not None:
+            slowdown = shared_slowdown(self._context.signals, self._peer_records)
+            detector = dataclasses.replace(detector, past_latency_ms=detector.past_latency_ms * slowdown)
+        return detector.compare(signal, self._peers)
+
     def advance(self) -> Impairment | None:
         record = self._record
         if record is None or record.state in (_State.BASELINE, _State.SUSPECT, _State.RECOVERED):
@@ -193,7 +203,7 @@ class _ClusterSteps:
         """Handle a cluster that has its whole share and is not confirmed to be impaired."""
         signal = self._signal
         is_outlier = signal is not None and self._cluster in self._context.outliers
-        symptom = self._detector.compare(signal, self._peers) if signal is not None and is_outlier else None
+        symptom = self._symptom(signal) if signal is not None and is_outlier else None
         if signal is not None and symptom is not None:
             usual_ms = self._detector.past_latency_ms
             record = record or Impairment(state=_State.BASELINE, usual_latency_ms=usual_ms)
@@ -301,8 +311,11 @@ class _ClusterSteps:
     def _compare(self, record: Impairment) -> Impairment:
         signal = self._signal or NO_TRAFFIC
         waited_s = self._now - record.since
-        symptom = self._detector.compare(signal, self._peers)
-        if symptom is not None and self._is_convincing(signal, symptom, waited_s):
+        symptom = self._symptom(signal)
+        symptom_since = self._now if record.unsure_since is None else record.unsure_since
+        record = replace(record, unsure_since=None if symptom is None else symptom_since)
+        has_lasted = self._now - symptom_since >= REPORT_ROUND_S
+        if symptom is not None and has_lasted and self._is_convincing(signal, symptom, waited_s):
             confirmed = self._confirm(replace(record, evidence=evidence_of(signal, self._peers, symptom)))
             if confirmed.blocker is not ShiftBlocker.PEERS_DEGRADED:
                 return confirmed
@@ -348,7 +361,7 @@ class _ClusterSteps:
         if record.blocker is not None:
             return replace(record, blocker=None, stepped_at=self._now)
         signal = self._signal or NO_TRAFFIC
-        symptom = self._detector.compare(signal, self._peers)
+        symptom = self._symptom(signal)
         if self._now - record.stepped_at < UNBLOCK_S:
             return record
         if symptom is not None and self._is_convincing(signal, symptom, self._now - record.stepped_at):

@@ -180,6 +180,10 @@ def _penalise(before: Impairment | None, impairment: Impairment, now: float) -> 
     return replace(impairment, penalty=penalty_after_failure(impairment.penalty, now))
 
 
+def _clusters_of(route: Route) -> set[str]:
+    return {*route.weights, *(fallback.cluster for fallback in route.fallbacks)}
+
+
 @dataclass(frozen=True)
 class _ServiceView:
     """Answers the state machine's questions about one service."""
@@ -251,8 +255,11 @@ class _ServiceView:
     def utilisation_without(self, name: str, shifted: Collection[str]) -> float:
         service = self.service
         routes = self._routes_to(name)
-        allowed = {target.cluster for route in routes for target in route.targets}
-        allowed.update(fallback.cluster for route in routes for fallback in route.fallbacks)
+        allowed = {cluster for route in routes for cluster in _clusters_of(route)}
+        if name in self._shifted and allowed == {name}:
+            # Only callers without an alternative are left. The shift has moved all the others.
+            choices = map(_clusters_of, self.routes)
+            allowed.update(*(clusters for clusters in choices if name in clusters))
         sharing = [
             cluster
             for cluster in self.percent_by_cluster
