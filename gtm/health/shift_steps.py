@@ -314,8 +314,8 @@ class _ClusterSteps:
         symptom = self._symptom(signal)
         symptom_since = self._now if record.unsure_since is None else record.unsure_since
         record = replace(record, unsure_since=None if symptom is None else symptom_since)
-        has_lasted = self._now - symptom_since >= REPORT_ROUND_S
-        if symptom is not None and has_lasted and self._is_convincing(signal, symptom, waited_s):
+        awaits_report = self._has_recovered_peer() and self._now - symptom_since < REPORT_ROUND_S
+        if symptom is not None and not awaits_report and self._is_convincing(signal, symptom, waited_s):
             confirmed = self._confirm(replace(record, evidence=evidence_of(signal, self._peers, symptom)))
             if confirmed.blocker is not ShiftBlocker.PEERS_DEGRADED:
                 return confirmed
@@ -335,6 +335,12 @@ class _ClusterSteps:
         has_retry = 0 <= record.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[record.undos] if has_retry else None
         return replace(ended, undos=record.undos + 1, retry_at=retry_at)
+
+    def _has_recovered_peer(self) -> bool:
+        """Return whether a peer has reported a recovery, which this cluster may be about to report too."""
+        return any(
+            peer.after_recovery for name, peer in self._context.signals.items() if name != self._cluster
+        )
 
     def _has_ended(self, signal: Signal, evidence: ImpairmentEvidence) -> bool:
         """Return whether more errors have gone than the comparison's own relief of an overload explains."""
