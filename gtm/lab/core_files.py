@@ -8,6 +8,7 @@ import resource
 import shutil
 import signal
 import tempfile
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,10 +30,23 @@ _CORE_SIGNALS = {
 
 def allow_core(pid: int) -> None:
     """Raise the process's core size limit as far as its hard limit allows."""
-    with suppress(OSError):  # It has ended already, or runs with another group.
-        _, hard = resource.prlimit(pid, resource.RLIMIT_CORE)
-        soft = _MAX_CORE_BYTES if hard == resource.RLIM_INFINITY else min(hard, _MAX_CORE_BYTES)
-        resource.prlimit(pid, resource.RLIMIT_CORE, (soft, hard))
+    with suppress(OSError):  # It has ended already, or needs `with_core_limit`.
+        resource.prlimit(pid, resource.RLIMIT_CORE, _core_limits())
+
+
+def with_core_limit(command: Sequence[str]) -> tuple[str, ...]:
+    """Return a command that raises its own core size limit first.
+
+    Once a process has changed its group, its parent needs CAP_SYS_RESOURCE for that, which containers lack.
+    """
+    soft, _ = _core_limits()
+    return ("prlimit", f"--core={soft}:", "--", *command)
+
+
+def _core_limits() -> tuple[int, int]:
+    _, hard = resource.getrlimit(resource.RLIMIT_CORE)
+    soft = _MAX_CORE_BYTES if hard == resource.RLIM_INFINITY else min(hard, _MAX_CORE_BYTES)
+    return soft, hard
 
 
 def keep_core(returncode: int, working_directory: Path) -> str:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gtm.lab.core_files import allow_core, keep_core
+from gtm.lab.core_files import allow_core, keep_core, with_core_limit
 from gtm.model.errors import GtmError
 
 LAB_ID_VARIABLE = "GTM_LAB"
@@ -109,6 +109,7 @@ class ProcessTable:
         if spec.group_id is not None:
             # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
             command = ("setpriv", f"--regid={spec.group_id}", "--keep-groups", "--", *command)
+            command = with_core_limit(command)
         with spec.log.open("ab") as log:
             try:
                 process = await asyncio.create_subprocess_exec(

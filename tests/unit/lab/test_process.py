@@ -2,6 +2,7 @@
 """The lab reports each process that ends unexpectedly, publishes PIDs, and keeps logs after a failure."""
 
 import asyncio
+import dataclasses
 import json
 import os
 import re
@@ -18,6 +19,7 @@ from gtm.lab.kept_logs import copy_logs
 from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.process import ProcessSpec, ProcessTable
 from tests.support.command import Command
+from tests.support.waiting import until
 
 
 def shell(directory, name, script):
@@ -91,10 +93,15 @@ def test_kept_logs_lose_private_keys(tmp_path):
     assert logs == {"a.log": "before [private key removed] between [private key removed]"}
 
 
-async def test_a_crash_is_reported_with_its_core_file(tmp_path):
+@pytest.mark.parametrize("group_id", [None, 77777])
+async def test_a_crash_is_reported_with_its_core_file(tmp_path, group_id):
+    if group_id and os.geteuid():
+        pytest.skip("only root can change a process's group")
     exits = asyncio.Queue()
     table = ProcessTable("test", on_exit=exits.put_nowait)
-    await table.start(shell(tmp_path, "victim", "exec sleep 600"))
+    spec = shell(tmp_path, "victim", "echo started; exec sleep 600")
+    await table.start(dataclasses.replace(spec, group_id=group_id))
+    await until(spec.log.read_text)
     os.kill(table.pid("victim"), signal.SIGSEGV)
     summary = (await exits.get()).summary
 
